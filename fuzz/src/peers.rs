@@ -28,7 +28,7 @@ pub(crate) fn native_stream(random: &mut Rng) -> Vec<u8> {
         0 => pick(random, &questions()).into_wire().to_vec(),
         1 => [&[1; 32], &b"quic://a:1,quic://b:2"[..]].concat(),
         2 => {
-            let binding = frame::Binding::new(units::Term(1), number(random), number(random));
+            let binding = frame::TermBinding::new(units::Term(1), number(random), number(random));
             frame::encode_bound(FROM, TO, binding, vec![(units::EntryKind::Normal, "put".into())])
                 .to_vec()
         }

@@ -22,7 +22,7 @@ const ASKING: &[(&str, &str)] = &[
     ("crates/core/node/src/policy.rs", "chooses the node's policy"),
     ("crates/core/upkeep/src/migration.rs", "opens and closes clusters"),
     ("crates/core/upkeep/src/policy.rs", "chooses the upkeep's policy"),
-    ("crates/machine/etcd/src/reported.rs", "reports changes of the answer"),
+    ("crates/machine/etcd/src/upkeep_filter.rs", "reports changes of the answer"),
     ("crates/machine/replica/src/member.rs", "refuses a journal"),
     ("crates/server/api/src/policy.rs", "chooses the API's policy"),
     ("crates/server/autopilot/src/drain.rs", "refuses a journal"),

@@ -5,7 +5,7 @@ use futures_util::{StreamExt, stream};
 use prost::Message;
 use proto::{etcdserverpb as pb, spliced};
 use services::{Caller, Data, Kv, Messages, SplicedRange, Status, async_trait, recoded};
-use state::{RangeRest, RangeStream, check, read};
+use state::{ChunkedRange, RangeRemainder, check, read};
 
 use crate::error::{of_invalid, of_stream};
 use crate::store::Store;
@@ -34,7 +34,8 @@ impl Kv for Store {
         request: pb::RangeRequest,
     ) -> Result<SplicedRange, Status> {
         check::range(&request).map_err(of_invalid)?;
-        let begun = self.read(move |state| RangeRest::begin(state, &request, CHUNK_BYTES, in_turn));
+        let begun =
+            self.read(move |state| RangeRemainder::start(state, &request, CHUNK_BYTES, in_turn));
         let (mut first, rest) = begun.await?;
         first.header = self.header();
         let Some(rest) = rest else { return Ok(first.into()) };
@@ -58,7 +59,7 @@ impl Kv for Store {
         request: pb::RangeRequest,
     ) -> Result<Messages<spliced::RangeStreamResponse>, Status> {
         check::range(&request).map_err(of_invalid)?;
-        let range = RangeStream::new(request, CHUNK_BYTES).map_err(of_stream)?;
+        let range = ChunkedRange::new(request, CHUNK_BYTES).map_err(of_stream)?;
         Ok(stream::try_unfold((range, self.clone()), next_chunk).boxed())
     }
 
@@ -88,7 +89,7 @@ impl Kv for Store {
 }
 
 /// The unread part of a long range, and the store that keeps its engine open.
-type Unread = (Option<Box<RangeRest>>, Store);
+type Unread = (Option<Box<RangeRemainder>>, Store);
 
 async fn next_piece((rest, store): Unread) -> Result<Option<(Data, Unread)>, Status> {
     let Some(rest) = rest else { return Ok(None) };
@@ -97,8 +98,8 @@ async fn next_piece((rest, store): Unread) -> Result<Option<(Data, Unread)>, Sta
 }
 
 async fn next_chunk(
-    (mut range, store): (RangeStream, Store),
-) -> Result<Option<(spliced::RangeStreamResponse, (RangeStream, Store))>, Status> {
+    (mut range, store): (ChunkedRange, Store),
+) -> Result<Option<(spliced::RangeStreamResponse, (ChunkedRange, Store))>, Status> {
     let read = store.read(move |state| Ok(range.next(state)?.map(|chunk| (chunk, range))));
     let (chunk, range) = read.await?;
     let Some(mut chunk) = chunk else { return Ok(None) };

@@ -8,7 +8,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
 use services::{Status, recoded};
-use state::{ANSWER_BYTES_MAX, Fault, Published, check, read};
+use state::{Fault, Published, RESPONSE_BYTES_MAX, check, read};
 
 use crate::error::of_invalid;
 use crate::store::Store;
@@ -28,7 +28,7 @@ pub(crate) async fn answer(store: &Store, request: TxnRequest) -> Result<TxnResp
     });
     let (mut response, ranges) = reading.await?;
     let ranges = ranges.ok_or_else(|| {
-        let limit = ANSWER_BYTES_MAX >> 20;
+        let limit = RESPONSE_BYTES_MAX >> 20;
         Status::resource_exhausted(format!("the answer would be larger than {limit} MiB"))
     })?;
     fill(&mut response, &mut recoded::<TxnResponse>(&ranges)?.responses.into_iter());

@@ -154,7 +154,7 @@ fn records(file: &File) -> Box<dyn Iterator<Item = lsm_tree::Result<InternalValu
 
 /// Returns how many bytes merges may write to the disk that contains the path.
 #[cfg(unix)]
-fn spare(path: &std::path::Path) -> u64 {
+fn spare_bytes(path: &std::path::Path) -> u64 {
     // If the free space is unknown, merges rely on the write error of a full disk.
     let Ok(disk) = rustix::fs::statvfs(path) else { return u64::MAX };
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
@@ -167,7 +167,7 @@ fn spare(path: &std::path::Path) -> u64 {
 
 /// The free space is unknown here, so merges rely on the write error of a full disk.
 #[cfg(not(unix))]
-fn spare(_: &std::path::Path) -> u64 {
+fn spare_bytes(_: &std::path::Path) -> u64 {
     u64::MAX
 }
 

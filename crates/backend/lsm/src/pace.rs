@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use scheduler::{Pacer, Priority, Stretch};
+use scheduler::{Pacer, Priority, TimeSlicer};
 
 /// Work has time while it has processed this many times the bytes that were written meanwhile.
 const LEAD_TIMES: u64 = 4;
@@ -64,7 +64,7 @@ pub(crate) enum Job {
 /// The pace of one piece of work.
 pub(crate) struct Pace {
     progress: Progress,
-    stretch: Stretch,
+    stretch: TimeSlicer,
     spares_disk: bool,
 }
 
@@ -83,7 +83,7 @@ impl Pace {
     pub(crate) fn new(job: Job, throttle: Throttle) -> Self {
         let written_before = throttle.written.load(Ordering::Relaxed);
         let progress = Progress { job, throttle, written_before, done: 0 };
-        Self { progress, stretch: Stretch::default(), spares_disk: false }
+        Self { progress, stretch: TimeSlicer::default(), spares_disk: false }
     }
 
     /// Counts a record of this size. Rests if the current stretch is over.
@@ -91,7 +91,7 @@ impl Pace {
         self.progress.done += bytes as u64;
         let progress = &self.progress;
         if let Some(pacer) = progress.throttle.pacer.get()
-            && let Some(turn) = self.stretch.worked(&**pacer, bytes, || progress.priority())
+            && let Some(turn) = self.stretch.account(&**pacer, bytes, || progress.priority())
         {
             self.spares_disk = !turn.rest.is_zero()
                 && progress.written() > 0

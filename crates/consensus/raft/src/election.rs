@@ -7,16 +7,16 @@ use consensus::{Body, WriteTicket};
 use units::{HardState, NodeId, Position, Term, planted};
 
 use crate::leading::RoleState;
-use crate::quorum::{self, Outcome};
+use crate::quorum::{self, VoteResult};
 use crate::raft::Raft;
 
 /// The votes of a campaign or of its pre-votes.
 #[derive(Clone, Debug)]
-pub(crate) struct Ballot {
+pub(crate) struct VoteTally {
     votes: BTreeMap<NodeId, bool>,
     /// The write that makes this member's vote for itself durable. The vote does not count before
     /// that.
-    own_vote: Option<WriteTicket>,
+    own_vote_write: Option<WriteTicket>,
 }
 
 impl Raft {
@@ -25,7 +25,7 @@ impl Raft {
     pub(crate) fn campaign_at_timeout(&mut self) {
         // The timer restarts even if this member may not campaign. Otherwise the deadline would
         // stay in the past, and the owner would call again at once.
-        self.draw_election_timeout();
+        self.randomize_election_timeout();
         if !self.may_campaign() {
             return;
         }
@@ -39,8 +39,8 @@ impl Raft {
     /// Forgets the leader and stops ignoring candidates, if the configuration allows that. Returns
     /// whether it did. The term, the vote and the election timer stay as they are.
     pub(crate) fn stop_following(&mut self) -> bool {
-        let follows = matches!(self.role, RoleState::Follower) && self.leader.is_some();
-        if !follows || !may_forget_leader(&self.config) {
+        let has_leader = matches!(self.role, RoleState::Follower) && self.leader.is_some();
+        if !has_leader || !may_forget_leader(&self.config) {
             return false;
         }
         self.leader = None;
@@ -59,9 +59,9 @@ impl Raft {
 
     /// Campaigns at once if this member is the only voter, because no other member can lead.
     pub(crate) fn campaign_if_alone(&mut self) {
-        let waits = matches!(self.role, RoleState::Follower) && self.leader.is_none();
-        let alone = quorum::holds(&self.conf, |voter| voter == self.config.id);
-        if waits && alone && self.may_campaign() {
+        let is_leaderless = matches!(self.role, RoleState::Follower) && self.leader.is_none();
+        let is_sole_voter = quorum::is_quorum(&self.conf, |voter| voter == self.config.id);
+        if is_leaderless && is_sole_voter && self.may_campaign() {
             self.campaign(false);
         }
     }
@@ -82,16 +82,18 @@ impl Raft {
         let me = self.config.id;
         self.leader = None;
         // A pre-vote promises nothing, so this member's own one counts before any write.
-        self.role =
-            RoleState::PreCandidate(Ballot { votes: BTreeMap::from([(me, true)]), own_vote: None });
+        self.role = RoleState::PreCandidate(VoteTally {
+            votes: BTreeMap::from([(me, true)]),
+            own_vote_write: None,
+        });
         let (term, last) = (self.state.term.next(), self.log.last());
-        let committed = self.known_committed();
+        let committed = self.committed_position();
         for voter in quorum::voters(&self.conf).filter(|voter| *voter != me) {
             let body = Body::PreVote { last, transfer: false, committed };
             self.outbox.send(voter, Some(term), body);
         }
         // If this member is the only voter, no answer will arrive.
-        self.decide();
+        self.check_vote_result();
     }
 
     /// Starts a new term and asks for votes. The requests are sent once term, vote and log are
@@ -103,15 +105,15 @@ impl Raft {
         assert_eq!(self.installing, None, "a campaign started during a snapshot installation");
         self.state = HardState { term: state.term.next(), vote: Some(me), commit: state.commit };
         self.leader = None;
-        self.draw_election_timeout();
-        let own_vote = self.barrier();
-        assert!(own_vote.is_some(), "the start of a new term needs a write");
-        self.role = RoleState::Candidate(Ballot { votes: BTreeMap::new(), own_vote });
-        let (term, last, committed) = (self.state.term, self.log.last(), self.known_committed());
-        self.outbox.withdraw_votes();
+        self.randomize_election_timeout();
+        let own_vote_write = self.barrier();
+        assert!(own_vote_write.is_some(), "the start of a new term needs a write");
+        self.role = RoleState::Candidate(VoteTally { votes: BTreeMap::new(), own_vote_write });
+        let (term, last, committed) = (self.state.term, self.log.last(), self.committed_position());
+        self.outbox.drop_vote_requests();
         for voter in quorum::voters(&self.conf).filter(|voter| *voter != me) {
             let body = Body::Vote { last, transfer, committed };
-            self.outbox.send_after(own_vote, voter, term, body);
+            self.outbox.send_after(own_vote_write, voter, term, body);
         }
     }
 
@@ -123,15 +125,15 @@ impl Raft {
         }
         let role = core::mem::replace(&mut self.role, RoleState::Follower);
         if let RoleState::Leader(leading) = role {
-            leading.reads.lost(&mut self.outbox);
+            leading.reads.report_lost(&mut self.outbox);
         }
         self.leader = leader;
-        self.draw_election_timeout();
+        self.randomize_election_timeout();
     }
 
     /// Handles a message from the leader of this term. Returns false if `leader` cannot be that
     /// leader.
-    pub(crate) fn follow(&mut self, leader: NodeId) -> bool {
+    pub(crate) fn accept_leader(&mut self, leader: NodeId) -> bool {
         match (&self.role, self.leader) {
             (RoleState::Follower, Some(known)) if known == leader => {}
             (RoleState::Follower, None) => self.leader = Some(leader),
@@ -139,7 +141,7 @@ impl Raft {
             (RoleState::Follower, Some(_)) | (RoleState::Leader(_), _) => return false,
             _ => self.become_follower(self.state.term, Some(leader)),
         }
-        self.wait_for_election();
+        self.reset_election_timer();
         self.timer.ignore_candidates_until = self.now + self.config.election_timeout;
         true
     }
@@ -153,16 +155,16 @@ impl Raft {
 
     pub(crate) fn receive_pre_vote(&mut self, from: NodeId, term: Term, last: Position) {
         // A vote binds this member only in its own term, so it does not rule out a later campaign.
-        let free = term > self.state.term || self.may_vote_for(from);
-        let granted = free && (last >= self.log.last() || planted!(ShortLogElected));
+        let is_free = term > self.state.term || self.may_vote_for(from);
+        let granted = is_free && (last >= self.log.last() || planted!(ShortLogElected));
         // A granted pre-vote carries the term of the future campaign. A rejection carries this
         // member's term, so that the candidate learns it.
-        let (answer_term, committed) = if granted {
+        let (response_term, committed) = if granted {
             (term, Position::default())
         } else {
-            (self.state.term, self.known_committed())
+            (self.state.term, self.committed_position())
         };
-        self.outbox.send(from, Some(answer_term), Body::PreVoteAnswer { granted, committed });
+        self.outbox.send(from, Some(response_term), Body::PreVoteAnswer { granted, committed });
     }
 
     /// Votes for one candidate in a term, and only if its log contains every entry that may be
@@ -170,14 +172,14 @@ impl Raft {
     /// it.
     pub(crate) fn receive_vote(&mut self, from: NodeId, last: Position) {
         let term = self.state.term;
-        let lacks_something = last < self.log.last() && !planted!(ShortLogElected);
-        if !self.may_vote_for(from) || lacks_something {
-            let body = Body::VoteAnswer { granted: false, committed: self.known_committed() };
+        let is_behind = last < self.log.last() && !planted!(ShortLogElected);
+        if !self.may_vote_for(from) || is_behind {
+            let body = Body::VoteAnswer { granted: false, committed: self.committed_position() };
             return self.outbox.send(from, Some(term), body);
         }
         self.state.vote = Some(from);
         // The candidate gets time to win before this member campaigns (§3.4).
-        self.wait_for_election();
+        self.reset_election_timer();
         let body = Body::VoteAnswer { granted: true, committed: Position::default() };
         self.outbox.send_after(self.barrier(), from, term, body);
     }
@@ -185,14 +187,14 @@ impl Raft {
     fn may_vote_for(&self, candidate: NodeId) -> bool {
         // A member can know the leader of a term in which it has not voted. Such a term needs no
         // other candidate.
-        let free = self.state.vote.map_or(self.leader.is_none(), |voted| voted == candidate);
-        free || planted!(DoubleVote)
+        let is_free = self.state.vote.map_or(self.leader.is_none(), |voted| voted == candidate);
+        is_free || planted!(DoubleVote)
     }
 
     /// The last entry that this member knows to be committed, or entry 0 if it does not know that
     /// entry's term.
-    pub(crate) fn known_committed(&self) -> Position {
-        let index = self.settled_commit();
+    pub(crate) fn committed_position(&self) -> Position {
+        let index = self.safe_commit();
         self.log.term(index).map_or(Position::default(), |term| Position { term, index })
     }
 
@@ -209,11 +211,11 @@ impl Raft {
     /// A candidate that learns of a committed configuration change ends its campaign, because its
     /// voters are about to change.
     pub(crate) fn learn_committed(&mut self, committed: Position) {
-        let learns = !self.role.is_leader()
+        let is_news = !self.role.is_leader()
             && self.installing.is_none()
             && committed.index > self.state.commit
             && self.log.matches(committed);
-        if !learns {
+        if !is_news {
             return;
         }
         self.commit_to(committed.index);
@@ -222,49 +224,49 @@ impl Raft {
         }
     }
 
-    pub(crate) fn receive_pre_vote_answer(&mut self, from: NodeId, term: Term, granted: bool) {
+    pub(crate) fn receive_pre_vote_response(&mut self, from: NodeId, term: Term, granted: bool) {
         let expected = if granted { self.state.term.next() } else { self.state.term };
-        if let RoleState::PreCandidate(ballot) = &mut self.role
+        if let RoleState::PreCandidate(tally) = &mut self.role
             && term == expected
             && quorum::is_voter(&self.conf, from)
         {
-            ballot.votes.entry(from).or_insert(granted);
-            self.decide();
+            tally.votes.entry(from).or_insert(granted);
+            self.check_vote_result();
         }
     }
 
-    pub(crate) fn receive_vote_answer(&mut self, from: NodeId, granted: bool) {
-        if let RoleState::Candidate(ballot) = &mut self.role
+    pub(crate) fn receive_vote_response(&mut self, from: NodeId, granted: bool) {
+        if let RoleState::Candidate(tally) = &mut self.role
             && quorum::is_voter(&self.conf, from)
         {
-            ballot.votes.entry(from).or_insert(granted);
-            self.decide();
+            tally.votes.entry(from).or_insert(granted);
+            self.check_vote_result();
         }
     }
 
     /// Counts this member's vote for itself if it is durable.
     pub(crate) fn count_own_vote(&mut self) {
         let durable = self.writes.durable();
-        if let RoleState::Candidate(ballot) = &mut self.role
-            && ballot.own_vote.take_if(|write| *write <= durable).is_some()
+        if let RoleState::Candidate(tally) = &mut self.role
+            && tally.own_vote_write.take_if(|write| *write <= durable).is_some()
         {
-            ballot.votes.insert(self.config.id, true);
-            self.decide();
+            tally.votes.insert(self.config.id, true);
+            self.check_vote_result();
         }
     }
 
     /// Ends the campaign if the votes decide it.
-    fn decide(&mut self) {
+    fn check_vote_result(&mut self) {
         match &self.role {
-            RoleState::PreCandidate(ballot) => match quorum::outcome(&self.conf, &ballot.votes) {
-                Outcome::Won => self.campaign(false),
-                Outcome::Lost => self.become_follower(self.state.term, None),
-                Outcome::Open => {}
+            RoleState::PreCandidate(tally) => match quorum::vote_result(&self.conf, &tally.votes) {
+                VoteResult::Won => self.campaign(false),
+                VoteResult::Lost => self.become_follower(self.state.term, None),
+                VoteResult::Pending => {}
             },
-            RoleState::Candidate(ballot) => match quorum::outcome(&self.conf, &ballot.votes) {
-                Outcome::Won => self.become_leader(),
-                Outcome::Lost => self.become_follower(self.state.term, None),
-                Outcome::Open => {}
+            RoleState::Candidate(tally) => match quorum::vote_result(&self.conf, &tally.votes) {
+                VoteResult::Won => self.become_leader(),
+                VoteResult::Lost => self.become_follower(self.state.term, None),
+                VoteResult::Pending => {}
             },
             RoleState::Follower | RoleState::Leader(_) => {}
         }
@@ -273,8 +275,8 @@ impl Raft {
     /// Handles a transfer of leadership to this member (§3.10): it campaigns at once, without
     /// pre-votes, and voters ignore their leader's lease.
     pub(crate) fn receive_timeout_now(&mut self, from: NodeId) {
-        let invited = self.leader.is_none_or(|leader| leader == from);
-        if matches!(self.role, RoleState::Follower) && invited && self.may_campaign() {
+        let is_from_leader = self.leader.is_none_or(|leader| leader == from);
+        if matches!(self.role, RoleState::Follower) && is_from_leader && self.may_campaign() {
             self.campaign(true);
         }
     }

@@ -20,12 +20,12 @@ impl Raft {
     ) {
         // `follow` runs first, because the leader is alive even if this member cannot take its
         // entries.
-        if !self.follow(from) || self.installing.is_some() {
+        if !self.accept_leader(from) || self.installing.is_some() {
             return;
         }
         // Committed entries match already. The answer tells the leader from where to continue.
         if previous.index < self.state.commit {
-            return self.accept(from, self.state.commit);
+            return self.acknowledge(from, self.state.commit);
         }
         if !self.log.matches(previous) {
             let hint = self.log.not_above(previous);
@@ -49,14 +49,14 @@ impl Raft {
         // After the last entry of this message, the log may contain entries that the leader does
         // not have.
         let commit = commit.min(last_new);
-        let said = Position { term: self.state.term, index: last_new };
-        let tells_commit_alone = previous.index == last_new && self.state.commit < commit;
+        let ack = Position { term: self.state.term, index: last_new };
+        let is_commit_only = previous.index == last_new && self.state.commit < commit;
         self.commit_to(commit);
         // The leader already knows what the answer to a new commit index alone would say. If the
         // leader missed the earlier answer, it sends another empty message, and that one contains
         // no new commit index.
-        if !tells_commit_alone || self.accepted < said {
-            self.accept(from, last_new);
+        if !is_commit_only || self.last_ack < ack {
+            self.acknowledge(from, last_new);
         }
     }
 
@@ -64,11 +64,11 @@ impl Raft {
     /// index is ignored. So is one of an entry that may differ from the leader's: the leader counts
     /// on earlier acknowledgements, but the log may be an old copy. The next append compares it.
     pub(crate) fn receive_heartbeat(&mut self, from: NodeId, commit: Index, context: Bytes) {
-        if !self.follow(from) {
+        if !self.accept_leader(from) {
             return;
         }
         let (term, last) = (self.state.term, self.log.last());
-        let matches = last.term == term || Position { term, index: commit } <= self.accepted;
+        let matches = last.term == term || Position { term, index: commit } <= self.last_ack;
         if self.installing.is_none() && commit <= last.index && matches {
             self.commit_to(commit);
         }
@@ -76,11 +76,11 @@ impl Raft {
     }
 
     /// Tells the leader that the logs match up to `matched`, once these entries are durable.
-    pub(crate) fn accept(&mut self, leader: NodeId, matched: Index) {
-        self.accepted = self.accepted.max(Position { term: self.state.term, index: matched });
+    pub(crate) fn acknowledge(&mut self, leader: NodeId, matched: Index) {
+        self.last_ack = self.last_ack.max(Position { term: self.state.term, index: matched });
         assert!(matched <= self.log.last().index, "acknowledging {matched} beyond the log's end");
         let body = Body::AppendAccepted { matched };
-        let durable = if planted!(AckBeforeSync) { None } else { self.barrier() };
-        self.outbox.send_after(durable, leader, self.state.term, body);
+        let write = if planted!(AckBeforeSync) { None } else { self.barrier() };
+        self.outbox.send_after(write, leader, self.state.term, body);
     }
 }

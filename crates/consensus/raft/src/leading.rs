@@ -10,21 +10,21 @@ use consensus::kit::{Log, weight};
 use consensus::{Body, ReadPolicy, Refused, Role};
 use units::{ConfState, Entry, EntryKind, Index, NodeId, Time, planted};
 
-use crate::election::Ballot;
+use crate::election::VoteTally;
 use crate::membership;
 use crate::progress::Progress;
 use crate::quorum;
 use crate::raft::Raft;
-use crate::reads::Reads;
-use crate::transfer::Transfer;
+use crate::reads::ReadIndexQueue;
+use crate::transfer::LeaderTransfer;
 
 /// A member's role in its term, with the state that only this role needs.
 #[derive(Clone, Debug)]
 pub(crate) enum RoleState {
     Follower,
-    PreCandidate(Ballot),
-    Candidate(Ballot),
-    Leader(Box<Leading>),
+    PreCandidate(VoteTally),
+    Candidate(VoteTally),
+    Leader(Box<LeaderState>),
 }
 
 impl RoleState {
@@ -44,14 +44,14 @@ impl RoleState {
 
 /// The state of a leader. It is dropped when the leader steps down.
 #[derive(Clone, Debug)]
-pub(crate) struct Leading {
+pub(crate) struct LeaderState {
     /// The progress of every other member, learners included.
     pub(crate) peers: BTreeMap<NodeId, Progress>,
-    pub(crate) reads: Reads,
-    pub(crate) transfer: Option<Transfer>,
+    pub(crate) reads: ReadIndexQueue,
+    pub(crate) transfer: Option<LeaderTransfer>,
     /// The index of the empty entry that opened the term. When it is committed, all earlier entries
     /// are committed too (§3.6.2), and the leader knows the commit index.
-    pub(crate) opened: Index,
+    pub(crate) term_start: Index,
     /// Configuration changes are accepted only after this entry is applied, so that at most one
     /// change is unapplied.
     pending_change: Index,
@@ -60,21 +60,21 @@ pub(crate) struct Leading {
     quorum_check_at: Time,
 }
 
-impl Leading {
+impl LeaderState {
     /// When the leader must act next; `None` if it has no peers.
     pub(crate) fn deadline(&self, check_quorum: bool) -> Option<Time> {
         if self.peers.is_empty() {
             return None;
         }
         let check = check_quorum.then_some(self.quorum_check_at);
-        let give_up = self.transfer.as_ref().map(|transfer| transfer.give_up_at);
-        [Some(self.heartbeat_at), check, give_up].into_iter().flatten().min()
+        let transfer_deadline = self.transfer.as_ref().map(|transfer| transfer.deadline);
+        [Some(self.heartbeat_at), check, transfer_deadline].into_iter().flatten().min()
     }
 
     /// Entries were committed. Those of this term no longer count against the limit of uncommitted
     /// bytes.
-    pub(crate) fn committed(&mut self, log: &Log, first: Index, last: Index) {
-        let first = first.max(self.opened);
+    pub(crate) fn release_committed(&mut self, log: &Log, first: Index, last: Index) {
+        let first = first.max(self.term_start);
         if first <= last {
             // These entries are in memory, because only committed entries are evicted.
             self.uncommitted_bytes -= log.cached(first, last).map(weight).sum::<usize>();
@@ -97,13 +97,13 @@ impl Raft {
         let me = self.config.id;
         let others = membership::members(&self.conf).into_iter().filter(|id| *id != me);
         let peers = others.map(|id| (id, Progress::new(last.next(), false))).collect();
-        self.draw_election_timeout();
+        self.randomize_election_timeout();
         self.leader = Some(me);
-        self.role = RoleState::Leader(Box::new(Leading {
+        self.role = RoleState::Leader(Box::new(LeaderState {
             peers,
-            reads: Reads::new(self.config.reads == ReadPolicy::Lease),
+            reads: ReadIndexQueue::new(self.config.reads == ReadPolicy::Lease),
             transfer: None,
-            opened: last.next(),
+            term_start: last.next(),
             // Any entry of an earlier term may contain an unapplied change. As in etcd, the leader
             // waits until all of them are applied and does not search its log.
             pending_change: last,
@@ -166,13 +166,13 @@ impl Raft {
     /// In a joint configuration, only a change without steps is valid, and otherwise only one with
     /// steps. The encoded change is opaque here, so this check is coarse: it recognizes a change
     /// without steps only if it has the kind `ConfChangeV2` and no data. Members ignore an invalid
-    /// change that passes, see [`membership::changed`].
+    /// change that passes, see [`membership::apply_change`].
     fn may_change(&self, kind: EntryKind, data: &Bytes) -> bool {
         let RoleState::Leader(leading) = &self.role else { return false };
-        let leaves = kind == EntryKind::ConfChangeV2 && data.is_empty();
-        let fits = if self.conf.is_joint() { kind != EntryKind::ConfChange } else { !leaves };
-        let settled = leading.pending_change <= self.applying.applied();
-        fits && (settled || planted!(TwoChangesAtOnce))
+        let is_leave = kind == EntryKind::ConfChangeV2 && data.is_empty();
+        let fits = if self.conf.is_joint() { kind != EntryKind::ConfChange } else { !is_leave };
+        let is_applied = leading.pending_change <= self.applying.applied();
+        fits && (is_applied || planted!(TwoChangesAtOnce))
     }
 
     /// Appends an entry in this leader's term.
@@ -202,14 +202,14 @@ impl Raft {
         } else {
             &self.conf
         };
-        let held = quorum::reached(conf, |voter| {
+        let quorum_index = quorum::quorum_value(conf, |voter| {
             let matched = leading.peers.get(&voter).map_or(Index(0), |peer| peer.matched);
             if voter == self.config.id { own.0 } else { matched.0 }
         });
-        let of_this_term = self.log.term(Index(held)) == Some(self.state.term);
-        if (of_this_term || planted!(CommitOfOldTerm)) && Index(held) > self.state.commit {
-            self.commit_to(Index(held));
-            self.answer_reads();
+        let of_this_term = self.log.term(Index(quorum_index)) == Some(self.state.term);
+        if (of_this_term || planted!(CommitOfOldTerm)) && Index(quorum_index) > self.state.commit {
+            self.commit_to(Index(quorum_index));
+            self.complete_reads();
         }
     }
 
@@ -217,10 +217,10 @@ impl Raft {
     pub(crate) fn handle_leader_timeout(&mut self) {
         let now = self.now;
         let RoleState::Leader(leading) = &mut self.role else { return };
-        leading.transfer.take_if(|transfer| transfer.give_up_at <= now);
+        leading.transfer.take_if(|transfer| transfer.deadline <= now);
         if leading.quorum_check_at <= now {
             leading.quorum_check_at = now + self.config.election_timeout;
-            if self.config.check_quorum && !self.heard_of_quorum() {
+            if self.config.check_quorum && !self.check_quorum_active() {
                 return self.become_follower(self.state.term, None);
             }
         }
@@ -229,7 +229,7 @@ impl Raft {
             leading.heartbeat_at = now + self.config.heartbeat;
             for peer in leading.peers.values_mut() {
                 peer.probed_by_read = false;
-                peer.nudged_by_read = false;
+                peer.forced_by_read = false;
             }
             self.send_heartbeats();
         }
@@ -237,31 +237,31 @@ impl Raft {
 
     /// Whether the leader has received a message from a quorum since the last check (§6.2). A
     /// leader that is cut off steps down, so that its clients connect to other members.
-    fn heard_of_quorum(&mut self) -> bool {
+    fn check_quorum_active(&mut self) -> bool {
         let me = self.config.id;
         let RoleState::Leader(leading) = &mut self.role else { return false };
         let peers = &mut leading.peers;
-        let heard = quorum::holds(&self.conf, |voter| {
+        let is_active = quorum::is_quorum(&self.conf, |voter| {
             voter == me || peers.get(&voter).is_some_and(|peer| peer.active)
         });
         for peer in peers.values_mut() {
             peer.active = false;
         }
-        heard
+        is_active
     }
 
     /// Sends a heartbeat to every peer. It contains the newest round of reads, and the commit index
     /// limited to the entries that the peer holds.
     pub(crate) fn send_heartbeats(&mut self) {
-        let settled = self.settled_commit();
+        let safe_commit = self.safe_commit();
         let RoleState::Leader(leading) = &mut self.role else { return };
         let term = Some(self.state.term);
         let context = leading.reads.begin_round(self.now, self.config.election_timeout);
         for (id, peer) in &mut leading.peers {
             // A follower commits this index without comparing entries, and its log may differ from
             // the leader's after `matched`.
-            let commit = settled.min(peer.matched);
-            peer.commit_told = peer.commit_told.max(commit);
+            let commit = safe_commit.min(peer.matched);
+            peer.commit_sent = peer.commit_sent.max(commit);
             self.outbox.send(*id, term, Body::Heartbeat { commit, context: context.clone() });
         }
     }
@@ -269,14 +269,14 @@ impl Raft {
     /// Makes a new configuration take effect.
     pub(crate) fn reconfigure(&mut self, conf: ConfState) {
         let me = self.config.id;
-        let voted = quorum::is_voter(&self.conf, me);
+        let was_voter = quorum::is_voter(&self.conf, me);
         self.conf = conf;
-        let votes = quorum::is_voter(&self.conf, me);
+        let is_voter = quorum::is_voter(&self.conf, me);
         let RoleState::Leader(leading) = &mut self.role else {
-            return match (voted, votes) {
+            return match (was_voter, is_voter) {
                 // The timer of a learner may have expired long ago, and the new voter would
                 // campaign at once.
-                (false, true) => self.draw_election_timeout(),
+                (false, true) => self.randomize_election_timeout(),
                 // A candidate that has lost its vote must end its campaign.
                 (true, false) => self.become_follower(self.state.term, self.leader),
                 _ => {}
@@ -285,7 +285,7 @@ impl Raft {
         // A removed leader continues to lead until its node stops, so that the other members learn
         // that the removal is committed. A leader that became a learner is not stopped, so it steps
         // down (§4.2.2).
-        if !votes && self.conf.contains(me) {
+        if !is_voter && self.conf.contains(me) {
             return self.become_follower(self.state.term, None);
         }
         let members = membership::members(&self.conf);
@@ -298,19 +298,19 @@ impl Raft {
         }
         let conf = &self.conf;
         leading.transfer.take_if(|transfer| conf.voters.binary_search(&transfer.to).is_err());
-        leading.reads.doubt_lease();
+        leading.reads.expire_lease();
         // A smaller quorum may already hold more entries or have confirmed more reads, and no
         // further message would report that.
         self.advance_commit();
-        self.answer_reads();
+        self.complete_reads();
     }
 
     /// Leaves a joint configuration with `auto_leave` once it is applied (§4.3).
     pub(crate) fn leave_joint(&mut self) {
         let RoleState::Leader(leading) = &self.role else { return };
-        let settled = leading.pending_change <= self.applying.applied();
+        let is_applied = leading.pending_change <= self.applying.applied();
         // `append` sets `pending_change`, so the entry that leaves is appended only once.
-        if self.conf.is_joint() && self.conf.auto_leave && settled {
+        if self.conf.is_joint() && self.conf.auto_leave && is_applied {
             self.append(EntryKind::ConfChangeV2, Bytes::new());
         }
     }

@@ -9,10 +9,10 @@ use units::{ConfChangeKind, ConfState, NodeId};
 /// a joint configuration, a change that leaves no voter, and a change without steps in a simple
 /// configuration. All members apply the same changes in the same order, so they agree on the
 /// result.
-pub(crate) fn changed(conf: &ConfState, change: &Change) -> ConfState {
+pub(crate) fn apply_change(conf: &ConfState, change: &Change) -> ConfState {
     let next = match (change.steps.is_empty(), conf.is_joint()) {
-        (true, true) => Some(left(conf)),
-        (false, false) => entered(conf, change),
+        (true, true) => Some(leave_joint(conf)),
+        (false, false) => apply_steps(conf, change),
         _ => None,
     };
     next.unwrap_or_else(|| conf.clone())
@@ -21,25 +21,25 @@ pub(crate) fn changed(conf: &ConfState, change: &Change) -> ConfState {
 /// The configuration after a change with steps; `None` if it has no voter. If at most one voter
 /// changes, every two majorities of the old and the new configuration overlap (§4.1). Other changes
 /// need a joint configuration, in which decisions need a majority of both (§4.3).
-fn entered(conf: &ConfState, change: &Change) -> Option<ConfState> {
+fn apply_steps(conf: &ConfState, change: &Change) -> Option<ConfState> {
     let mut simple = conf.clone();
     for step in &change.steps {
-        take(&mut simple, *step);
+        apply_step(&mut simple, *step);
     }
     let mut joint = conf.clone();
     joint.voters_outgoing.clone_from(&conf.voters);
     for step in &change.steps {
-        take(&mut joint, *step);
+        apply_step(&mut joint, *step);
     }
     joint.auto_leave = change.transition != Transition::JointExplicit;
-    let is_simple = change.transition == Transition::Auto && differing(conf, &simple) <= 1;
+    let is_simple = change.transition == Transition::Auto && voter_difference(conf, &simple) <= 1;
     // The first voters have no former ones with which they would have to agree.
     let next = if is_simple || conf.voters.is_empty() { simple } else { joint };
     (!next.voters.is_empty()).then_some(next)
 }
 
 /// The simple configuration after a joint one. Outgoing voters in `learners_next` become learners.
-fn left(conf: &ConfState) -> ConfState {
+fn leave_joint(conf: &ConfState) -> ConfState {
     let mut next = conf.clone();
     for learner in core::mem::take(&mut next.learners_next) {
         insert(&mut next.learners, learner);
@@ -58,7 +58,7 @@ pub(crate) fn with_learners_as_voters(conf: &ConfState) -> ConfState {
     all
 }
 
-fn take(conf: &mut ConfState, step: ChangeStep) {
+fn apply_step(conf: &mut ConfState, step: ChangeStep) {
     let node = step.node;
     match step.kind {
         ConfChangeKind::AddNode => {
@@ -83,7 +83,7 @@ fn take(conf: &mut ConfState, step: ChangeStep) {
 }
 
 /// The number of voters that only one of the two configurations has.
-fn differing(a: &ConfState, b: &ConfState) -> usize {
+fn voter_difference(a: &ConfState, b: &ConfState) -> usize {
     let missing = |from: &ConfState, voters: &[NodeId]| {
         voters.iter().filter(|voter| from.voters.binary_search(voter).is_err()).count()
     };
@@ -91,14 +91,14 @@ fn differing(a: &ConfState, b: &ConfState) -> usize {
 }
 
 fn insert(nodes: &mut Vec<NodeId>, node: NodeId) {
-    if let Err(place) = nodes.binary_search(&node) {
-        nodes.insert(place, node);
+    if let Err(position) = nodes.binary_search(&node) {
+        nodes.insert(position, node);
     }
 }
 
 fn remove(nodes: &mut Vec<NodeId>, node: NodeId) {
-    if let Ok(place) = nodes.binary_search(&node) {
-        nodes.remove(place);
+    if let Ok(position) = nodes.binary_search(&node) {
+        nodes.remove(position);
     }
 }
 

@@ -9,17 +9,17 @@ use units::{Index, NodeId, Term};
 /// that is not durable yet, such as a vote or an acknowledgement. If they were sent earlier, a
 /// crash could break the promise.
 #[derive(Clone, Debug)]
-pub(crate) struct Outbox {
+pub(crate) struct EffectOutbox {
     from: NodeId,
     ready: VecDeque<Effect>,
     /// Each message with the write for which it waits. Tickets ascend.
-    held: VecDeque<(WriteTicket, Message)>,
+    deferred: VecDeque<(WriteTicket, Message)>,
 }
 
-impl Outbox {
+impl EffectOutbox {
     /// An empty outbox.
     pub(crate) fn new(from: NodeId) -> Self {
-        Self { from, ready: VecDeque::new(), held: VecDeque::new() }
+        Self { from, ready: VecDeque::new(), deferred: VecDeque::new() }
     }
 
     /// Adds an effect.
@@ -55,41 +55,41 @@ impl Outbox {
             return self.send(to, Some(term), body);
         };
         let message = Message { from: self.from, to, term: Some(term), body };
-        if let Some((held, earlier)) = self.held.back_mut()
-            && *held == write
+        if let Some((ticket, earlier)) = self.deferred.back_mut()
+            && *ticket == write
             && (earlier.to, earlier.term) == (message.to, message.term)
             && let Body::AppendAccepted { matched } = &mut earlier.body
-            && let Body::AppendAccepted { matched: further } = message.body
+            && let Body::AppendAccepted { matched: newer } = message.body
         {
-            *matched = further.max(*matched);
+            *matched = newer.max(*matched);
             return;
         }
         assert!(
-            self.held.back().is_none_or(|(newest, _)| *newest <= write),
+            self.deferred.back().is_none_or(|(newest, _)| *newest <= write),
             "a message waits for {write:?}, behind one that waits for a later write"
         );
-        self.held.push_back((write, message));
+        self.deferred.push_back((write, message));
     }
 
     /// Sends the messages that waited for writes up to `durable`.
     pub(crate) fn release(&mut self, durable: WriteTicket) {
-        while self.held.front().is_some_and(|(write, _)| *write <= durable) {
-            let (_, message) = self.held.pop_front().expect("the loop has checked the front");
+        while self.deferred.front().is_some_and(|(write, _)| *write <= durable) {
+            let (_, message) = self.deferred.pop_front().expect("the loop has checked the front");
             self.push(Effect::Send(message));
         }
     }
 
     /// Removes waiting acknowledgements of entries after `last`, because these entries were
     /// replaced. They were meant for a leader of an older term.
-    pub(crate) fn truncated(&mut self, last: Index) {
-        self.held.retain(|(_, message)| match message.body {
+    pub(crate) fn drop_acks_after(&mut self, last: Index) {
+        self.deferred.retain(|(_, message)| match message.body {
             Body::AppendAccepted { matched } => matched <= last,
             _ => true,
         });
     }
 
     /// Removes the vote requests of the previous campaign, because a new one starts.
-    pub(crate) fn withdraw_votes(&mut self) {
-        self.held.retain(|(_, message)| !matches!(message.body, Body::Vote { .. }));
+    pub(crate) fn drop_vote_requests(&mut self) {
+        self.deferred.retain(|(_, message)| !matches!(message.body, Body::Vote { .. }));
     }
 }

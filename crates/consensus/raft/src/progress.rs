@@ -19,9 +19,9 @@ const FIRST_WINDOW_BYTES: usize = 2 << 20;
 /// # Invariants
 ///
 /// - `matched < next`.
-/// - In [`Feeding::Replicate`], `next` is ahead of the acknowledged entries by those in `inflight`.
+/// - In [`ReplicationState::Replicate`], `next` is ahead of the acknowledged entries by those in `inflight`.
 ///   In the other states `inflight` is empty.
-/// - In [`Feeding::Installing`], `next` follows the position at which the snapshot was taken.
+/// - In [`ReplicationState::Installing`], `next` follows the position at which the snapshot was taken.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     /// The index up to which the peer's log is known to match durably.
@@ -29,31 +29,31 @@ pub(crate) struct Progress {
     /// The index of the next entry to send.
     pub(crate) next: Index,
     /// What the leader may send.
-    pub(crate) feeding: Feeding,
+    pub(crate) mode: ReplicationState,
     /// The messages that were sent and not acknowledged.
-    pub(crate) inflight: Inflight,
+    pub(crate) inflight: Inflights,
     /// Whether the leader has received a message from the peer since the last quorum check.
     pub(crate) active: bool,
     /// The commit index that the peer knows, unless a message was lost.
-    pub(crate) commit_told: Index,
+    pub(crate) commit_sent: Index,
     /// Whether to send a message even if there is nothing new, because the peer may have missed
     /// one.
-    pub(crate) nudged: bool,
+    pub(crate) force_send: bool,
     /// Whether a round of reads has repeated a probe since the heartbeat timer last expired.
     pub(crate) probed_by_read: bool,
     /// Whether a round of reads has caused an empty message since that timer last expired.
-    pub(crate) nudged_by_read: bool,
+    pub(crate) forced_by_read: bool,
     /// The first index of a read of the log whose entries are for this peer.
-    pub(crate) reading: Option<Index>,
+    pub(crate) log_read: Option<Index>,
     /// The newest round of reads that the peer has confirmed.
-    pub(crate) round: u64,
+    pub(crate) read_round: u64,
     /// The heartbeats that pass before the last probe may be repeated.
     probe_delay: usize,
 }
 
 /// What a leader may send to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Feeding {
+pub(crate) enum ReplicationState {
     /// The end of the peer's log is unknown. The leader sends one message and then waits until it
     /// receives a message from the peer.
     Probe {
@@ -82,59 +82,63 @@ impl Progress {
         Self {
             matched: Index(0),
             next: next.max(Index(1)),
-            feeding: Feeding::Probe { waiting: false },
-            inflight: Inflight::default(),
+            mode: ReplicationState::Probe { waiting: false },
+            inflight: Inflights::default(),
             active,
-            commit_told: Index(0),
-            nudged: false,
+            commit_sent: Index(0),
+            force_send: false,
             probed_by_read: false,
-            nudged_by_read: false,
-            reading: None,
-            round: 0,
+            forced_by_read: false,
+            log_read: None,
+            read_round: 0,
             probe_delay: 0,
         }
     }
 
     /// Handles an acknowledgement up to `matched`. Returns whether it covers new entries.
-    pub(crate) fn accepted(&mut self, matched: Index, log_head: Index) -> bool {
-        let news = matched > self.matched;
+    pub(crate) fn handle_accepted(&mut self, matched: Index, log_head: Index) -> bool {
+        let has_advanced = matched > self.matched;
         self.matched = self.matched.max(matched);
         self.next = self.next.max(matched.next());
-        match self.feeding {
+        match self.mode {
             // An index below `matched` answers an older message and says nothing about the probe.
-            Feeding::Probe { .. } if matched >= self.matched => self.replicate(),
+            ReplicationState::Probe { .. } if matched >= self.matched => self.become_replicate(),
             // The peer's log now reaches the leader's log, with or without the snapshot, so entries
             // are enough from here on.
-            Feeding::Snapshot(_) if news && self.matched >= log_head => self.replicate(),
-            Feeding::Installing { at, .. } if matched >= log_head.min(at.index) => self.replicate(),
-            Feeding::Replicate => self.inflight.free(matched),
+            ReplicationState::Snapshot(_) if has_advanced && self.matched >= log_head => {
+                self.become_replicate()
+            }
+            ReplicationState::Installing { at, .. } if matched >= log_head.min(at.index) => {
+                self.become_replicate()
+            }
+            ReplicationState::Replicate => self.inflight.free(matched),
             _ => {}
         }
-        news
+        has_advanced
     }
 
     /// Handles a rejection: the peer does not hold the entry at `refused`, and the logs may match
     /// up to `hint`. Answers to old messages are ignored.
-    pub(crate) fn rejected(&mut self, refused: Index, hint: Index) {
+    pub(crate) fn handle_rejected(&mut self, refused: Index, hint: Index) {
         // The answer is old, or the peer has lost entries. It would reject the same message again
         // at once, so the next one waits for a heartbeat.
         if refused <= self.matched {
             return;
         }
-        match self.feeding {
-            Feeding::Replicate if refused < self.next => {
+        match self.mode {
+            ReplicationState::Replicate if refused < self.next => {
                 // The peer lacks some of the entries after `matched`, so the leader continues there
                 // and needs no hint.
-                self.probe(self.matched.next());
+                self.become_probe(self.matched.next());
             }
             // A peer rejects the position of its snapshot if it restarted without the snapshot.
-            Feeding::Probe { .. } | Feeding::Installing { .. }
+            ReplicationState::Probe { .. } | ReplicationState::Installing { .. }
                 if refused == self.next.previous() =>
             {
                 // Each rejection moves `next` back even if the hint is wrong, but never to entries
                 // that are known to match.
                 let next = refused.min(hint.next()).max(self.matched.next());
-                self.probe(next);
+                self.become_probe(next);
             }
             _ => {}
         }
@@ -142,59 +146,61 @@ impl Progress {
 
     /// Handles an answer to a heartbeat. A peer that did not answer an earlier message can be sent
     /// another one. `round` is the round of reads that the answer confirms.
-    pub(crate) fn answered_heartbeat(&mut self, last: Index, round: Option<u64>) {
-        match &mut self.feeding {
+    pub(crate) fn handle_heartbeat_response(&mut self, last: Index, round: Option<u64>) {
+        match &mut self.mode {
             // A peer whose disk stalls answers every round of reads, but no probe. A probe can be a
             // full message of entries, so reads repeat it only once in a heartbeat interval.
-            Feeding::Probe { waiting } if *waiting && round.is_some() => {
+            ReplicationState::Probe { waiting } if *waiting && round.is_some() => {
                 *waiting = core::mem::replace(&mut self.probed_by_read, true);
             }
-            Feeding::Probe { waiting } | Feeding::Installing { waiting, .. } => *waiting = false,
-            Feeding::Replicate | Feeding::Snapshot(_) => {}
+            ReplicationState::Probe { waiting } | ReplicationState::Installing { waiting, .. } => {
+                *waiting = false
+            }
+            ReplicationState::Replicate | ReplicationState::Snapshot(_) => {}
         }
-        if self.feeding == (Feeding::Probe { waiting: false }) && self.probe_delay > 0 {
-            self.feeding = Feeding::Probe { waiting: true };
+        if self.mode == (ReplicationState::Probe { waiting: false }) && self.probe_delay > 0 {
+            self.mode = ReplicationState::Probe { waiting: true };
             self.probe_delay -= 1;
         }
         // While clients write, some entries are unacknowledged in nearly every round of reads. One
         // empty message in a heartbeat interval is enough to find out whether they were lost.
         let is_behind = self.matched < last;
-        let is_repeated =
-            is_behind && round.is_some() && core::mem::replace(&mut self.nudged_by_read, true);
-        if !is_repeated {
-            self.nudged = is_behind;
+        let is_throttled =
+            is_behind && round.is_some() && core::mem::replace(&mut self.forced_by_read, true);
+        if !is_throttled {
+            self.force_send = is_behind;
         }
-        self.nudged |= matches!(self.feeding, Feeding::Probe { .. });
+        self.force_send |= matches!(self.mode, ReplicationState::Probe { .. });
     }
 
     /// Handles a lost message. The leader must find the end of the peer's log again.
-    pub(crate) fn lost_message(&mut self) {
+    pub(crate) fn handle_unreachable(&mut self) {
         self.probe_delay = 0;
-        if self.feeding == Feeding::Replicate {
-            self.probe(self.matched.next());
+        if self.mode == ReplicationState::Replicate {
+            self.become_probe(self.matched.next());
         }
     }
 
     /// Handles the end of a snapshot's transfer. In both cases the leader waits for a message from
     /// the peer before it sends anything.
     pub(crate) fn snapshot_ended(&mut self, arrived: bool) {
-        let Feeding::Snapshot(taken_at) = self.feeding else { return };
+        let ReplicationState::Snapshot(taken_at) = self.mode else { return };
         let arrived_at = taken_at.filter(|at| arrived && at.index > self.matched);
-        self.probe(arrived_at.map_or(self.matched, |at| at.index).next());
-        self.feeding = match arrived_at {
-            Some(at) => Feeding::Installing { at, waiting: true },
-            None => Feeding::Probe { waiting: true },
+        self.become_probe(arrived_at.map_or(self.matched, |at| at.index).next());
+        self.mode = match arrived_at {
+            Some(at) => ReplicationState::Installing { at, waiting: true },
+            None => ReplicationState::Probe { waiting: true },
         };
     }
 
     /// The log does not contain the entries that the peer needs, so the peer needs a snapshot.
     pub(crate) fn need_snapshot(&mut self) {
-        self.stop();
-        self.feeding = Feeding::Snapshot(None);
+        self.reset();
+        self.mode = ReplicationState::Snapshot(None);
     }
 
     /// Records that a message with `entries` entries and the commit index was sent.
-    pub(crate) fn sent(&mut self, entries: usize, bytes: usize, commit: Index) {
+    pub(crate) fn record_sent(&mut self, entries: usize, bytes: usize, commit: Index) {
         debug_assert!(
             self.matched < self.next,
             "matched is {}, next is {}",
@@ -202,72 +208,76 @@ impl Progress {
             self.next
         );
         let last = Index(self.next.0 + entries as u64 - 1);
-        match &mut self.feeding {
-            Feeding::Probe { waiting } | Feeding::Installing { waiting, .. } => {
+        match &mut self.mode {
+            ReplicationState::Probe { waiting } | ReplicationState::Installing { waiting, .. } => {
                 (*waiting, self.probe_delay) = (true, bytes / PROBE_BYTES_PER_HEARTBEAT);
             }
-            Feeding::Replicate if entries > 0 => {
+            ReplicationState::Replicate if entries > 0 => {
                 self.next = last.next();
                 self.inflight.add(last, bytes);
             }
-            Feeding::Replicate => {}
-            Feeding::Snapshot(_) => unreachable!("no entries are sent while a snapshot is sent"),
+            ReplicationState::Replicate => {}
+            ReplicationState::Snapshot(_) => {
+                unreachable!("no entries are sent while a snapshot is sent")
+            }
         }
         // A follower commits no entry after the last one of the message.
-        self.commit_told = self.commit_told.max(commit.min(last));
+        self.commit_sent = self.commit_sent.max(commit.min(last));
         debug_assert!(
-            self.feeding == Feeding::Replicate || self.inflight.messages.is_empty(),
+            self.mode == ReplicationState::Replicate || self.inflight.messages.is_empty(),
             "appends are in flight in {:?}",
-            self.feeding
+            self.mode
         );
-        self.nudged = false;
+        self.force_send = false;
     }
 
     /// Whether an empty message would tell the peer a newer commit index.
-    pub(crate) fn wants_commit(&self, commit: Index) -> bool {
-        self.commit_told < commit.min(self.next.previous())
+    pub(crate) fn needs_commit_update(&self, commit: Index) -> bool {
+        self.commit_sent < commit.min(self.next.previous())
     }
 
     /// The state for [`Status`](consensus::Status).
     pub(crate) fn state(&self) -> PeerState {
-        match self.feeding {
-            Feeding::Probe { .. } => PeerState::Probe,
-            Feeding::Replicate => PeerState::Replicate,
-            Feeding::Snapshot(_) | Feeding::Installing { .. } => PeerState::Snapshot,
+        match self.mode {
+            ReplicationState::Probe { .. } => PeerState::Probe,
+            ReplicationState::Replicate => PeerState::Replicate,
+            ReplicationState::Snapshot(_) | ReplicationState::Installing { .. } => {
+                PeerState::Snapshot
+            }
         }
     }
 
-    fn replicate(&mut self) {
-        self.stop();
+    fn become_replicate(&mut self) {
+        self.reset();
         self.next = self.matched.next();
-        self.feeding = Feeding::Replicate;
+        self.mode = ReplicationState::Replicate;
     }
 
-    fn probe(&mut self, next: Index) {
-        self.stop();
+    fn become_probe(&mut self, next: Index) {
+        self.reset();
         self.next = next;
         // The peer may lack the entries from `next` on, so it cannot know that they are committed.
-        self.commit_told = self.commit_told.min(next.previous());
-        self.feeding = Feeding::Probe { waiting: false };
+        self.commit_sent = self.commit_sent.min(next.previous());
+        self.mode = ReplicationState::Probe { waiting: false };
     }
 
-    fn stop(&mut self) {
-        self.inflight = Inflight::default();
-        self.reading = None;
+    fn reset(&mut self) {
+        self.inflight = Inflights::default();
+        self.log_read = None;
         self.probe_delay = 0;
     }
 }
 
 /// The messages with entries that the peer has not acknowledged.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Inflight {
+pub(crate) struct Inflights {
     /// The last index and the bytes of each message.
     messages: VecDeque<(Index, usize)>,
     bytes: usize,
     acknowledged_bytes: usize,
 }
 
-impl Inflight {
+impl Inflights {
     /// Whether to send no more entries for now. One message is always allowed.
     pub(crate) fn is_full(&self, limits: &Limits) -> bool {
         let window_bytes = FIRST_WINDOW_BYTES + self.acknowledged_bytes / 4;
@@ -299,16 +309,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_probe_is_repeated_later_unless_it_is_known_to_be_lost() {
+    fn a_large_probe_is_retried_late_unless_it_is_known_to_be_lost() {
         for (is_lost, expected) in [(false, 17), (true, 1)] {
             let mut peer = Progress::new(Index(2), true);
-            peer.sent(1, 1 << 20, Index(1));
+            peer.record_sent(1, 1 << 20, Index(1));
             if is_lost {
-                peer.lost_message();
+                peer.handle_unreachable();
             }
             let heartbeats = (1..100).find(|_| {
-                peer.answered_heartbeat(Index(2), None);
-                peer.feeding == Feeding::Probe { waiting: false }
+                peer.handle_heartbeat_response(Index(2), None);
+                peer.mode == ReplicationState::Probe { waiting: false }
             });
             assert_eq!(heartbeats, Some(expected));
         }
@@ -326,9 +336,9 @@ mod tests {
         };
         let mut peer = Progress::new(Index(2), true);
         let messages: [usize; 9] = core::array::from_fn(|_| {
-            peer.accepted(peer.next.previous(), Index(0));
+            peer.handle_accepted(peer.next.previous(), Index(0));
             while !peer.inflight.is_full(&limits) {
-                peer.sent(1, limits.message_bytes_max, Index(1));
+                peer.record_sent(1, limits.message_bytes_max, Index(1));
             }
             peer.inflight.messages.len()
         });
@@ -336,14 +346,14 @@ mod tests {
     }
 
     #[test]
-    fn rounds_of_reads_cause_one_empty_message_and_other_heartbeats_one_each() {
+    fn read_rounds_share_one_empty_append_but_other_heartbeats_do_not() {
         let mut peer = Progress::new(Index(2), true);
-        peer.accepted(Index(1), Index(0));
-        peer.sent(1, 100, Index(1));
-        let nudged = [Some(1), Some(2), None].map(|round| {
-            peer.answered_heartbeat(Index(2), round);
-            core::mem::take(&mut peer.nudged)
+        peer.handle_accepted(Index(1), Index(0));
+        peer.record_sent(1, 100, Index(1));
+        let is_sent = [Some(1), Some(2), None].map(|round| {
+            peer.handle_heartbeat_response(Index(2), round);
+            core::mem::take(&mut peer.force_send)
         });
-        assert_eq!(nudged, [true, false, true]);
+        assert_eq!(is_sent, [true, false, true]);
     }
 }

@@ -7,31 +7,31 @@ use units::{ConfState, NodeId};
 
 /// The state of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum VoteResult {
     Lost,
-    Open,
+    Pending,
     Won,
 }
 
-/// The largest number that a quorum has reached. `of` returns the number that a voter has reached.
-pub(crate) fn reached(conf: &ConfState, of: impl Fn(NodeId) -> u64) -> u64 {
-    majority_reached(&conf.voters, &of).min(majority_reached(&conf.voters_outgoing, &of))
+/// The largest number that a quorum has reached. `value_of` returns the number that a voter has reached.
+pub(crate) fn quorum_value(conf: &ConfState, value_of: impl Fn(NodeId) -> u64) -> u64 {
+    majority_value(&conf.voters, &value_of).min(majority_value(&conf.voters_outgoing, &value_of))
 }
 
-/// Whether the voters for which `of` returns true are a quorum.
-pub(crate) fn holds(conf: &ConfState, of: impl Fn(NodeId) -> bool) -> bool {
-    reached(conf, |voter| u64::from(of(voter))) > 0
+/// Whether the voters for which `predicate` returns true are a quorum.
+pub(crate) fn is_quorum(conf: &ConfState, predicate: impl Fn(NodeId) -> bool) -> bool {
+    quorum_value(conf, |voter| u64::from(predicate(voter))) > 0
 }
 
 /// What the votes decide.
-pub(crate) fn outcome(conf: &ConfState, votes: &BTreeMap<NodeId, bool>) -> Outcome {
-    if holds(conf, |voter| votes.get(&voter) == Some(&true)) {
-        Outcome::Won
-    } else if !holds(conf, |voter| votes.get(&voter) != Some(&false)) {
+pub(crate) fn vote_result(conf: &ConfState, votes: &BTreeMap<NodeId, bool>) -> VoteResult {
+    if is_quorum(conf, |voter| votes.get(&voter) == Some(&true)) {
+        VoteResult::Won
+    } else if !is_quorum(conf, |voter| votes.get(&voter) != Some(&false)) {
         // Even if all missing votes were granted, there would be no quorum.
-        Outcome::Lost
+        VoteResult::Lost
     } else {
-        Outcome::Open
+        VoteResult::Pending
     }
 }
 
@@ -48,21 +48,21 @@ pub(crate) fn is_voter(conf: &ConfState, node: NodeId) -> bool {
 }
 
 /// The largest number that a majority has reached. An empty half does not restrict the result.
-fn majority_reached(voters: &[NodeId], of: impl Fn(NodeId) -> u64) -> u64 {
+fn majority_value(voters: &[NodeId], value_of: impl Fn(NodeId) -> u64) -> u64 {
     match voters {
         [] => u64::MAX,
-        [only] => of(*only),
+        [only] => value_of(*only),
         // The median of the usual cluster needs no allocation.
         &[first, second, third] => {
-            let (first, second) = (of(first), of(second));
-            of(third).clamp(first.min(second), first.max(second))
+            let (first, second) = (value_of(first), value_of(second));
+            value_of(third).clamp(first.min(second), first.max(second))
         }
         _ => {
-            let mut reached: Vec<u64> = voters.iter().map(|voter| of(*voter)).collect();
-            reached.sort_unstable();
+            let mut values: Vec<u64> = voters.iter().map(|voter| value_of(*voter)).collect();
+            values.sort_unstable();
             // More than half of the voters have reached this number or a higher one: 3 of 4, or 3
             // of 5.
-            reached[(voters.len() - 1) / 2]
+            values[(voters.len() - 1) / 2]
         }
     }
 }

@@ -13,10 +13,10 @@ use units::{ConfState, Entry, EntryKind, HardState, Index, NodeId, Position, Ter
 
 use crate::leading::RoleState;
 use crate::membership;
-use crate::outbox::Outbox;
+use crate::outbox::EffectOutbox;
 use crate::quorum;
-use crate::reads::PendingRead;
-use crate::replication::LogReads;
+use crate::reads::ReadIndexRequest;
+use crate::replication::PendingReplicationIo;
 
 /// Entries that nothing waits for stay in memory up to this size, so that a new leader can send the
 /// latest ones without reading its log.
@@ -44,16 +44,16 @@ pub struct Raft {
     pub(crate) unapplied: Unapplied,
     pub(crate) log: Log,
     pub(crate) writes: Writes,
-    pub(crate) outbox: Outbox,
+    pub(crate) outbox: EffectOutbox,
     pub(crate) applying: ApplyProgress,
     /// The snapshot that is being installed.
     pub(crate) installing: Option<Marker>,
-    pub(crate) asked: LogReads,
+    pub(crate) pending_io: PendingReplicationIo,
     pub(crate) timer: ElectionTimer,
     /// The last acknowledgement to the leader of a term, sent or waiting for its write.
-    pub(crate) accepted: Position,
+    pub(crate) last_ack: Position,
     /// The leadership that the last [`Effect::Changed`] reported.
-    told: Leadership,
+    reported: Leadership,
 }
 
 /// When to campaign, and until when to ignore other candidates.
@@ -62,8 +62,8 @@ pub(crate) struct ElectionTimer {
     random: Random,
     /// The election timeout. It is drawn anew from one to two configured timeouts whenever the role
     /// changes, so that split votes are rare (§3.4).
-    span: Duration,
-    pub(crate) at: Time,
+    timeout: Duration,
+    pub(crate) deadline: Time,
     /// Candidates are ignored until then (§4.2.3): an election timeout after the leader's last
     /// message.
     pub(crate) ignore_candidates_until: Time,
@@ -95,31 +95,36 @@ impl Raft {
             unapplied: Unapplied::new(last.index),
             log: Log::new(head, start.runs, last),
             writes: Writes::new(start.hard_state, last.index),
-            outbox: Outbox::new(config.id),
+            outbox: EffectOutbox::new(config.id),
             applying: ApplyProgress::new(start.applied),
             installing: None,
-            asked: LogReads::default(),
-            accepted: Position::default(),
-            timer: ElectionTimer { random, span: Duration::ZERO, at: now, ignore_candidates_until },
-            told: Leadership { term: state.term, leader: None, role: Role::Follower },
+            pending_io: PendingReplicationIo::default(),
+            last_ack: Position::default(),
+            timer: ElectionTimer {
+                random,
+                timeout: Duration::ZERO,
+                deadline: now,
+                ignore_candidates_until,
+            },
+            reported: Leadership { term: state.term, leader: None, role: Role::Follower },
             config,
         };
-        raft.draw_election_timeout();
+        raft.randomize_election_timeout();
         raft.campaign_if_alone();
         raft
     }
 
-    pub(crate) fn advance(&mut self, now: Time) {
+    pub(crate) fn advance_clock(&mut self, now: Time) {
         self.now = self.now.max(now);
     }
 
-    pub(crate) fn draw_election_timeout(&mut self) {
-        self.timer.span = self.timer.random.one_to_two(self.config.election_timeout);
-        self.wait_for_election();
+    pub(crate) fn randomize_election_timeout(&mut self) {
+        self.timer.timeout = self.timer.random.one_to_two(self.config.election_timeout);
+        self.reset_election_timer();
     }
 
-    pub(crate) fn wait_for_election(&mut self) {
-        self.timer.at = self.now + self.timer.span;
+    pub(crate) fn reset_election_timer(&mut self) {
+        self.timer.deadline = self.now + self.timer.timeout;
     }
 
     /// Appends an entry to the log in memory. The next effects write it to disk.
@@ -138,7 +143,7 @@ impl Raft {
         self.log.truncate(last);
         self.writes.truncated(last);
         self.unapplied.truncated(last);
-        self.outbox.truncated(last);
+        self.outbox.drop_acks_after(last);
     }
 
     /// The write after which this member's current state is durable; `None` if it already is.
@@ -154,14 +159,14 @@ impl Raft {
             return;
         }
         if let RoleState::Leader(leading) = &mut self.role {
-            leading.committed(&self.log, self.state.commit.next(), index);
+            leading.release_committed(&self.log, self.state.commit.next(), index);
         }
         self.state.commit = index;
     }
 
     /// Writes what has changed. A committed configuration change makes the write urgent, because
     /// members act on the change only after its commit index is durable.
-    pub(crate) fn give_to_log(&mut self) {
+    pub(crate) fn write_log(&mut self) {
         let change = self.unapplied.first_after(self.writes.commit());
         let urgent = change.is_some_and(|change| change <= self.state.commit);
         if let Some(effect) = self.writes.write(&self.state, &self.log, urgent) {
@@ -171,20 +176,20 @@ impl Raft {
 
     /// Creates the effects of all changes since the last call. It runs when the previous effects
     /// were taken, so all calls since then share one write and one message for each peer.
-    fn gather(&mut self) {
+    fn collect_effects(&mut self) {
         let leadership = self.leadership();
-        if leadership != self.told {
-            self.told = leadership;
+        if leadership != self.reported {
+            self.reported = leadership;
             self.outbox.push(Effect::Changed(leadership));
         }
         // Messages come before the write, so that the network and the disk work at the same time
         // (§10.2.1).
-        self.feed_peers();
-        self.give_to_log();
+        self.replicate();
+        self.write_log();
         if self.installing.is_none() {
-            let ready = self.ready();
+            let limit = self.apply_limit();
             let bytes_max = self.config.limits.apply_bytes_max;
-            while let Some(effect) = self.applying.next(ready, &self.log, bytes_max) {
+            while let Some(effect) = self.applying.next(limit, &self.log, bytes_max) {
                 self.outbox.push(effect);
             }
         }
@@ -197,10 +202,10 @@ impl Raft {
         let bytes_max = self.config.limits.cached_bytes_max;
         if self.log.cached_bytes() > bytes_max.min(SPARE_CACHED_BYTES) {
             // Entries leave the memory only after they are committed and durable.
-            let kept_elsewhere = self.state.commit.min(self.writes.persisted());
-            self.log.evict(kept_elsewhere, bytes_max);
+            let evictable = self.state.commit.min(self.writes.persisted());
+            self.log.evict(evictable, bytes_max);
             // An eighth more is freed, so that most calls have nothing to do.
-            self.log.evict(kept_elsewhere.min(self.delivered()), SPARE_CACHED_BYTES / 8 * 7);
+            self.log.evict(evictable.min(self.delivered()), SPARE_CACHED_BYTES / 8 * 7);
         }
     }
 
@@ -212,8 +217,8 @@ impl Raft {
     }
 
     /// The index up to which the state machine may apply: committed and durable on this member.
-    fn ready(&self) -> Index {
-        self.settled_commit().min(self.writes.persisted())
+    fn apply_limit(&self) -> Index {
+        self.safe_commit().min(self.writes.persisted())
     }
 
     /// The commit index up to which this member may act and inform its peers. It ends before the
@@ -221,7 +226,7 @@ impl Raft {
     ///
     /// Without this limit, a member could act on the change and then forget in a crash that it is
     /// committed. It would then need votes from members that have left because of this change.
-    pub(crate) fn settled_commit(&self) -> Index {
+    pub(crate) fn safe_commit(&self) -> Index {
         let commit = self.state.commit;
         match self.unapplied.first_after(self.writes.commit()) {
             Some(change) => commit.min(change.previous()),
@@ -231,7 +236,7 @@ impl Raft {
 
     /// Handles the newer term of a message. The message usually ends this member's term (§3.3).
     /// Returns whether to process the message further.
-    fn meet_newer_term(&mut self, from: NodeId, term: Term, body: &Body) -> bool {
+    fn handle_newer_term(&mut self, from: NodeId, term: Term, body: &Body) -> bool {
         match body {
             // A member with a live leader ignores candidates and does not adopt their term
             // (§4.2.3), unless the leader requested the campaign.
@@ -254,44 +259,46 @@ impl Raft {
     ///
     /// etcd omits some of these answers. A member can then stay behind for ever, if the candidates
     /// do not know it or if it campaigns as often as they do.
-    fn meet_older_term(&mut self, from: NodeId, body: &Body) {
-        let answer = match body {
+    fn handle_older_term(&mut self, from: NodeId, body: &Body) {
+        let response = match body {
             Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } => {
                 // Only the term of this answer matters. Index 0 claims nothing about this member's
                 // log.
                 Body::AppendAccepted { matched: Index(0) }
             }
             Body::PreVote { .. } => {
-                Body::PreVoteAnswer { granted: false, committed: self.known_committed() }
+                Body::PreVoteAnswer { granted: false, committed: self.committed_position() }
             }
             Body::Vote { .. } => {
-                Body::VoteAnswer { granted: false, committed: self.known_committed() }
+                Body::VoteAnswer { granted: false, committed: self.committed_position() }
             }
             _ => return,
         };
-        self.outbox.send(from, Some(self.state.term), answer);
+        self.outbox.send(from, Some(self.state.term), response);
     }
 
     /// Processes a message of the current term, or one whose term does not matter.
-    fn take(&mut self, from: NodeId, term: Term, body: Body) {
+    fn dispatch(&mut self, from: NodeId, term: Term, body: Body) {
         match body {
             Body::Append { previous, entries, commit } => {
                 self.receive_entries(from, previous, entries, commit);
             }
-            Body::AppendAccepted { matched } => self.peer_accepted(from, matched),
-            Body::AppendRejected { refused, hint } => self.peer_rejected(from, refused, hint),
+            Body::AppendAccepted { matched } => self.receive_append_accepted(from, matched),
+            Body::AppendRejected { refused, hint } => {
+                self.receive_append_rejected(from, refused, hint)
+            }
             Body::Heartbeat { commit, context } => self.receive_heartbeat(from, commit, context),
-            Body::HeartbeatAnswer { context } => self.peer_answered_heartbeat(from, &context),
+            Body::HeartbeatAnswer { context } => self.receive_heartbeat_response(from, &context),
             Body::PreVote { last, committed, .. } => {
                 self.learn_committed(committed);
                 self.receive_pre_vote(from, term, last);
             }
             Body::PreVoteAnswer { granted, committed } => {
                 self.learn_committed(committed);
-                self.receive_pre_vote_answer(from, term, granted);
+                self.receive_pre_vote_response(from, term, granted);
             }
             Body::Propose { entries } => self.receive_proposals(from, entries),
-            Body::ReadIndex { ticket } => self.receive_question(from, ticket),
+            Body::ReadIndex { ticket } => self.receive_read_index(from, ticket),
             Body::ReadIndexAnswer { ticket, index } => {
                 self.outbox.push(Effect::ReadReady { ticket, index });
             }
@@ -304,62 +311,62 @@ impl Raft {
             }
             Body::VoteAnswer { granted, committed } => {
                 self.learn_committed(committed);
-                self.receive_vote_answer(from, granted);
+                self.receive_vote_response(from, granted);
             }
         }
     }
 
-    fn receive_question(&mut self, from: NodeId, ticket: ReadTicket) {
+    fn receive_read_index(&mut self, from: NodeId, ticket: ReadTicket) {
         // The contract allows a forwarded request to be lost, so a member that does not lead drops
         // it.
         if self.role.is_leader() {
-            self.ask(PendingRead { ticket, peer: Some(from) });
+            self.handle_read_index(ReadIndexRequest { ticket, peer: Some(from) });
         }
     }
 }
 
 impl Consensus for Raft {
     fn step(&mut self, now: Time, message: Message) {
-        self.advance(now);
+        self.advance_clock(now);
         if !is_plausible(&message, self.config.id) {
             return;
         }
         let Message { from, term, body, .. } = message;
         // Forwarded requests contain no term. A term in one of them is ignored.
-        let carries_none = matches!(body, Body::Propose { .. } | Body::ReadIndex { .. });
+        let has_no_term = matches!(body, Body::Propose { .. } | Body::ReadIndex { .. });
         let term = match term {
-            _ if carries_none => self.state.term,
+            _ if has_no_term => self.state.term,
             Some(term) => term,
             None => return,
         };
         if term < self.state.term {
-            self.meet_older_term(from, &body);
-        } else if term == self.state.term || self.meet_newer_term(from, term, &body) {
-            self.take(from, term, body);
+            self.handle_older_term(from, &body);
+        } else if term == self.state.term || self.handle_newer_term(from, term, &body) {
+            self.dispatch(from, term, body);
         }
     }
 
     fn propose(&mut self, now: Time, commands: Vec<Bytes>) -> Result<(), Refused> {
-        self.advance(now);
+        self.advance_clock(now);
         let entries = commands.into_iter().map(|data| (EntryKind::Normal, data)).collect();
         self.propose_entries(entries)
     }
 
     fn propose_change(&mut self, now: Time, kind: EntryKind, data: Bytes) -> Result<(), Refused> {
-        self.advance(now);
+        self.advance_clock(now);
         self.propose_entries(Vec::from([(kind, data)]))
     }
 
     fn apply_change(&mut self, now: Time, change: &Change) -> ConfState {
-        self.advance(now);
-        self.reconfigure(membership::changed(&self.conf, change));
+        self.advance_clock(now);
+        self.reconfigure(membership::apply_change(&self.conf, change));
         self.conf.clone()
     }
 
     fn read_index(&mut self, now: Time, ticket: ReadTicket) -> Result<(), Refused> {
-        self.advance(now);
+        self.advance_clock(now);
         if self.role.is_leader() {
-            self.ask(PendingRead { ticket, peer: None });
+            self.handle_read_index(ReadIndexRequest { ticket, peer: None });
             return Ok(());
         }
         let leader = self.leader.ok_or(Refused::NoLeader)?;
@@ -368,12 +375,12 @@ impl Consensus for Raft {
     }
 
     fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), Refused> {
-        self.advance(now);
-        self.hand_over(to)
+        self.advance_clock(now);
+        self.transfer_leadership(to)
     }
 
     fn persisted(&mut self, now: Time, ticket: WriteTicket) {
-        self.advance(now);
+        self.advance_clock(now);
         self.writes.done(ticket);
         self.outbox.release(self.writes.durable());
         self.count_own_vote();
@@ -381,17 +388,17 @@ impl Consensus for Raft {
     }
 
     fn entries_read(&mut self, now: Time, first: Index, entries: Vec<Entry>) {
-        self.advance(now);
+        self.advance_clock(now);
         // The log may have changed while the entries were read.
-        let genuine = self.log.genuine(first, &entries);
-        if let Some(effect) = self.applying.read(first, genuine) {
+        let current = self.log.genuine(first, &entries);
+        if let Some(effect) = self.applying.read(first, current) {
             self.outbox.push(effect);
         }
-        self.feed_read(first, &entries);
+        self.send_read_entries(first, &entries);
     }
 
     fn applied(&mut self, now: Time, index: Index) {
-        self.advance(now);
+        self.advance_clock(now);
         self.applying.done(index);
         self.unapplied.applied(self.applying.applied());
         self.leave_joint();
@@ -411,45 +418,45 @@ impl Consensus for Raft {
     }
 
     fn snapshot_ended(&mut self, now: Time, to: NodeId, arrived: bool) {
-        self.advance(now);
-        self.asked.snapshots.remove(&to);
+        self.advance_clock(now);
+        self.pending_io.snapshots.remove(&to);
         if let Some(peer) = self.peer_mut(to) {
             peer.snapshot_ended(arrived);
         }
     }
 
     fn snapshot_installed(&mut self, now: Time, marker: &Marker) {
-        self.advance(now);
-        self.go_on_after_snapshot(marker);
+        self.advance_clock(now);
+        self.finish_snapshot_install(marker);
     }
 
     fn unreachable(&mut self, peer: NodeId) {
         if let Some(peer) = self.peer_mut(peer) {
-            peer.lost_message();
+            peer.handle_unreachable();
         }
     }
 
     fn hasten_election(&mut self, now: Time, by: Duration) {
-        self.advance(now);
+        self.advance_clock(now);
         if self.leader.is_none() {
             // The timeout is drawn from one to two configured ones, so it is shortened in
             // proportion.
             let timeout = self.config.election_timeout.as_nanos();
-            let sooner = by.as_nanos() * self.timer.span.as_nanos() / timeout;
+            let sooner = by.as_nanos() * self.timer.timeout.as_nanos() / timeout;
             let sooner = u64::try_from(sooner).map_or(Duration::MAX, Duration::from_nanos);
-            self.timer.at = self.now.max(self.timer.at - sooner);
+            self.timer.deadline = self.now.max(self.timer.deadline - sooner);
         }
     }
 
     fn deadline(&self) -> Option<Time> {
         match &self.role {
             RoleState::Leader(leading) => leading.deadline(self.config.check_quorum),
-            _ => quorum::is_voter(&self.conf, self.config.id).then_some(self.timer.at),
+            _ => quorum::is_voter(&self.conf, self.config.id).then_some(self.timer.deadline),
         }
     }
 
     fn handle_timeout(&mut self, now: Time) {
-        self.advance(now);
+        self.advance_clock(now);
         if self.role.is_leader() {
             self.handle_leader_timeout();
         } else if self.deadline().is_some_and(|at| at <= self.now) {
@@ -459,7 +466,7 @@ impl Consensus for Raft {
 
     fn poll(&mut self) -> Option<Effect> {
         if self.outbox.is_empty() {
-            self.gather();
+            self.collect_effects();
         }
         self.outbox.pop()
     }
@@ -503,12 +510,12 @@ impl Consensus for Raft {
     }
 
     fn forget_leader(&mut self, now: Time) -> bool {
-        self.advance(now);
+        self.advance_clock(now);
         self.stop_following()
     }
 
     fn campaign_early(&mut self, now: Time) {
-        self.advance(now);
+        self.advance_clock(now);
         self.campaign_before_timeout();
     }
 }

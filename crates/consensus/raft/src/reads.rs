@@ -27,7 +27,7 @@ use consensus::{Body, Effect, ReadTicket};
 use units::{Index, NodeId, Time, planted};
 
 use crate::leading::RoleState;
-use crate::outbox::Outbox;
+use crate::outbox::EffectOutbox;
 use crate::quorum;
 use crate::raft::Raft;
 
@@ -37,7 +37,7 @@ const WAITING_MAX: usize = 65_536;
 
 /// A read request. `peer` is the member that forwarded it, or `None` if it came from this node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PendingRead {
+pub(crate) struct ReadIndexRequest {
     pub(crate) ticket: ReadTicket,
     pub(crate) peer: Option<NodeId>,
 }
@@ -49,48 +49,49 @@ pub(crate) struct PendingRead {
 /// - Rounds and indexes in `waiting` ascend. No round there is above `round + 1`.
 /// - `early` is empty once an entry of the term is committed.
 #[derive(Clone, Debug)]
-pub(crate) struct Reads {
+pub(crate) struct ReadIndexQueue {
     /// Requests received before an entry of the term was committed. Until then the leader does not
     /// know the commit index (§6.4, step 1).
-    early: Vec<PendingRead>,
+    early: Vec<ReadIndexRequest>,
     /// Each request with the round that confirms it and the commit index at its arrival.
-    waiting: VecDeque<(u64, Index, PendingRead)>,
+    waiting: VecDeque<(u64, Index, ReadIndexRequest)>,
     /// The newest round that was sent.
     round: u64,
-    lease: Option<Lease>,
+    lease: Option<LeaderLease>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Lease {
+struct LeaderLease {
     /// When each unconfirmed round was sent.
-    begun: VecDeque<(u64, Time)>,
+    rounds_sent: VecDeque<(u64, Time)>,
     until: Time,
-    void: bool,
+    is_revoked: bool,
 }
 
-impl Reads {
+impl ReadIndexQueue {
     /// No request waits.
     pub(crate) fn new(by_lease: bool) -> Self {
-        let lease = by_lease.then(Lease::default);
+        let lease = by_lease.then(LeaderLease::default);
         Self { early: Vec::new(), waiting: VecDeque::new(), round: 0, lease }
     }
 
     /// Whether a request waits for a round that was not sent yet.
-    pub(crate) fn wants_round(&self) -> bool {
+    pub(crate) fn needs_round(&self) -> bool {
         self.waiting.back().is_some_and(|(round, ..)| *round > self.round)
     }
 
     /// The context of the next heartbeats: the number of the newest round. Starts a new round if a
     /// request waits for it. With a lease, every heartbeat starts a round.
-    pub(crate) fn begin_round(&mut self, now: Time, span: Duration) -> Bytes {
-        if self.wants_round() || self.lease.is_some() {
+    pub(crate) fn begin_round(&mut self, now: Time, lease_duration: Duration) -> Bytes {
+        if self.needs_round() || self.lease.is_some() {
             self.round += 1;
         }
         if let Some(lease) = &mut self.lease {
-            lease.begun.push_back((self.round, now));
+            lease.rounds_sent.push_back((self.round, now));
             // If such an old round were confirmed, its lease would already be over.
-            while lease.begun.front().is_some_and(|(_, at)| now.since(*at) >= span) {
-                lease.begun.pop_front();
+            while lease.rounds_sent.front().is_some_and(|(_, at)| now.since(*at) >= lease_duration)
+            {
+                lease.rounds_sent.pop_front();
             }
         }
         if self.waiting.is_empty() && self.lease.is_none() {
@@ -100,22 +101,22 @@ impl Reads {
     }
 
     /// The round in the context of an answer; `None` if no such round was sent.
-    pub(crate) fn echoed(&self, context: &[u8]) -> Option<u64> {
+    pub(crate) fn parse_round(&self, context: &[u8]) -> Option<u64> {
         let round = u64::from_le_bytes(context.try_into().ok()?);
         (round <= self.round).then_some(round)
     }
 
     /// Gives up the lease for the rest of the term, because another member was told to campaign and
     /// voters ignore the lease then.
-    pub(crate) fn forfeit_lease(&mut self) {
+    pub(crate) fn revoke_lease(&mut self) {
         if let Some(lease) = &mut self.lease {
-            lease.void = true;
+            lease.is_revoked = true;
         }
     }
 
     /// Ends the lease until it is confirmed again, because the voters changed and those that
     /// confirmed it may not be a quorum.
-    pub(crate) fn doubt_lease(&mut self) {
+    pub(crate) fn expire_lease(&mut self) {
         if let Some(lease) = &mut self.lease {
             lease.until = Time::ZERO;
         }
@@ -123,41 +124,46 @@ impl Reads {
 
     /// Reports the requests of this node as lost when the leader steps down. Requests from peers
     /// are dropped; their nodes repeat them.
-    pub(crate) fn lost(self, outbox: &mut Outbox) {
-        let waiting = self.waiting.into_iter().map(|(_, _, question)| question);
-        for question in self.early.into_iter().chain(waiting) {
-            if question.peer.is_none() {
-                outbox.push(Effect::ReadLost { ticket: question.ticket });
+    pub(crate) fn report_lost(self, outbox: &mut EffectOutbox) {
+        let waiting = self.waiting.into_iter().map(|(_, _, request)| request);
+        for request in self.early.into_iter().chain(waiting) {
+            if request.peer.is_none() {
+                outbox.push(Effect::ReadLost { ticket: request.ticket });
             }
         }
     }
 
-    fn confirmed(&mut self, round: u64, span: Duration) -> Vec<(Index, PendingRead)> {
+    fn take_confirmed(
+        &mut self,
+        round: u64,
+        lease_duration: Duration,
+    ) -> Vec<(Index, ReadIndexRequest)> {
         if let Some(lease) = &mut self.lease {
-            while lease.begun.front().is_some_and(|(begun, _)| *begun <= round) {
-                let (_, at) = lease.begun.pop_front().expect("the loop has checked the front");
+            while lease.rounds_sent.front().is_some_and(|(sent_round, _)| *sent_round <= round) {
+                let (_, at) =
+                    lease.rounds_sent.pop_front().expect("the loop has checked the front");
                 // The lease counts from the sending of the round. Followers ignore candidates from
                 // its arrival on, so they do that for longer than the lease lasts.
-                lease.until = at + span;
+                lease.until = at + lease_duration;
             }
         }
-        let count = self.waiting.iter().take_while(|(wanted, ..)| *wanted <= round).count();
-        self.waiting.drain(..count).map(|(_, index, question)| (index, question)).collect()
+        let count = self.waiting.iter().take_while(|(needed, ..)| *needed <= round).count();
+        self.waiting.drain(..count).map(|(_, index, request)| (index, request)).collect()
     }
 
-    fn lease_holds(&self, now: Time) -> bool {
-        self.lease.as_ref().is_some_and(|lease| now < lease.until && !lease.void)
+    fn is_lease_valid(&self, now: Time) -> bool {
+        self.lease.as_ref().is_some_and(|lease| now < lease.until && !lease.is_revoked)
     }
 }
 
 impl Raft {
     /// Handles a read request on the leader.
-    pub(crate) fn ask(&mut self, question: PendingRead) {
+    pub(crate) fn handle_read_index(&mut self, request: ReadIndexRequest) {
         let RoleState::Leader(leading) = &mut self.role else { return };
         let reads = &mut leading.reads;
         if reads.early.len() + reads.waiting.len() >= WAITING_MAX {
-            if question.peer.is_none() {
-                self.outbox.push(Effect::ReadLost { ticket: question.ticket });
+            if request.peer.is_none() {
+                self.outbox.push(Effect::ReadLost { ticket: request.ticket });
             }
             return;
         }
@@ -167,46 +173,46 @@ impl Raft {
             reads.round
         );
         let (me, commit) = (self.config.id, self.state.commit);
-        if commit < leading.opened && !planted!(ReadBeforeOpened) {
-            reads.early.push(question);
+        if commit < leading.term_start && !planted!(ReadBeforeOpened) {
+            reads.early.push(request);
         } else if planted!(StaleRead)
-            || reads.lease_holds(self.now)
-            || quorum::holds(&self.conf, |voter| voter == me || Some(voter) == question.peer)
+            || reads.is_lease_valid(self.now)
+            || quorum::is_quorum(&self.conf, |voter| voter == me || Some(voter) == request.peer)
         {
-            self.answer(question, commit);
+            self.complete_read(request, commit);
         } else {
             // Peers may have answered the current round before this request arrived, so it does not
             // prove that this member still leads.
-            reads.waiting.push_back((reads.round + 1, commit, question));
+            reads.waiting.push_back((reads.round + 1, commit, request));
         }
     }
 
     /// Answers the requests that can be answered. Called after an entry of the term was committed,
     /// a peer has confirmed a round, or the voters have changed.
-    pub(crate) fn answer_reads(&mut self) {
+    pub(crate) fn complete_reads(&mut self) {
         let me = self.config.id;
-        let span = self.config.election_timeout;
+        let lease_duration = self.config.election_timeout;
         let RoleState::Leader(leading) = &mut self.role else { return };
-        if self.state.commit < leading.opened {
+        if self.state.commit < leading.term_start {
             return;
         }
         let early = core::mem::take(&mut leading.reads.early);
         let peers = &leading.peers;
-        let confirmed = quorum::reached(&self.conf, |voter| {
-            if voter == me { u64::MAX } else { peers.get(&voter).map_or(0, |peer| peer.round) }
+        let confirmed = quorum::quorum_value(&self.conf, |voter| {
+            if voter == me { u64::MAX } else { peers.get(&voter).map_or(0, |peer| peer.read_round) }
         });
-        let answered = leading.reads.confirmed(confirmed, span);
-        for (index, question) in answered {
-            self.answer(question, index);
+        let ready = leading.reads.take_confirmed(confirmed, lease_duration);
+        for (index, request) in ready {
+            self.complete_read(request, index);
         }
-        for question in early {
-            self.ask(question);
+        for request in early {
+            self.handle_read_index(request);
         }
     }
 
-    fn answer(&mut self, question: PendingRead, index: Index) {
-        let ticket = question.ticket;
-        match question.peer {
+    fn complete_read(&mut self, request: ReadIndexRequest, index: Index) {
+        let ticket = request.ticket;
+        match request.peer {
             None => self.outbox.push(Effect::ReadReady { ticket, index }),
             Some(peer) => {
                 let body = Body::ReadIndexAnswer { ticket, index };

@@ -4,7 +4,7 @@ use consensus::kit::{ApplyProgress, Unapplied};
 use consensus::{Body, Effect, Marker};
 use units::{Index, NodeId, planted};
 
-use crate::progress::Feeding;
+use crate::progress::ReplicationState;
 use crate::raft::Raft;
 
 impl Raft {
@@ -12,8 +12,8 @@ impl Raft {
     pub(crate) fn send_snapshot(&mut self, to: NodeId, marker: &Marker) {
         let term = self.state.term;
         let Some(peer) = self.peer_mut(to) else { return };
-        if peer.feeding == Feeding::Snapshot(None) {
-            peer.feeding = Feeding::Snapshot(Some(marker.position));
+        if peer.mode == ReplicationState::Snapshot(None) {
+            peer.mode = ReplicationState::Snapshot(Some(marker.position));
             self.outbox.send(to, Some(term), Body::Snapshot { marker: marker.clone() });
         }
     }
@@ -24,7 +24,7 @@ impl Raft {
     /// If the log already contains the snapshot's last entry, that entry is committed and nothing
     /// needs to be installed.
     pub(crate) fn receive_snapshot(&mut self, from: NodeId, marker: Marker) {
-        if !self.follow(from) || self.installing.is_some() {
+        if !self.accept_leader(from) || self.installing.is_some() {
             return;
         }
         let position = marker.position;
@@ -33,18 +33,18 @@ impl Raft {
             self.commit_to(position.index);
         } else if is_newer && marker.conf_state.contains(self.config.id) {
             // The changes so far must be written before the log is replaced.
-            self.give_to_log();
+            self.write_log();
             // An unfinished read of the log must not hand out entries while the snapshot is
             // installed.
             self.applying.stop();
             self.installing = Some(marker.clone());
             return self.outbox.push(Effect::InstallSnapshot { marker });
         }
-        self.accept(from, self.state.commit);
+        self.acknowledge(from, self.state.commit);
     }
 
     /// Continues the log after an installed snapshot.
-    pub(crate) fn go_on_after_snapshot(&mut self, marker: &Marker) {
+    pub(crate) fn finish_snapshot_install(&mut self, marker: &Marker) {
         if self.installing.take_if(|installing| installing == marker).is_none() {
             return;
         }
@@ -55,12 +55,12 @@ impl Raft {
         self.log.reset(marker.position);
         self.writes.reset(index);
         // The waiting acknowledgements refer to the replaced log.
-        self.outbox.truncated(Index(0));
+        self.outbox.drop_acks_after(Index(0));
         self.applying = ApplyProgress::new(index);
         self.unapplied = Unapplied::new(index);
         self.reconfigure(marker.conf_state.clone());
         if let Some(leader) = self.leader.filter(|leader| *leader != me) {
-            self.accept(leader, index);
+            self.acknowledge(leader, index);
         }
     }
 }

@@ -9,17 +9,17 @@ use crate::raft::Raft;
 /// A transfer in progress. The leader rejects proposals meanwhile, so that the successor's log can
 /// catch up.
 #[derive(Clone, Debug)]
-pub(crate) struct Transfer {
+pub(crate) struct LeaderTransfer {
     pub(crate) to: NodeId,
     /// When the leader gives up. A live successor needs less than an election timeout.
-    pub(crate) give_up_at: Time,
+    pub(crate) deadline: Time,
 }
 
 impl Raft {
     /// Transfers leadership to `to`, or forwards the request to the leader. A transfer to the
     /// leader itself cancels the current one.
-    pub(crate) fn hand_over(&mut self, to: NodeId) -> Result<(), Refused> {
-        let give_up_at = self.now + self.config.election_timeout;
+    pub(crate) fn transfer_leadership(&mut self, to: NodeId) -> Result<(), Refused> {
+        let deadline = self.now + self.config.election_timeout;
         let term = self.state.term;
         let RoleState::Leader(leading) = &mut self.role else {
             let leader = self.leader.ok_or(Refused::NoLeader)?;
@@ -34,13 +34,13 @@ impl Raft {
             return Err(Refused::BadTransferee);
         }
         if leading.transfer.as_ref().is_none_or(|transfer| transfer.to != to) {
-            leading.transfer = Some(Transfer { to, give_up_at });
+            leading.transfer = Some(LeaderTransfer { to, deadline });
             if let Some(peer) = leading.peers.get_mut(&to) {
                 // An earlier message may have been lost, and waiting for a heartbeat would take
                 // longer.
-                peer.nudged = peer.matched < self.log.last().index;
+                peer.force_send = peer.matched < self.log.last().index;
             }
-            self.complete_transfer(to);
+            self.maybe_send_timeout_now(to);
         }
         Ok(())
     }
@@ -49,19 +49,19 @@ impl Raft {
     pub(crate) fn receive_transfer(&mut self, from: NodeId, to: NodeId) {
         // A request from this member's own leader would only be forwarded back to it.
         if self.leader.is_some_and(|leader| leader != from) {
-            self.hand_over(to).ok();
+            self.transfer_leadership(to).ok();
         }
     }
 
     /// Tells the successor to campaign once it holds all entries. Voters ignore leases in this
     /// campaign, so the leader's lease becomes void.
-    pub(crate) fn complete_transfer(&mut self, from: NodeId) {
+    pub(crate) fn maybe_send_timeout_now(&mut self, from: NodeId) {
         let last = self.log.last().index;
         let RoleState::Leader(leading) = &mut self.role else { return };
-        let chosen = leading.transfer.as_ref().is_some_and(|transfer| transfer.to == from);
+        let is_transferee = leading.transfer.as_ref().is_some_and(|transfer| transfer.to == from);
         let caught_up = leading.peers.get(&from).is_some_and(|peer| peer.matched == last);
-        if chosen && caught_up {
-            leading.reads.forfeit_lease();
+        if is_transferee && caught_up {
+            leading.reads.revoke_lease();
             self.outbox.send(from, Some(self.state.term), Body::TimeoutNow);
         }
     }

@@ -33,7 +33,7 @@ fn permission(role: usize, range: usize) -> Permission {
 }
 
 /// A user with this number of roles.
-fn enabled(roles: usize) -> Auth {
+fn auth_with_roles(roles: usize) -> Auth {
     let name = |role: usize| format!("tenant-{role:05}");
     let user = User { name: USER.into(), roles: (0..roles).map(name).collect(), ..User::default() };
     let role = |role| {
@@ -44,10 +44,10 @@ fn enabled(roles: usize) -> Auth {
     Auth::open(true, 1, vec![user], roles).expect("all names are text")
 }
 
-fn checks(criterion: &mut Criterion) {
+fn bench_checks(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("check a put");
     for roles in ROLES {
-        let auth = enabled(roles);
+        let auth = auth_with_roles(roles);
         let caller = Caller { user: USER, revision: auth.revision() };
         let mut rng = Rng::with_seed(1);
         let key = || prefix(rng.usize(..roles.max(1)), rng.usize(..RANGES)) + "name";
@@ -64,10 +64,10 @@ fn checks(criterion: &mut Criterion) {
 }
 
 /// Grants and revokes a permission. Each change is followed by a check.
-fn changes(criterion: &mut Criterion) {
+fn bench_role_changes(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("change a role, and check a put");
     for roles in ROLES {
-        let mut auth = enabled(roles);
+        let mut auth = auth_with_roles(roles);
         auth.add_role("changing").expect("the name is free");
         auth.grant_role(USER, "changing").expect("both exist");
         let permission = permission(roles / 2, RANGES);
@@ -94,5 +94,5 @@ fn changes(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, checks, changes);
+criterion_group!(benches, bench_checks, bench_role_changes);
 criterion_main!(benches);

@@ -40,6 +40,10 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub use refusal::Refusal;
+pub use refusal::AuthRefusal;
 pub use reversed::TreeOrder;
 pub use store::{Access, Auth, Caller, Change, ROOT};
+
+// A released name, which programs may still use.
+#[cfg_attr(not(semver_check), doc(hidden))]
+pub use self::AuthRefusal as Refusal;

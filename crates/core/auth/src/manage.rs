@@ -11,14 +11,14 @@ use proto::authpb::permission::Type;
 use proto::authpb::{self, Permission, UserAddOptions};
 use units::planted;
 
-use crate::refusal::Refusal;
-use crate::store::{Auth, Change, Difference, ROOT, User};
+use crate::refusal::AuthRefusal;
+use crate::store::{Auth, CachedUser, Change, PermissionDiff, ROOT};
 
 /// Up to this many permissions of a role, etcd's sort keeps the order of those with equal keys.
 const STABLY_SORTED_MAX: usize = 12;
 
 /// The records to store after a change. Empty if nothing has changed.
-type Changes = Result<Vec<Change>, Refusal>;
+type ChangeResult = Result<Vec<Change>, AuthRefusal>;
 
 impl Auth {
     /// Enables authentication.
@@ -27,13 +27,13 @@ impl Auth {
     ///
     /// When there is no user `root` with the role `root`, because no caller could change anything
     /// afterwards.
-    pub fn enable(&mut self) -> Changes {
+    pub fn enable(&mut self) -> ChangeResult {
         if self.enabled {
             return Ok(Vec::new());
         }
-        let root = self.users.get(ROOT).ok_or(Refusal::RootUserMissing)?;
+        let root = self.users.get(ROOT).ok_or(AuthRefusal::RootUserMissing)?;
         if !root.has_role(ROOT) {
-            return Err(Refusal::RootRoleMissing);
+            return Err(AuthRefusal::RootRoleMissing);
         }
         self.enabled = true;
         Ok(alloc::vec![Change::Enabled(true)])
@@ -58,22 +58,22 @@ impl Auth {
         name: &str,
         options: UserAddOptions,
         hash: Option<Bytes>,
-    ) -> Changes {
+    ) -> ChangeResult {
         if name.is_empty() {
-            return Err(Refusal::UserEmpty);
+            return Err(AuthRefusal::UserEmpty);
         }
         if self.users.contains_key(name) {
-            return Err(Refusal::UserExists);
+            return Err(AuthRefusal::UserExists);
         }
         let password =
-            if options.no_password { Bytes::new() } else { hash.ok_or(Refusal::NoPassword)? };
+            if options.no_password { Bytes::new() } else { hash.ok_or(AuthRefusal::NoPassword)? };
         let user = authpb::User {
             name: Bytes::copy_from_slice(name.as_bytes()),
             password,
             roles: Vec::new(),
             options: Some(options),
         };
-        self.users.insert(name.into(), Arc::new(User::new(user.clone())));
+        self.users.insert(name.into(), Arc::new(CachedUser::new(user.clone())));
         Ok(self.commit(alloc::vec![Change::User(name.to_string(), Some(user))]))
     }
 
@@ -82,11 +82,11 @@ impl Auth {
     /// # Errors
     ///
     /// When there is no such user, or if it is `root` while authentication is enabled.
-    pub fn delete_user(&mut self, name: &str) -> Changes {
+    pub fn delete_user(&mut self, name: &str) -> ChangeResult {
         if self.enabled && name == ROOT {
-            return Err(Refusal::InvalidManagement);
+            return Err(AuthRefusal::InvalidManagement);
         }
-        self.users.remove(name).ok_or(Refusal::UserNotFound)?;
+        self.users.remove(name).ok_or(AuthRefusal::UserNotFound)?;
         Ok(self.commit(alloc::vec![Change::User(name.to_string(), None)]))
     }
 
@@ -95,11 +95,12 @@ impl Auth {
     /// # Errors
     ///
     /// When there is no such user, or if the user needs a hash and there is none.
-    pub fn change_password(&mut self, name: &str, hash: Option<Bytes>) -> Changes {
-        let mut user = self.user(name)?;
-        let has_none = user.options.unwrap_or_default().no_password;
-        user.password = if has_none { Bytes::new() } else { hash.ok_or(Refusal::NoPassword)? };
-        let stored = self.put_user(name, user, Difference::default());
+    pub fn change_password(&mut self, name: &str, hash: Option<Bytes>) -> ChangeResult {
+        let mut user = self.clone_user(name)?;
+        let no_password = user.options.unwrap_or_default().no_password;
+        user.password =
+            if no_password { Bytes::new() } else { hash.ok_or(AuthRefusal::NoPassword)? };
+        let stored = self.put_user(name, user, PermissionDiff::default());
         Ok(self.commit(alloc::vec![stored]))
     }
 
@@ -108,18 +109,18 @@ impl Auth {
     /// # Errors
     ///
     /// When the user or the role does not exist. The role `root` need not exist.
-    pub fn grant_role(&mut self, name: &str, role: &str) -> Changes {
-        let mut user = self.user(name)?;
+    pub fn grant_role(&mut self, name: &str, role: &str) -> ChangeResult {
+        let mut user = self.clone_user(name)?;
         if role != ROOT && !self.roles.contains_key(role) {
-            return Err(Refusal::RoleNotFound);
+            return Err(AuthRefusal::RoleNotFound);
         }
         // The list is stored sorted, because etcd searches it.
-        let Err(at) = user.roles.binary_search_by(|held| held.as_str().cmp(role)) else {
+        let Err(at) = user.roles.binary_search_by(|granted| granted.as_str().cmp(role)) else {
             return Ok(Vec::new());
         };
         user.roles.insert(at, role.to_string());
         let role = self.roles.get(role).cloned().unwrap_or_default();
-        let gained = Difference { gained: &role.key_permission, ..Difference::default() };
+        let gained = PermissionDiff { added: &role.key_permission, ..PermissionDiff::default() };
         let stored = self.put_user(name, user, gained);
         Ok(self.commit(alloc::vec![stored]))
     }
@@ -130,18 +131,18 @@ impl Auth {
     ///
     /// When the user does not exist or lacks the role, or if the role is that of the user `root`
     /// while authentication is enabled.
-    pub fn revoke_role(&mut self, name: &str, role: &str) -> Changes {
+    pub fn revoke_role(&mut self, name: &str, role: &str) -> ChangeResult {
         if self.enabled && name == ROOT && role == ROOT {
-            return Err(Refusal::InvalidManagement);
+            return Err(AuthRefusal::InvalidManagement);
         }
-        let mut user = self.user(name)?;
-        let held = user.roles.len();
-        user.roles.retain(|one| one != role);
-        if user.roles.len() == held {
-            return Err(Refusal::RoleNotGranted);
+        let mut user = self.clone_user(name)?;
+        let count_before = user.roles.len();
+        user.roles.retain(|granted| granted != role);
+        if user.roles.len() == count_before {
+            return Err(AuthRefusal::RoleNotGranted);
         }
         let role = self.roles.get(role).cloned().unwrap_or_default();
-        let lost = Difference { lost: &role.key_permission, ..Difference::default() };
+        let lost = PermissionDiff { removed: &role.key_permission, ..PermissionDiff::default() };
         let stored = self.put_user(name, user, lost);
         Ok(self.commit(alloc::vec![stored]))
     }
@@ -151,12 +152,12 @@ impl Auth {
     /// # Errors
     ///
     /// When the name is empty or in use.
-    pub fn add_role(&mut self, name: &str) -> Changes {
+    pub fn add_role(&mut self, name: &str) -> ChangeResult {
         if name.is_empty() {
-            return Err(Refusal::RoleEmpty);
+            return Err(AuthRefusal::RoleEmpty);
         }
         if self.roles.contains_key(name) {
-            return Err(Refusal::RoleExists);
+            return Err(AuthRefusal::RoleExists);
         }
         let name_bytes = Bytes::copy_from_slice(name.as_bytes());
         let role = authpb::Role { name: name_bytes, key_permission: Vec::new() };
@@ -169,17 +170,17 @@ impl Auth {
     /// # Errors
     ///
     /// When there is no such role, or if it is `root` while authentication is enabled.
-    pub fn delete_role(&mut self, name: &str) -> Changes {
+    pub fn delete_role(&mut self, name: &str) -> ChangeResult {
         if self.enabled && name == ROOT {
-            return Err(Refusal::InvalidManagement);
+            return Err(AuthRefusal::InvalidManagement);
         }
-        let role = self.roles.remove(name).ok_or(Refusal::RoleNotFound)?;
-        let lost = Difference { lost: &role.key_permission, ..Difference::default() };
+        let role = self.roles.remove(name).ok_or(AuthRefusal::RoleNotFound)?;
+        let lost = PermissionDiff { removed: &role.key_permission, ..PermissionDiff::default() };
         let mut stored = alloc::vec![Change::Role(name.to_string(), None)];
-        for holder in self.holders(name) {
-            let mut user = self.user(&holder)?;
+        for user_name in self.users_with_role(name) {
+            let mut user = self.clone_user(&user_name)?;
             user.roles.retain(|role| role != name);
-            stored.push(self.put_user(&holder, user, lost));
+            stored.push(self.put_user(&user_name, user, lost));
         }
         Ok(self.commit(stored))
     }
@@ -189,28 +190,34 @@ impl Auth {
     /// # Errors
     ///
     /// When the permission is missing, when its range is empty, or when there is no such role.
-    pub fn grant_permission(&mut self, name: &str, permission: Option<Permission>) -> Changes {
-        let permission = permission.ok_or(Refusal::PermissionMissing)?;
+    pub fn grant_permission(&mut self, name: &str, permission: Option<Permission>) -> ChangeResult {
+        let permission = permission.ok_or(AuthRefusal::PermissionMissing)?;
         if !is_valid(&permission) {
-            return Err(Refusal::InvalidManagement);
+            return Err(AuthRefusal::InvalidManagement);
         }
-        let mut role = self.role(name)?;
+        let mut role = self.clone_role(name)?;
         let permissions = &mut role.key_permission;
-        let first = permissions.partition_point(|one| one.key < permission.key);
+        let first = permissions.partition_point(|existing| existing.key < permission.key);
         let gained = [permission.clone()];
         // As in etcd, only the first permission with this key is compared. A role may therefore
         // have the same range twice.
         let lost = match permissions.get_mut(first) {
-            Some(one) if one.key == permission.key && one.range_end == permission.range_end => {
-                Some(mem::replace(one, permission))
+            Some(existing)
+                if existing.key == permission.key && existing.range_end == permission.range_end =>
+            {
+                Some(mem::replace(existing, permission))
             }
             _ => {
-                let after = permissions.partition_point(|one| one.key <= permission.key);
+                let after = permissions.partition_point(|existing| existing.key <= permission.key);
                 permissions.insert(after, permission);
                 None
             }
         };
-        Ok(self.change_role(name, role, Difference { lost: lost.as_slice(), gained: &gained }))
+        Ok(self.change_role(
+            name,
+            role,
+            PermissionDiff { removed: lost.as_slice(), added: &gained },
+        ))
     }
 
     /// Whether etcd may leave a role with other access after this grant than this program does.
@@ -220,12 +227,12 @@ impl Auth {
     /// decides the access if the grant lacks an access that the role has for the same range.
     #[must_use]
     pub fn grant_depends_on_order(&self, name: &str, permission: &Permission) -> bool {
-        let held = self.roles.get(name).map_or(&[][..], |role| &role.key_permission[..]);
-        let with_key = || held.iter().filter(|one| one.key == permission.key);
-        let is_narrowed = |one: &Permission| {
-            one.range_end == permission.range_end && one.perm_type != permission.perm_type
+        let permissions = self.roles.get(name).map_or(&[][..], |role| &role.key_permission[..]);
+        let with_key = || permissions.iter().filter(|existing| existing.key == permission.key);
+        let is_narrowed = |existing: &Permission| {
+            existing.range_end == permission.range_end && existing.perm_type != permission.perm_type
         };
-        held.len() > STABLY_SORTED_MAX
+        permissions.len() > STABLY_SORTED_MAX
             && permission.perm_type != i32::from(Type::Readwrite)
             && with_key().count() > 1
             && with_key().any(is_narrowed)
@@ -236,36 +243,41 @@ impl Auth {
     /// # Errors
     ///
     /// When the role does not exist or lacks the permission.
-    pub fn revoke_permission(&mut self, name: &str, key: &[u8], range_end: &[u8]) -> Changes {
-        let mut role = self.role(name)?;
-        let is_revoked = |one: &mut Permission| one.key == key && one.range_end == range_end;
+    pub fn revoke_permission(&mut self, name: &str, key: &[u8], range_end: &[u8]) -> ChangeResult {
+        let mut role = self.clone_role(name)?;
+        let is_revoked =
+            |existing: &mut Permission| existing.key == key && existing.range_end == range_end;
         let lost: Vec<_> = role.key_permission.extract_if(.., is_revoked).collect();
         if lost.is_empty() {
-            return Err(Refusal::PermissionNotGranted);
+            return Err(AuthRefusal::PermissionNotGranted);
         }
-        Ok(self.change_role(name, role, Difference { lost: &lost, ..Difference::default() }))
+        Ok(self.change_role(
+            name,
+            role,
+            PermissionDiff { removed: &lost, ..PermissionDiff::default() },
+        ))
     }
 
-    fn user(&self, name: &str) -> Result<authpb::User, Refusal> {
-        let user = self.users.get(name).ok_or(Refusal::UserNotFound)?;
+    fn clone_user(&self, name: &str) -> Result<authpb::User, AuthRefusal> {
+        let user = self.users.get(name).ok_or(AuthRefusal::UserNotFound)?;
         Ok(authpb::User::clone(&user.stored))
     }
 
-    fn role(&self, name: &str) -> Result<authpb::Role, Refusal> {
-        let role = self.roles.get(name).ok_or(Refusal::RoleNotFound)?;
+    fn clone_role(&self, name: &str) -> Result<authpb::Role, AuthRefusal> {
+        let role = self.roles.get(name).ok_or(AuthRefusal::RoleNotFound)?;
         Ok(authpb::Role::clone(role))
     }
 
     /// The names of the users that have a role.
-    fn holders(&self, role: &str) -> Vec<Arc<str>> {
-        let holders = self.users.iter().filter(|(_, user)| user.has_role(role));
-        holders.map(|(name, _)| name.clone()).collect()
+    fn users_with_role(&self, role: &str) -> Vec<Arc<str>> {
+        let users_with_role = self.users.iter().filter(|(_, user)| user.has_role(role));
+        users_with_role.map(|(name, _)| name.clone()).collect()
     }
 
     /// Replaces a user whose permissions change in this way.
-    fn put_user(&mut self, name: &str, stored: authpb::User, by: Difference<'_>) -> Change {
+    fn put_user(&mut self, name: &str, stored: authpb::User, diff: PermissionDiff<'_>) -> Change {
         if let Some(user) = self.users.get_mut(name) {
-            *user = Arc::new(user.changed(Arc::new(stored.clone()), by));
+            *user = Arc::new(user.with_changes(Arc::new(stored.clone()), diff));
         }
         Change::User(name.to_string(), Some(stored))
     }
@@ -276,11 +288,16 @@ impl Auth {
     }
 
     /// Replaces a role whose permissions change in this way, and changes the users that have it.
-    fn change_role(&mut self, name: &str, role: authpb::Role, by: Difference<'_>) -> Vec<Change> {
+    fn change_role(
+        &mut self,
+        name: &str,
+        role: authpb::Role,
+        diff: PermissionDiff<'_>,
+    ) -> Vec<Change> {
         let stored = self.put_role(name, role);
         for user in self.users.values_mut().filter(|user| user.has_role(name)) {
             if !planted!(RevokedPermissionStays) {
-                *user = Arc::new(user.changed(Arc::clone(&user.stored), by));
+                *user = Arc::new(user.with_changes(Arc::clone(&user.stored), diff));
             }
         }
         self.commit(alloc::vec![stored])

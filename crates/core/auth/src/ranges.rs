@@ -13,15 +13,15 @@ use proto::authpb::Permission;
 /// A lookup is a binary search, however many roles the intervals come from. A change copies the
 /// blocks in which changed intervals begin or end, and shares the others with the former set.
 #[derive(Debug, Default)]
-pub(crate) struct Ranges {
-    blocks: Vec<Arc<Block>>,
+pub(crate) struct RangeSet {
+    blocks: Vec<Arc<BoundaryBlock>>,
     /// The first boundary of each block, with the number of intervals that contain the keys just
     /// before it.
-    firsts: Boundaries,
+    block_starts: Boundaries,
     /// The lowest number of intervals that contain a key, for the keys of each block.
-    lowest: Vec<i64>,
+    depth_min: Vec<i64>,
     /// The number of intervals without an end.
-    endless: i64,
+    unbounded_count: i64,
 }
 
 /// The number of boundaries in a block; the last one can have fewer. A block of this size is copied
@@ -33,26 +33,26 @@ const BLOCK_LEN: ops::RangeInclusive<usize> = 512..=2_048;
 /// With a million intervals, almost every step of a search would wait for memory. So the search
 /// begins with excerpts of the boundaries, which are small enough for the processor's caches.
 #[derive(Debug, Default)]
-struct Block {
+struct BoundaryBlock {
     /// Each boundary has the number of intervals that contain the keys from there to the next one.
     /// This number is relative to the keys just before the block.
     boundaries: Boundaries,
-    /// The first boundary of each stretch of [`STRETCH_LEN`] boundaries.
-    excerpt: Boundaries,
+    /// The first boundary of each stretch of [`INDEX_STRIDE`] boundaries.
+    index: Boundaries,
     /// The lowest number in `boundaries`.
-    lowest: i64,
+    depth_min: i64,
 }
 
 /// The number of boundaries in a stretch. A stretch has one or two kilobytes, so that the processor
 /// soon has all of it. Shorter stretches make the excerpts larger.
-const STRETCH_LEN: usize = 32;
+const INDEX_STRIDE: usize = 32;
 
 /// A boundary, and how many more intervals contain the keys after it than those before it.
-type Step<'a> = (Cow<'a, [u8]>, i64);
+type BoundaryDelta<'a> = (Cow<'a, [u8]>, i64);
 
 /// Where the interval of a permission begins and ends, if it contains keys. An empty `range_end`
 /// stands for the key alone, and one zero byte for all keys from the key on.
-fn steps(permission: &Permission, change: i64) -> impl Iterator<Item = Step<'_>> {
+fn deltas(permission: &Permission, change: i64) -> impl Iterator<Item = BoundaryDelta<'_>> {
     let Permission { key, range_end, .. } = permission;
     let end = match &range_end[..] {
         // The smallest key that is larger than this one.
@@ -67,122 +67,129 @@ fn steps(permission: &Permission, change: i64) -> impl Iterator<Item = Step<'_>>
     begin.into_iter().chain(end).filter(move |_| has_keys)
 }
 
-impl Ranges {
+impl RangeSet {
     /// The set after it has lost some intervals, which it must have, and gained others.
-    pub(crate) fn changed<'a>(
+    pub(crate) fn with_changes<'a>(
         &self,
-        lost: impl Iterator<Item = &'a Permission>,
-        gained: impl Iterator<Item = &'a Permission>,
+        removed: impl Iterator<Item = &'a Permission>,
+        added: impl Iterator<Item = &'a Permission>,
     ) -> Self {
-        let lost = lost.flat_map(|permission| steps(permission, -1));
-        let gained = gained.flat_map(|permission| steps(permission, 1));
-        let mut steps: Vec<Step<'_>> = lost.chain(gained).collect();
+        let removed = removed.flat_map(|permission| deltas(permission, -1));
+        let added = added.flat_map(|permission| deltas(permission, 1));
+        let mut deltas: Vec<BoundaryDelta<'_>> = removed.chain(added).collect();
         // The sort is stable, because a stable sort is fast for input that consists of sorted runs.
         // The permissions of each role are usually such a run.
-        steps.sort_by(|(one, _), (other, _)| one.cmp(other));
-        steps.dedup_by(|(later, change), (key, sum)| {
+        deltas.sort_by(|(one, _), (other, _)| one.cmp(other));
+        deltas.dedup_by(|(later, change), (key, sum)| {
             let is_same = later == key;
             *sum += if is_same { *change } else { 0 };
             is_same
         });
-        let (mut changed, mut steps) = (Self::default(), &steps[..]);
+        let (mut changed, mut deltas) = (Self::default(), &deltas[..]);
         // The boundaries that are in no new block yet, because they are too few for one.
-        let mut open = Block::default();
+        let mut pending = BoundaryBlock::default();
         for (at, block) in self.blocks.iter().enumerate() {
-            let next = self.firsts.get(at + 1);
-            let count = steps.partition_point(|(key, _)| next.is_none_or(|next| **key < *next));
-            let (here, later) = steps.split_at(count);
-            steps = later;
-            if here.is_empty() && open.boundaries.len() == 0 {
+            let next = self.block_starts.get(at + 1);
+            let count = deltas.partition_point(|(key, _)| next.is_none_or(|next| **key < *next));
+            let (here, later) = deltas.split_at(count);
+            deltas = later;
+            if here.is_empty() && pending.boundaries.len() == 0 {
                 changed.push(Arc::clone(block));
                 continue;
             }
-            open.extend(block, here);
-            if open.boundaries.len() >= *BLOCK_LEN.start() {
-                changed.split(&mem::take(&mut open));
+            pending.extend(block, here);
+            if pending.boundaries.len() >= *BLOCK_LEN.start() {
+                changed.push_split(&mem::take(&mut pending));
             }
         }
         // The former set has no blocks if steps are left here.
-        open.extend(&Block::default(), steps);
-        changed.split(&open);
+        pending.extend(&BoundaryBlock::default(), deltas);
+        changed.push_split(&pending);
         changed
     }
 
     /// Whether the set contains every key from `key` up to `range_end`, which is interpreted as in
     /// a request. If the end is not after the key, the request selects no keys. As in etcd, it then
     /// needs permission for the key.
-    pub(crate) fn cover(&self, key: &[u8], range_end: &[u8]) -> bool {
-        let Some(first) = self.last(|boundary| boundary <= key) else { return false };
+    pub(crate) fn covers(&self, key: &[u8], range_end: &[u8]) -> bool {
+        let Some(first) = self.last_boundary(|boundary| boundary <= key) else { return false };
         let last = match range_end {
             [] => None,
-            [0] => self.last(|_| true),
-            end => self.last(|boundary| boundary < end),
+            [0] => self.last_boundary(|_| true),
+            end => self.last_boundary(|boundary| boundary < end),
         };
-        self.contain_all(first, last.map_or(first, |last| last.max(first)))
+        self.is_covered_between(first, last.map_or(first, |last| last.max(first)))
     }
 
     /// The last boundary that meets a condition, which all boundaries up to some key meet. Returns
     /// its block and its position there.
-    fn last(&self, meets: impl Fn(&[u8]) -> bool) -> Option<(usize, usize)> {
-        let at = self.firsts.count(0..self.firsts.len(), &meets).checked_sub(1)?;
-        let Block { boundaries, excerpt, .. } = &*self.blocks[at];
-        let from = excerpt.count(0..excerpt.len(), &meets).checked_sub(1)? * STRETCH_LEN;
-        let to = boundaries.len().min(from + STRETCH_LEN);
-        Some((at, boundaries.count(from..to, &meets).checked_sub(1)?))
+    fn last_boundary(&self, predicate: impl Fn(&[u8]) -> bool) -> Option<(usize, usize)> {
+        let at = self
+            .block_starts
+            .partition_point(0..self.block_starts.len(), &predicate)
+            .checked_sub(1)?;
+        let BoundaryBlock { boundaries, index, .. } = &*self.blocks[at];
+        let from = index.partition_point(0..index.len(), &predicate).checked_sub(1)? * INDEX_STRIDE;
+        let to = boundaries.len().min(from + INDEX_STRIDE);
+        Some((at, boundaries.partition_point(from..to, &predicate).checked_sub(1)?))
     }
 
     /// Whether the set contains the keys after each boundary from the first to the last one.
-    fn contain_all(&self, (first, from): (usize, usize), (last, to): (usize, usize)) -> bool {
-        let contain = |at: usize, positions: ops::Range<usize>| {
-            let before = self.firsts.marks[at].intervals;
-            let marks = &self.blocks[at].boundaries.marks[positions];
-            marks.iter().all(|mark| before + mark.intervals > 0)
+    fn is_covered_between(
+        &self,
+        (first, from): (usize, usize),
+        (last, to): (usize, usize),
+    ) -> bool {
+        let is_covered = |at: usize, positions: ops::Range<usize>| {
+            let before = self.block_starts.slots[at].depth;
+            let slots = &self.blocks[at].boundaries.slots[positions];
+            slots.iter().all(|slot| before + slot.depth > 0)
         };
         if first == last {
-            return contain(first, from..to + 1);
+            return is_covered(first, from..to + 1);
         }
-        contain(first, from..self.blocks[first].boundaries.len())
-            && self.lowest[first + 1..last].iter().all(|intervals| *intervals > 0)
-            && contain(last, 0..to + 1)
+        is_covered(first, from..self.blocks[first].boundaries.len())
+            && self.depth_min[first + 1..last].iter().all(|depth| *depth > 0)
+            && is_covered(last, 0..to + 1)
     }
 
-    fn push(&mut self, block: Arc<Block>) {
+    fn push(&mut self, block: Arc<BoundaryBlock>) {
         if let Some(first) = block.boundaries.get(0) {
-            self.firsts.push(first, self.endless);
-            self.lowest.push(self.endless + block.lowest);
-            self.endless += block.boundaries.intervals();
+            self.block_starts.push(first, self.unbounded_count);
+            self.depth_min.push(self.unbounded_count + block.depth_min);
+            self.unbounded_count += block.boundaries.last_depth();
             self.blocks.push(block);
         }
     }
 
     /// Adds these boundaries in blocks of about the same length.
-    fn split(&mut self, boundaries: &Block) {
+    fn push_split(&mut self, boundaries: &BoundaryBlock) {
         let len = boundaries.boundaries.len();
         let len_max = len.div_ceil(len.div_ceil(*BLOCK_LEN.end()).max(1));
-        let mut block = Block::default();
-        for (key, change) in boundaries.steps() {
+        let mut block = BoundaryBlock::default();
+        for (key, change) in boundaries.deltas() {
             if block.boundaries.len() == len_max {
-                self.push(Arc::new(mem::take(&mut block).shrunk()));
+                self.push(Arc::new(mem::take(&mut block).shrink_to_fit()));
             }
             block.push(key, change);
         }
-        self.push(Arc::new(block.shrunk()));
+        self.push(Arc::new(block.shrink_to_fit()));
     }
 }
 
-impl Block {
+impl BoundaryBlock {
     /// Adds the boundaries of a block after these changes. Both are sorted, and sort after the
     /// boundaries so far.
-    fn extend(&mut self, block: &Self, steps: &[Step<'_>]) {
-        let mut steps = steps.iter().peekable();
-        for (key, change) in block.steps() {
-            while let Some((key, change)) = steps.next_if(|(step, _)| **step < *key) {
+    fn extend(&mut self, block: &Self, deltas: &[BoundaryDelta<'_>]) {
+        let mut deltas = deltas.iter().peekable();
+        for (key, change) in block.deltas() {
+            while let Some((key, change)) = deltas.next_if(|(delta_key, _)| **delta_key < *key) {
                 self.push(key, *change);
             }
-            let here = steps.next_if(|(step, _)| **step == *key);
+            let here = deltas.next_if(|(delta_key, _)| **delta_key == *key);
             self.push(key, change + here.map_or(0, |(_, change)| *change));
         }
-        steps.for_each(|(key, change)| self.push(key, *change));
+        deltas.for_each(|(key, change)| self.push(key, *change));
     }
 
     /// Adds a boundary. It is left out if as many intervals end there as begin.
@@ -190,26 +197,26 @@ impl Block {
         if change == 0 {
             return;
         }
-        let (len, intervals) = (self.boundaries.len(), self.boundaries.intervals() + change);
-        if len.is_multiple_of(STRETCH_LEN) {
-            self.excerpt.push(key, intervals);
+        let (len, depth) = (self.boundaries.len(), self.boundaries.last_depth() + change);
+        if len.is_multiple_of(INDEX_STRIDE) {
+            self.index.push(key, depth);
         }
-        self.lowest = if len == 0 { intervals } else { self.lowest.min(intervals) };
-        self.boundaries.push(key, intervals);
+        self.depth_min = if len == 0 { depth } else { self.depth_min.min(depth) };
+        self.boundaries.push(key, depth);
     }
 
-    fn steps(&self) -> impl Iterator<Item = (&[u8], i64)> {
+    fn deltas(&self) -> impl Iterator<Item = (&[u8], i64)> {
         let mut before = 0;
-        self.boundaries.marks.iter().enumerate().map(move |(at, mark)| {
-            let change = mark.intervals - mem::replace(&mut before, mark.intervals);
+        self.boundaries.slots.iter().enumerate().map(move |(at, slot)| {
+            let change = slot.depth - mem::replace(&mut before, slot.depth);
             (self.boundaries.get(at).expect("each mark belongs to a key"), change)
         })
     }
 
-    fn shrunk(mut self) -> Self {
-        for Boundaries { bytes, marks } in [&mut self.boundaries, &mut self.excerpt] {
+    fn shrink_to_fit(mut self) -> Self {
+        for Boundaries { bytes, slots } in [&mut self.boundaries, &mut self.index] {
             bytes.shrink_to_fit();
-            marks.shrink_to_fit();
+            slots.shrink_to_fit();
         }
         self
     }
@@ -220,48 +227,52 @@ impl Block {
 #[derive(Debug, Default)]
 struct Boundaries {
     bytes: Vec<u8>,
-    marks: Vec<Mark>,
+    slots: Vec<BoundarySlot>,
 }
 
 #[derive(Debug)]
-struct Mark {
+struct BoundarySlot {
     /// Where the key begins in `bytes`. It ends where the next one begins.
-    begin: usize,
-    intervals: i64,
+    offset: usize,
+    depth: i64,
 }
 
 impl Boundaries {
     fn len(&self) -> usize {
-        self.marks.len()
+        self.slots.len()
     }
 
     fn get(&self, position: usize) -> Option<&[u8]> {
-        let from = self.marks.get(position)?.begin;
-        let to = self.marks.get(position + 1).map_or(self.bytes.len(), |next| next.begin);
+        let from = self.slots.get(position)?.offset;
+        let to = self.slots.get(position + 1).map_or(self.bytes.len(), |next| next.offset);
         Some(&self.bytes[from..to])
     }
 
     /// The number of the last key.
-    fn intervals(&self) -> i64 {
-        self.marks.last().map_or(0, |mark| mark.intervals)
+    fn last_depth(&self) -> i64 {
+        self.slots.last().map_or(0, |slot| slot.depth)
     }
 
-    fn push(&mut self, key: &[u8], intervals: i64) {
+    fn push(&mut self, key: &[u8], depth: i64) {
         debug_assert!(
-            self.marks.last().is_none_or(|last| self.bytes[last.begin..] < *key),
+            self.slots.last().is_none_or(|last| self.bytes[last.offset..] < *key),
             "the boundary {key:?} is out of order"
         );
-        self.marks.push(Mark { begin: self.bytes.len(), intervals });
+        self.slots.push(BoundarySlot { offset: self.bytes.len(), depth });
         self.bytes.extend_from_slice(key);
     }
 
     /// The number of keys up to the last one that meets a condition, if that number is in `bounds`
     /// or its end. All keys up to some key meet the condition.
-    fn count(&self, bounds: ops::Range<usize>, meets: impl Fn(&[u8]) -> bool) -> usize {
+    fn partition_point(
+        &self,
+        bounds: ops::Range<usize>,
+        predicate: impl Fn(&[u8]) -> bool,
+    ) -> usize {
         let (mut from, mut to) = (bounds.start, bounds.end);
         while from < to {
             let middle = from.midpoint(to);
-            if self.get(middle).is_some_and(&meets) {
+            if self.get(middle).is_some_and(&predicate) {
                 from = middle + 1;
             } else {
                 to = middle;
@@ -281,7 +292,7 @@ mod tests {
 
     use proto::authpb::Permission;
 
-    use super::Ranges;
+    use super::RangeSet;
 
     /// All boundaries are numbers below this one.
     const NUMBERS: usize = 20_000;
@@ -299,21 +310,21 @@ mod tests {
 
     /// Random changes, compared with the number of intervals that contain each key.
     #[test]
-    fn a_set_covers_what_its_intervals_contain() {
+    fn a_set_covers_exactly_the_union_of_its_intervals() {
         let mut random = fastrand::Rng::with_seed(1);
-        let (mut ranges, mut intervals) = (Ranges::default(), Vec::<(usize, usize)>::new());
+        let (mut ranges, mut intervals) = (RangeSet::default(), Vec::<(usize, usize)>::new());
         let mut counts = [0; NUMBERS];
         let mut blocks_max = 0;
         for round in 0..200 {
             // The set grows, and then becomes empty again.
             let (lose, gain) = if round < 100 { (50, 500) } else { (500, 50) };
-            let mut lost = Vec::new();
+            let mut removed = Vec::new();
             for _ in 0..random.usize(..lose).min(intervals.len()) {
                 let (from, to) = intervals.swap_remove(random.usize(..intervals.len()));
                 counts[from..to.max(from)].iter_mut().for_each(|count| *count -= 1);
-                lost.push(permission(from, to));
+                removed.push(permission(from, to));
             }
-            let mut gained = Vec::new();
+            let mut added = Vec::new();
             for _ in 0..random.usize(..gain) {
                 // Most intervals are short. An end before the start is possible, too.
                 let from = random.usize(1..NUMBERS);
@@ -321,9 +332,9 @@ mod tests {
                 let to = (from + len).saturating_sub(1).min(NUMBERS);
                 counts[from..to.max(from)].iter_mut().for_each(|count| *count += 1);
                 intervals.push((from, to));
-                gained.push(permission(from, to));
+                added.push(permission(from, to));
             }
-            ranges = ranges.changed(lost.iter(), gained.iter());
+            ranges = ranges.with_changes(removed.iter(), added.iter());
             blocks_max = blocks_max.max(ranges.blocks.len());
             for _ in 0..200 {
                 let from = random.usize(..NUMBERS - 1);
@@ -331,13 +342,17 @@ mod tests {
                 let to = (from + random.usize(1..=len)).min(NUMBERS);
                 let expected = counts[from..to].iter().all(|count| *count > 0);
                 let Permission { key, range_end, .. } = permission(from, to);
-                assert_eq!(ranges.cover(&key, &range_end), expected, "round {round}: {from}..{to}");
+                assert_eq!(
+                    ranges.covers(&key, &range_end),
+                    expected,
+                    "round {round}: {from}..{to}"
+                );
             }
-            assert!(!ranges.cover(b"key", b""));
+            assert!(!ranges.covers(b"key", b""));
         }
         assert!(blocks_max > 5, "{blocks_max} blocks");
         let rest: Vec<_> = intervals.iter().map(|(from, to)| permission(*from, *to)).collect();
-        let empty = ranges.changed(rest.iter(), iter::empty());
-        assert!(empty.blocks.is_empty() && empty.endless == 0, "{empty:?}");
+        let empty = ranges.with_changes(rest.iter(), iter::empty());
+        assert!(empty.blocks.is_empty() && empty.unbounded_count == 0, "{empty:?}");
     }
 }

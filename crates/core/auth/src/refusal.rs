@@ -2,7 +2,7 @@
 
 /// Why a request is refused. Every member refuses it for the same reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-pub enum Refusal {
+pub enum AuthRefusal {
     /// The user has no permission for these keys or for this call.
     #[error("the user has no permission")]
     Denied,

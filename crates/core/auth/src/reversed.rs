@@ -21,21 +21,21 @@ pub enum TreeOrder {
 
 /// A limit of an interval.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Limit {
+enum IntervalBound {
     Key(Bytes),
     AfterAll,
 }
 
-impl Limit {
+impl IntervalBound {
     /// As in etcd, the empty key is after all others.
-    fn of(key: Bytes) -> Self {
+    fn new(key: Bytes) -> Self {
         if key.is_empty() { Self::AfterAll } else { Self::Key(key) }
     }
 }
 
-struct Node {
-    begin: Limit,
-    end: Limit,
+struct IntervalTreeNode {
+    begin: IntervalBound,
+    end: IntervalBound,
     is_red: bool,
     parent: Option<usize>,
     /// The left and the right one.
@@ -44,47 +44,48 @@ struct Node {
 
 /// The permissions of a user for one kind of access.
 #[derive(Default)]
-pub(crate) struct Tree {
-    nodes: Vec<Node>,
+pub(crate) struct EtcdIntervalTree {
+    nodes: Vec<IntervalTreeNode>,
     root: Option<usize>,
 }
 
-impl Tree {
+impl EtcdIntervalTree {
     /// The tree after these permissions were inserted one after the other.
-    pub(crate) fn of<'a>(
+    pub(crate) fn build<'a>(
         permissions: impl Iterator<Item = &'a Permission>,
         order: TreeOrder,
     ) -> Self {
         let mut tree = Self::default();
         for Permission { key, range_end, .. } in permissions {
             let end = match &range_end[..] {
-                [] => Limit::Key([key, &[0][..]].concat().into()),
-                [0] => Limit::AfterAll,
-                _ => Limit::Key(range_end.clone()),
+                [] => IntervalBound::Key([key, &[0][..]].concat().into()),
+                [0] => IntervalBound::AfterAll,
+                _ => IntervalBound::Key(range_end.clone()),
             };
-            tree.insert(Limit::of(key.clone()), end, order);
+            tree.insert(IntervalBound::new(key.clone()), end, order);
         }
         tree
     }
 
     /// Whether etcd's search finds a permission for the key. `end` is before `key`.
     pub(crate) fn permits(&self, key: &[u8], end: &[u8]) -> bool {
-        let [key, end] = [key, end].map(|bytes| Limit::of(Bytes::copy_from_slice(bytes)));
-        let mut waiting: Vec<usize> = self.root.into_iter().collect();
-        while let Some(at) = waiting.pop() {
-            let Node { begin, end: node_end, children: [left, right], .. } = &self.nodes[at];
+        let [key, end] = [key, end].map(|bytes| IntervalBound::new(Bytes::copy_from_slice(bytes)));
+        let mut stack: Vec<usize> = self.root.into_iter().collect();
+        while let Some(at) = stack.pop() {
+            let IntervalTreeNode { begin, end: node_end, children: [left, right], .. } =
+                &self.nodes[at];
             if key < *begin {
-                waiting.extend(left);
+                stack.extend(left);
             } else if key < *node_end {
                 return true;
             } else if *begin < end {
-                waiting.extend(left.iter().chain(right));
+                stack.extend(left.iter().chain(right));
             }
         }
         false
     }
 
-    fn insert(&mut self, begin: Limit, end: Limit, order: TreeOrder) {
+    fn insert(&mut self, begin: IntervalBound, end: IntervalBound, order: TreeOrder) {
         let (mut parent, mut side, mut next) = (None, 0, self.root);
         while let Some(at) = next {
             let node = &self.nodes[at];
@@ -94,36 +95,36 @@ impl Tree {
             next = node.children[side];
         }
         let new = self.nodes.len();
-        self.nodes.push(Node { begin, end, is_red: true, parent, children: [None; 2] });
+        self.nodes.push(IntervalTreeNode { begin, end, is_red: true, parent, children: [None; 2] });
         self.attach(parent, side, Some(new));
-        self.balance(new);
+        self.rebalance(new);
     }
 
     /// Restores the colours after the insertion of a red node.
-    fn balance(&mut self, mut at: usize) {
+    fn rebalance(&mut self, mut at: usize) {
         while let Some(mut parent) = self.nodes[at].parent.filter(|one| self.nodes[*one].is_red) {
-            let top = self.nodes[parent].parent.expect("the root is black");
+            let grandparent = self.nodes[parent].parent.expect("the root is black");
             let side = self.side_of(parent);
-            let uncle = self.nodes[top].children[1 - side];
-            self.nodes[top].is_red = true;
+            let uncle = self.nodes[grandparent].children[1 - side];
+            self.nodes[grandparent].is_red = true;
             if let Some(uncle) = uncle.filter(|uncle| self.nodes[*uncle].is_red) {
                 (self.nodes[parent].is_red, self.nodes[uncle].is_red) = (false, false);
-                at = top;
+                at = grandparent;
                 continue;
             }
             if self.side_of(at) != side {
-                self.lift(at);
+                self.rotate_up(at);
                 parent = at;
             }
             self.nodes[parent].is_red = false;
-            self.lift(parent);
+            self.rotate_up(parent);
             break;
         }
         self.nodes[self.root.expect("a node was inserted")].is_red = false;
     }
 
     /// Rotates a node above its parent.
-    fn lift(&mut self, at: usize) {
+    fn rotate_up(&mut self, at: usize) {
         let parent = self.nodes[at].parent.expect("the root is not lifted");
         let side = self.side_of(at);
         self.attach(self.nodes[parent].parent, self.side_of(parent), Some(at));
@@ -151,18 +152,18 @@ mod tests {
 
     use super::*;
 
-    fn prefixes(names: &str) -> Tree {
+    fn prefixes(names: &str) -> EtcdIntervalTree {
         let permission = |name: char| Permission {
             key: format!("/{name}/").into(),
             range_end: format!("/{name}0").into(),
             ..Permission::default()
         };
         let permissions: Vec<_> = names.chars().map(permission).collect();
-        Tree::of(permissions.iter(), TreeOrder::ByKeyAndEnd)
+        EtcdIntervalTree::build(permissions.iter(), TreeOrder::ByKeyAndEnd)
     }
 
     #[test]
-    fn only_a_permission_above_the_key_s_one_hides_it() {
+    fn a_permission_is_missed_only_if_an_ancestor_node_stops_the_search() {
         assert!(!prefixes("abc").permits(b"/c/old", b"/a/old"));
         assert!(prefixes("abc").permits(b"/c/old", b"/b/old"));
         assert!(prefixes("abc").permits(b"/b/old", b"/"));

@@ -13,9 +13,9 @@ use proto::authpb::permission::Type;
 use proto::authpb::{self, Permission};
 use units::planted;
 
-use crate::ranges::Ranges;
-use crate::refusal::Refusal;
-use crate::reversed::{Tree, TreeOrder};
+use crate::ranges::RangeSet;
+use crate::refusal::AuthRefusal;
+use crate::reversed::{EtcdIntervalTree, TreeOrder};
 
 /// The name of the administrator, and of the role that permits everything.
 pub const ROOT: &str = "root";
@@ -28,36 +28,36 @@ const FIRST_REVISION: u64 = 1;
 pub struct Auth {
     pub(crate) enabled: bool,
     pub(crate) revision: u64,
-    pub(crate) users: BTreeMap<Arc<str>, Arc<User>>,
+    pub(crate) users: BTreeMap<Arc<str>, Arc<CachedUser>>,
     pub(crate) roles: BTreeMap<Arc<str>, Arc<authpb::Role>>,
 }
 
 /// A user, with the keys that its roles permit.
-pub(crate) struct User {
+pub(crate) struct CachedUser {
     pub(crate) stored: Arc<authpb::User>,
     /// Whether the user has the role `root`. Each check needs this, and a user may have many roles.
     is_root: bool,
     /// Computed at the first check, because most users may never make a request. Later changes of
     /// roles are applied to it, because to compute it again takes long for a user with many roles.
-    permitted: OnceBox<Permitted>,
+    permitted: OnceBox<PermittedKeys>,
     /// The same if an empty key is the lowest one: see [`Auth::check_from_empty_key`].
-    from_empty_key: OnceBox<Permitted>,
+    from_empty_key: OnceBox<PermittedKeys>,
     /// For each [`TreeOrder`] and [`Access`]. Computed at the first check of a reversed range.
-    trees: [[OnceBox<Tree>; 2]; 2],
+    trees: [[OnceBox<EtcdIntervalTree>; 2]; 2],
 }
 
 /// The permissions that a change takes from a user, and those that it adds.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Difference<'a> {
-    pub(crate) lost: &'a [Permission],
-    pub(crate) gained: &'a [Permission],
+pub(crate) struct PermissionDiff<'a> {
+    pub(crate) removed: &'a [Permission],
+    pub(crate) added: &'a [Permission],
 }
 
 /// The keys that a user can read, and those that it can write.
 #[derive(Default)]
-struct Permitted {
-    read: Ranges,
-    write: Ranges,
+struct PermittedKeys {
+    read: RangeSet,
+    write: RangeSet,
 }
 
 /// The user for whom a request is made.
@@ -97,47 +97,48 @@ fn has_key(permission: &&Permission) -> bool {
     !permission.key.is_empty()
 }
 
-impl Permitted {
-    fn of<'a>(permissions: impl Iterator<Item = &'a Permission> + Clone) -> Box<Self> {
-        Box::new(Self::default().changed(iter::empty(), permissions))
+impl PermittedKeys {
+    fn compute<'a>(permissions: impl Iterator<Item = &'a Permission> + Clone) -> Box<Self> {
+        Box::new(Self::default().with_changes(iter::empty(), permissions))
     }
 
-    fn cover(&self, access: Access, key: &[u8], range_end: &[u8]) -> bool {
+    fn covers(&self, access: Access, key: &[u8], range_end: &[u8]) -> bool {
         match access {
-            Access::Read => self.read.cover(key, range_end),
-            Access::Write => self.write.cover(key, range_end),
+            Access::Read => self.read.covers(key, range_end),
+            Access::Write => self.write.covers(key, range_end),
         }
     }
 
-    fn changed<'a>(
+    fn with_changes<'a>(
         &self,
-        lost: impl Iterator<Item = &'a Permission> + Clone,
-        gained: impl Iterator<Item = &'a Permission> + Clone,
+        removed: impl Iterator<Item = &'a Permission> + Clone,
+        added: impl Iterator<Item = &'a Permission> + Clone,
     ) -> Self {
-        let changed = |ranges: &Ranges, access: Type| {
+        let changed = |ranges: &RangeSet, access: Type| {
             let accesses = [i32::from(access), i32::from(Type::Readwrite)];
-            let permits = |one: &&Permission| accesses.contains(&one.perm_type);
-            ranges.changed(lost.clone().filter(permits), gained.clone().filter(permits))
+            let permits = |permission: &&Permission| accesses.contains(&permission.perm_type);
+            ranges.with_changes(removed.clone().filter(permits), added.clone().filter(permits))
         };
         Self { read: changed(&self.read, Type::Read), write: changed(&self.write, Type::Write) }
     }
 }
 
-impl User {
+impl CachedUser {
     pub(crate) fn new(stored: authpb::User) -> Self {
-        Self::with(Arc::new(stored), OnceBox::new())
+        Self::with_cache(Arc::new(stored), OnceBox::new())
     }
 
     /// The user after a change of its record or its permissions.
-    pub(crate) fn changed(&self, stored: Arc<authpb::User>, by: Difference<'_>) -> Self {
-        let former = self.permitted.get();
-        let (lost, gained) = (by.lost.iter().filter(has_key), by.gained.iter().filter(has_key));
-        let permitted = former.map(|former| former.changed(lost, gained));
+    pub(crate) fn with_changes(&self, stored: Arc<authpb::User>, diff: PermissionDiff<'_>) -> Self {
+        let cached = self.permitted.get();
+        let (removed, added) =
+            (diff.removed.iter().filter(has_key), diff.added.iter().filter(has_key));
+        let permitted = cached.map(|cached| cached.with_changes(removed, added));
         let permitted = permitted.map(Box::new).map_or_else(OnceBox::new, OnceBox::with_value);
-        Self::with(stored, permitted)
+        Self::with_cache(stored, permitted)
     }
 
-    fn with(stored: Arc<authpb::User>, permitted: OnceBox<Permitted>) -> Self {
+    fn with_cache(stored: Arc<authpb::User>, permitted: OnceBox<PermittedKeys>) -> Self {
         let is_root = stored.roles.iter().any(|role| role == ROOT);
         Self {
             stored,
@@ -149,7 +150,7 @@ impl User {
     }
 
     pub(crate) fn has_role(&self, role: &str) -> bool {
-        self.stored.roles.iter().any(|held| held == role)
+        self.stored.roles.iter().any(|granted| granted == role)
     }
 }
 
@@ -174,7 +175,7 @@ impl Auth {
         roles: Vec<authpb::Role>,
     ) -> Option<Self> {
         let name = |name: &Bytes| str::from_utf8(name).ok().map(Arc::from);
-        let user = |user| Arc::new(User::new(user));
+        let user = |user| Arc::new(CachedUser::new(user));
         let users = users.into_iter().map(|stored| Some((name(&stored.name)?, user(stored))));
         let roles = roles.into_iter().map(|role| Some((name(&role.name)?, Arc::new(role))));
         let revision = revision.max(FIRST_REVISION);
@@ -211,22 +212,22 @@ impl Auth {
         access: Access,
         key: &[u8],
         range_end: &[u8],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), AuthRefusal> {
         if !self.enabled {
             return Ok(());
         }
         if caller.revision == 0 {
-            return Err(Refusal::UserEmpty);
+            return Err(AuthRefusal::UserEmpty);
         }
         if caller.revision < self.revision && !planted!(OldLoginAccepted) {
-            return Err(Refusal::OldRevision);
+            return Err(AuthRefusal::OldRevision);
         }
-        let user = self.users.get(caller.user).ok_or(Refusal::Denied)?;
-        let compute = || Permitted::of(self.permissions(user).filter(has_key));
-        if user.is_root || user.permitted.get_or_init(compute).cover(access, key, range_end) {
+        let user = self.users.get(caller.user).ok_or(AuthRefusal::Denied)?;
+        let compute = || PermittedKeys::compute(self.permissions(user).filter(has_key));
+        if user.is_root || user.permitted.get_or_init(compute).covers(access, key, range_end) {
             Ok(())
         } else {
-            Err(Refusal::Denied)
+            Err(AuthRefusal::Denied)
         }
     }
 
@@ -242,7 +243,7 @@ impl Auth {
         access: Access,
         (key, range_end): (&[u8], &[u8]),
         order: TreeOrder,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), AuthRefusal> {
         self.check(caller, access, key, range_end)?;
         if !self.enabled || matches!(range_end, [] | [0]) || range_end >= key {
             return Ok(());
@@ -251,12 +252,13 @@ impl Auth {
             return Ok(());
         };
         let tree = user.trees[order as usize][access as usize].get_or_init(|| {
-            let only = if access == Access::Read { Type::Read } else { Type::Write };
-            let types = [i32::from(only), i32::from(Type::Readwrite)];
-            let permissions = self.permissions(user).filter(|one| types.contains(&one.perm_type));
-            Box::new(Tree::of(permissions, order))
+            let access_type = if access == Access::Read { Type::Read } else { Type::Write };
+            let types = [i32::from(access_type), i32::from(Type::Readwrite)];
+            let permissions =
+                self.permissions(user).filter(|permission| types.contains(&permission.perm_type));
+            Box::new(EtcdIntervalTree::build(permissions, order))
         });
-        if tree.permits(key, range_end) { Ok(()) } else { Err(Refusal::Denied) }
+        if tree.permits(key, range_end) { Ok(()) } else { Err(AuthRefusal::Denied) }
     }
 
     /// Like [`check`](Self::check), but a permission with an empty key begins at the lowest key.
@@ -272,14 +274,15 @@ impl Auth {
         access: Access,
         key: &[u8],
         range_end: &[u8],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), AuthRefusal> {
         let checked = self.check(caller, access, key, range_end);
-        if checked != Err(Refusal::Denied) || !self.has_empty_key(caller.user) {
+        if checked != Err(AuthRefusal::Denied) || !self.has_empty_key(caller.user) {
             return checked;
         }
-        let user = self.users.get(caller.user).ok_or(Refusal::Denied)?;
-        let permitted = user.from_empty_key.get_or_init(|| Permitted::of(self.permissions(user)));
-        if permitted.cover(access, key, range_end) { Ok(()) } else { checked }
+        let user = self.users.get(caller.user).ok_or(AuthRefusal::Denied)?;
+        let permitted =
+            user.from_empty_key.get_or_init(|| PermittedKeys::compute(self.permissions(user)));
+        if permitted.covers(access, key, range_end) { Ok(()) } else { checked }
     }
 
     /// Whether a role of the user has a permission with an empty key.
@@ -287,8 +290,9 @@ impl Auth {
     pub fn has_empty_key(&self, user: &str) -> bool {
         let roles = self.users.get(user).into_iter().flat_map(|user| &user.stored.roles);
         // The permissions of a role are sorted by key.
-        let mut firsts = roles.filter_map(|role| self.roles.get(&**role)?.key_permission.first());
-        firsts.any(|first| !has_key(&first))
+        let mut first_permissions =
+            roles.filter_map(|role| self.roles.get(&**role)?.key_permission.first());
+        first_permissions.any(|first| !has_key(&first))
     }
 
     /// Checks that a user has the role `root`. It does not matter at which revision the caller
@@ -297,15 +301,15 @@ impl Auth {
     /// # Errors
     ///
     /// When the caller is unknown, or lacks the role.
-    pub fn check_root(&self, user: &str) -> Result<(), Refusal> {
+    pub fn check_root(&self, user: &str) -> Result<(), AuthRefusal> {
         if !self.enabled {
             return Ok(());
         }
         if user.is_empty() {
-            return Err(Refusal::UserEmpty);
+            return Err(AuthRefusal::UserEmpty);
         }
-        let user = self.users.get(user).ok_or(Refusal::UserNotFound)?;
-        if user.is_root { Ok(()) } else { Err(Refusal::Denied) }
+        let user = self.users.get(user).ok_or(AuthRefusal::UserNotFound)?;
+        if user.is_root { Ok(()) } else { Err(AuthRefusal::Denied) }
     }
 
     /// The password's hash, for a user that logs in.
@@ -313,13 +317,13 @@ impl Auth {
     /// # Errors
     ///
     /// When authentication is not enabled, or the user does not exist or has no password.
-    pub fn password(&self, user: &str) -> Result<&Bytes, Refusal> {
+    pub fn password(&self, user: &str) -> Result<&Bytes, AuthRefusal> {
         if !self.enabled {
-            return Err(Refusal::NotEnabled);
+            return Err(AuthRefusal::NotEnabled);
         }
-        let user = self.users.get(user).ok_or(Refusal::LoginFailed)?;
+        let user = self.users.get(user).ok_or(AuthRefusal::LoginFailed)?;
         let options = user.stored.options.unwrap_or_default();
-        if options.no_password { Err(Refusal::NoPassword) } else { Ok(&user.stored.password) }
+        if options.no_password { Err(AuthRefusal::NoPassword) } else { Ok(&user.stored.password) }
     }
 
     /// The names of all users, sorted.
@@ -337,11 +341,11 @@ impl Auth {
     /// # Errors
     ///
     /// When the caller may not ask, or the user does not exist.
-    pub fn roles_of(&self, user: &str, caller: &str) -> Result<&[String], Refusal> {
+    pub fn roles_of(&self, user: &str, caller: &str) -> Result<&[String], AuthRefusal> {
         if user != caller {
             self.check_root(caller)?;
         }
-        let user = self.users.get(user).ok_or(Refusal::UserNotFound)?;
+        let user = self.users.get(user).ok_or(AuthRefusal::UserNotFound)?;
         Ok(&user.stored.roles)
     }
 
@@ -350,11 +354,11 @@ impl Auth {
     /// # Errors
     ///
     /// When the caller may not ask, or the role does not exist.
-    pub fn permissions_of(&self, role: &str, caller: &str) -> Result<Vec<Permission>, Refusal> {
+    pub fn permissions_of(&self, role: &str, caller: &str) -> Result<Vec<Permission>, AuthRefusal> {
         if !self.users.get(caller).is_some_and(|user| user.has_role(role)) {
             self.check_root(caller)?;
         }
-        let stored = self.roles.get(role).ok_or(Refusal::RoleNotFound)?;
+        let stored = self.roles.get(role).ok_or(AuthRefusal::RoleNotFound)?;
         if role == ROOT {
             let (perm_type, range_end) = (Type::Readwrite.into(), Bytes::from_static(&[0]));
             return Ok(alloc::vec![Permission { perm_type, key: Bytes::new(), range_end }]);
@@ -363,7 +367,7 @@ impl Auth {
     }
 
     /// The permissions of all roles of a user.
-    fn permissions(&self, user: &User) -> impl Iterator<Item = &Permission> + Clone {
+    fn permissions(&self, user: &CachedUser) -> impl Iterator<Item = &Permission> + Clone {
         // A change takes a role away once, so it must not count twice if the record repeats it.
         let roles: BTreeSet<&str> = user.stored.roles.iter().map(String::as_str).collect();
         // A user may have a role that was deleted and not taken from it. It permits nothing.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use proto::authpb::permission::Type;
 use proto::authpb::{Permission, Role, User, UserAddOptions};
 
-use crate::{Access, Auth, Caller, Change, Refusal};
+use crate::{Access, Auth, AuthRefusal, Caller, Change};
 
 const WITH_PASSWORD: UserAddOptions = UserAddOptions { no_password: false };
 
@@ -18,7 +18,7 @@ fn permission(perm_type: Type, key: &[u8], range_end: &[u8]) -> Option<Permissio
 }
 
 /// A user `root`, and a user `ann` with the role `reader`. Authentication is enabled.
-fn enabled() -> Auth {
+fn enabled_auth() -> Auth {
     let mut auth = Auth::default();
     for user in ["root", "ann"] {
         auth.add_user(user, WITH_PASSWORD, Some(Bytes::from_static(b"hash"))).unwrap();
@@ -30,7 +30,12 @@ fn enabled() -> Auth {
     auth
 }
 
-fn check(auth: &Auth, user: &str, access: Access, range: (&[u8], &[u8])) -> Result<(), Refusal> {
+fn check(
+    auth: &Auth,
+    user: &str,
+    access: Access,
+    range: (&[u8], &[u8]),
+) -> Result<(), AuthRefusal> {
     auth.check(Caller { user, revision: auth.revision() }, access, range.0, range.1)
 }
 
@@ -41,12 +46,12 @@ fn can_read(auth: &Auth, key: &str, range_end: &str) -> bool {
 #[test]
 fn enabling_needs_the_user_root_with_its_role() {
     let mut auth = Auth::default();
-    assert_eq!(auth.enable(), Err(Refusal::RootUserMissing));
+    assert_eq!(auth.enable(), Err(AuthRefusal::RootUserMissing));
     auth.add_user("root", WITH_PASSWORD, Some(Bytes::new())).unwrap();
-    assert_eq!(auth.enable(), Err(Refusal::RootRoleMissing));
+    assert_eq!(auth.enable(), Err(AuthRefusal::RootRoleMissing));
     // The role itself need not exist.
     auth.grant_role("root", "root").unwrap();
-    assert_eq!(auth.permissions_of("root", "root"), Err(Refusal::RoleNotFound));
+    assert_eq!(auth.permissions_of("root", "root"), Err(AuthRefusal::RoleNotFound));
     assert_eq!(auth.enable(), Ok(vec![Change::Enabled(true)]));
     assert_eq!(auth.enable(), Ok(vec![]), "it is enabled already");
 }
@@ -66,55 +71,55 @@ fn each_change_raises_the_revision_and_enabling_does_not() {
     assert_eq!(revision(&auth.enable().unwrap()), 0);
     assert_eq!(revision(&auth.disable()), 4);
     assert_eq!(auth.disable(), vec![], "it is disabled already");
-    assert_eq!(auth.delete_user("bob"), Err(Refusal::UserNotFound));
+    assert_eq!(auth.delete_user("bob"), Err(AuthRefusal::UserNotFound));
     assert_eq!(auth.revision(), 4, "a refused change does not count");
 }
 
 #[test]
 fn administrators_cannot_lock_themselves_out() {
-    let mut auth = enabled();
+    let mut auth = enabled_auth();
     auth.add_role("root").unwrap();
-    assert_eq!(auth.delete_user("root"), Err(Refusal::InvalidManagement));
-    assert_eq!(auth.revoke_role("root", "root"), Err(Refusal::InvalidManagement));
-    assert_eq!(auth.delete_role("root"), Err(Refusal::InvalidManagement));
+    assert_eq!(auth.delete_user("root"), Err(AuthRefusal::InvalidManagement));
+    assert_eq!(auth.revoke_role("root", "root"), Err(AuthRefusal::InvalidManagement));
+    assert_eq!(auth.delete_role("root"), Err(AuthRefusal::InvalidManagement));
     auth.disable();
     assert!(auth.delete_role("root").is_ok());
-    assert_eq!(auth.revoke_role("root", "root"), Err(Refusal::RoleNotGranted));
+    assert_eq!(auth.revoke_role("root", "root"), Err(AuthRefusal::RoleNotGranted));
     assert!(auth.delete_user("root").is_ok());
 }
 
 #[test]
 fn names_are_unique_and_not_empty() {
-    let mut auth = enabled();
+    let mut auth = enabled_auth();
     let add = |auth: &mut Auth, name| auth.add_user(name, WITH_PASSWORD, Some(Bytes::new()));
-    assert_eq!(add(&mut auth, ""), Err(Refusal::UserEmpty));
-    assert_eq!(add(&mut auth, "ann"), Err(Refusal::UserExists));
-    assert_eq!(auth.add_role(""), Err(Refusal::RoleEmpty));
-    assert_eq!(auth.add_role("reader"), Err(Refusal::RoleExists));
-    assert_eq!(auth.grant_role("bob", "reader"), Err(Refusal::UserNotFound));
-    assert_eq!(auth.grant_role("ann", "writer"), Err(Refusal::RoleNotFound));
-    assert_eq!(auth.revoke_role("ann", "writer"), Err(Refusal::RoleNotGranted));
+    assert_eq!(add(&mut auth, ""), Err(AuthRefusal::UserEmpty));
+    assert_eq!(add(&mut auth, "ann"), Err(AuthRefusal::UserExists));
+    assert_eq!(auth.add_role(""), Err(AuthRefusal::RoleEmpty));
+    assert_eq!(auth.add_role("reader"), Err(AuthRefusal::RoleExists));
+    assert_eq!(auth.grant_role("bob", "reader"), Err(AuthRefusal::UserNotFound));
+    assert_eq!(auth.grant_role("ann", "writer"), Err(AuthRefusal::RoleNotFound));
+    assert_eq!(auth.revoke_role("ann", "writer"), Err(AuthRefusal::RoleNotGranted));
 }
 
 #[test]
-fn a_permission_is_for_at_least_one_key() {
-    let mut auth = enabled();
+fn a_permission_must_cover_at_least_one_key() {
+    let mut auth = enabled_auth();
     let mut grant = |key: &[u8], end: &[u8]| {
         auth.grant_permission("reader", permission(Type::Read, key, end)).map(|_| ())
     };
-    assert_eq!(grant(b"", b"z"), Err(Refusal::InvalidManagement));
-    assert_eq!(grant(b"b", b"a"), Err(Refusal::InvalidManagement));
-    assert_eq!(grant(b"b", b"b"), Err(Refusal::InvalidManagement));
+    assert_eq!(grant(b"", b"z"), Err(AuthRefusal::InvalidManagement));
+    assert_eq!(grant(b"b", b"a"), Err(AuthRefusal::InvalidManagement));
+    assert_eq!(grant(b"b", b"b"), Err(AuthRefusal::InvalidManagement));
     assert_eq!(grant(b"b", b"\0"), Ok(()));
     assert_eq!(grant(b"\0", b"\0"), Ok(()));
-    assert_eq!(auth.grant_permission("reader", None), Err(Refusal::PermissionMissing));
-    assert_eq!(auth.revoke_permission("reader", b"b", b""), Err(Refusal::PermissionNotGranted));
+    assert_eq!(auth.grant_permission("reader", None), Err(AuthRefusal::PermissionMissing));
+    assert_eq!(auth.revoke_permission("reader", b"b", b""), Err(AuthRefusal::PermissionNotGranted));
     assert!(auth.revoke_permission("reader", b"b", b"\0").is_ok());
 }
 
 #[test]
-fn permissions_of_all_roles_are_joined_without_gaps() {
-    let mut auth = enabled();
+fn adjacent_permissions_of_different_roles_are_merged() {
+    let mut auth = enabled_auth();
     auth.grant_permission("reader", permission(Type::Read, b"a", b"b")).unwrap();
     assert!(can_read(&auth, "a", "b") && can_read(&auth, "ab", "") && !can_read(&auth, "a", "c"));
     auth.add_role("more").unwrap();
@@ -131,14 +136,14 @@ fn permissions_of_all_roles_are_joined_without_gaps() {
 
 #[test]
 fn an_empty_interval_needs_permission_for_its_start() {
-    let mut auth = enabled();
+    let mut auth = enabled_auth();
     auth.grant_permission("reader", permission(Type::Read, b"b", b"d")).unwrap();
     assert!(can_read(&auth, "c", "a") && !can_read(&auth, "d", "a"));
 }
 
 #[test]
 fn reading_and_writing_are_separate() {
-    let mut auth = enabled();
+    let mut auth = enabled_auth();
     auth.grant_permission("reader", permission(Type::Read, b"a", b"")).unwrap();
     auth.grant_permission("reader", permission(Type::Write, b"b", b"")).unwrap();
     let allowed = |auth: &Auth, key: &str| {
@@ -153,51 +158,51 @@ fn reading_and_writing_are_separate() {
 }
 
 #[test]
-fn a_caller_is_known_and_up_to_date() {
-    let mut auth = enabled();
+fn unknown_callers_and_old_auth_revisions_are_refused() {
+    let mut auth = enabled_auth();
     let read = |auth: &Auth, user, revision| {
         auth.check(Caller { user, revision }, Access::Read, b"a", b"")
     };
     let now = auth.revision();
-    assert_eq!(read(&auth, "", 0), Err(Refusal::UserEmpty));
-    assert_eq!(read(&auth, "bob", now), Err(Refusal::Denied));
+    assert_eq!(read(&auth, "", 0), Err(AuthRefusal::UserEmpty));
+    assert_eq!(read(&auth, "bob", now), Err(AuthRefusal::Denied));
     assert_eq!(read(&auth, "root", now), Ok(()));
-    assert_eq!(read(&auth, "root", now - 1), Err(Refusal::OldRevision));
-    assert_eq!(auth.check_root(""), Err(Refusal::UserEmpty));
-    assert_eq!(auth.check_root("bob"), Err(Refusal::UserNotFound));
-    assert_eq!(auth.check_root("ann"), Err(Refusal::Denied));
+    assert_eq!(read(&auth, "root", now - 1), Err(AuthRefusal::OldRevision));
+    assert_eq!(auth.check_root(""), Err(AuthRefusal::UserEmpty));
+    assert_eq!(auth.check_root("bob"), Err(AuthRefusal::UserNotFound));
+    assert_eq!(auth.check_root("ann"), Err(AuthRefusal::Denied));
     assert_eq!(auth.check_root("root"), Ok(()));
     auth.disable();
     assert_eq!((read(&auth, "", 0), auth.check_root("")), (Ok(()), Ok(())));
 }
 
 #[test]
-fn users_can_ask_about_themselves() {
-    let auth = enabled();
+fn users_can_read_their_own_roles_and_permissions() {
+    let auth = enabled_auth();
     assert_eq!(auth.roles_of("ann", "ann").unwrap(), ["reader"]);
     assert_eq!(auth.roles_of("ann", "root").unwrap(), ["reader"]);
-    assert_eq!(auth.roles_of("root", "ann"), Err(Refusal::Denied));
+    assert_eq!(auth.roles_of("root", "ann"), Err(AuthRefusal::Denied));
     assert_eq!(auth.permissions_of("reader", "ann"), Ok(vec![]));
-    assert_eq!(auth.permissions_of("root", "ann"), Err(Refusal::Denied));
-    assert_eq!(auth.permissions_of("writer", "root"), Err(Refusal::RoleNotFound));
+    assert_eq!(auth.permissions_of("root", "ann"), Err(AuthRefusal::Denied));
+    assert_eq!(auth.permissions_of("writer", "root"), Err(AuthRefusal::RoleNotFound));
 }
 
 #[test]
 fn users_without_a_password_cannot_log_in() {
-    let mut auth = enabled();
+    let mut auth = enabled_auth();
     let options = UserAddOptions { no_password: true };
     auth.add_user("certified", options, Some(Bytes::from_static(b"ignored"))).unwrap();
-    assert_eq!(auth.password("certified"), Err(Refusal::NoPassword));
+    assert_eq!(auth.password("certified"), Err(AuthRefusal::NoPassword));
     auth.change_password("certified", Some(Bytes::from_static(b"ignored"))).unwrap();
-    assert_eq!(auth.password("certified"), Err(Refusal::NoPassword));
-    assert_eq!(auth.password("bob"), Err(Refusal::LoginFailed));
+    assert_eq!(auth.password("certified"), Err(AuthRefusal::NoPassword));
+    assert_eq!(auth.password("bob"), Err(AuthRefusal::LoginFailed));
     auth.change_password("ann", Some(Bytes::from_static(b"another"))).unwrap();
     assert_eq!(auth.password("ann"), Ok(&Bytes::from_static(b"another")));
     auth.disable();
-    assert_eq!(auth.password("bob"), Err(Refusal::NotEnabled));
+    assert_eq!(auth.password("bob"), Err(AuthRefusal::NotEnabled));
 }
 
-fn reopened(auth: &Auth) -> Auth {
+fn reopen(auth: &Auth) -> Auth {
     let users = auth.users.values().map(|user| (*user.stored).clone()).collect();
     let roles = auth.roles.values().map(|role| (**role).clone()).collect();
     Auth::open(auth.is_enabled(), auth.revision(), users, roles).unwrap()
@@ -206,20 +211,20 @@ fn reopened(auth: &Auth) -> Auth {
 /// The stored records alone restore the same state.
 #[test]
 fn stored_records_restore_the_state() {
-    let mut auth = enabled();
+    let mut auth = enabled_auth();
     auth.grant_permission("reader", permission(Type::Read, b"a", b"c")).unwrap();
-    let again = reopened(&auth);
-    assert!(can_read(&again, "a", "c") && !can_read(&again, "a", "d"));
+    let restored = reopen(&auth);
+    assert!(can_read(&restored, "a", "c") && !can_read(&restored, "a", "d"));
     let names = |auth: &Auth| (auth.users().map(String::from).collect::<Vec<_>>(), auth.revision());
-    assert_eq!(names(&again), names(&auth));
+    assert_eq!(names(&restored), names(&auth));
 }
 
 #[test]
-fn hashes_of_passwords_are_not_shown() {
-    let mut auth = enabled();
+fn debug_output_omits_password_hashes() {
+    let mut auth = enabled_auth();
     let changes = auth.change_password("ann", Some(Bytes::from_static(b"secret"))).unwrap();
-    for shown in [format!("{auth:?}"), format!("{changes:?}")] {
-        assert!(!shown.contains("secret") && !shown.contains("115, 101"), "{shown}");
+    for output in [format!("{auth:?}"), format!("{changes:?}")] {
+        assert!(!output.contains("secret") && !output.contains("115, 101"), "{output}");
     }
 }
 
@@ -230,7 +235,7 @@ fn a_range_is_permitted_if_each_of_its_keys_is() {
     /// All keys are one letter, so that they can be enumerated.
     const LETTERS: &[u8] = b"abcdefgh";
     for _ in 0..2_000 {
-        let mut auth = enabled();
+        let mut auth = enabled_auth();
         let mut permitted = [false; LETTERS.len()];
         for _ in 0..random.usize(..5) {
             let (from, to) = (random.usize(..LETTERS.len()), random.usize(..=LETTERS.len()));
@@ -247,19 +252,19 @@ fn a_range_is_permitted_if_each_of_its_keys_is() {
         let (start, end) = (char::from(LETTERS[from]), char::from(LETTERS[to]));
         let expected = permitted[from..to].iter().all(|one| *one);
         let ranges = auth.permissions_of("reader", "root").unwrap();
-        let answer = can_read(&auth, &start.to_string(), &end.to_string());
-        assert_eq!(answer, expected, "[{start}, {end}) with {ranges:?}");
+        let result = can_read(&auth, &start.to_string(), &end.to_string());
+        assert_eq!(result, expected, "[{start}, {end}) with {ranges:?}");
     }
 }
 
 /// A user's permissions are computed once, and then follow the changes of its roles. After random
 /// changes, they must permit the same as permissions that are computed from the stored records.
 #[test]
-fn permissions_follow_every_change() {
+fn cached_permissions_match_recomputed_ones_after_every_change() {
     const NAMES: [&str; 3] = ["ann", "bob", "root"];
     const KEYS: [&[u8]; 6] = [b"a", b"b", b"c", b"d", b"", b"\0"];
     let mut random = fastrand::Rng::with_seed(1);
-    let mut auth = enabled();
+    let mut auth = enabled_auth();
     let (mut granted, mut denied) = (0, 0);
     for _ in 0..3_000 {
         let (user, role) = (NAMES[random.usize(..2)], NAMES[random.usize(..3)]);
@@ -277,13 +282,13 @@ fn permissions_follow_every_change() {
             10..14 => auth.grant_permission(role, permission(access, key, end)),
             _ => auth.revoke_permission(role, key, end),
         });
-        let again = reopened(&auth);
+        let restored = reopen(&auth);
         for user in NAMES {
             for access in [Access::Read, Access::Write] {
                 for range in KEYS.iter().flat_map(|key| KEYS.map(|end| (*key, end))) {
-                    let answer = check(&auth, user, access, range);
-                    assert_eq!(answer, check(&again, user, access, range), "{user} {range:?}");
-                    *(if answer.is_ok() { &mut granted } else { &mut denied }) += 1;
+                    let result = check(&auth, user, access, range);
+                    assert_eq!(result, check(&restored, user, access, range), "{user} {range:?}");
+                    *(if result.is_ok() { &mut granted } else { &mut denied }) += 1;
                 }
             }
         }
@@ -302,7 +307,7 @@ fn a_stored_permission_with_an_empty_key_permits_nothing() {
         assert!(
             can_read(&auth, "m", "") && !can_read(&auth, "a", "") && !can_read(&auth, "a", "n")
         );
-        assert_eq!(check(&auth, "ann", Access::Write, (b"a", b"")), Err(Refusal::Denied));
+        assert_eq!(check(&auth, "ann", Access::Write, (b"a", b"")), Err(AuthRefusal::Denied));
         let as_older_members = |auth: &Auth| {
             let caller = Caller { user: "ann", revision: auth.revision() };
             auth.check_from_empty_key(caller, Access::Write, b"a", b"n")
@@ -310,7 +315,7 @@ fn a_stored_permission_with_an_empty_key_permits_nothing() {
         assert_eq!(as_older_members(&auth), Ok(()));
         auth.revoke_permission("reader", b"", range_end).unwrap();
         assert!(can_read(&auth, "m", "") && !can_read(&auth, "a", ""));
-        assert_eq!(as_older_members(&auth), Err(Refusal::Denied));
+        assert_eq!(as_older_members(&auth), Err(AuthRefusal::Denied));
     }
 }
 
@@ -319,7 +324,7 @@ fn only_a_narrower_grant_for_a_repeated_key_of_a_large_role_depends_on_the_order
     let depends = |auth: &Auth, kind, key: &[u8], range_end: &[u8]| {
         auth.grant_depends_on_order("reader", &permission(kind, key, range_end).unwrap())
     };
-    let mut auth = enabled();
+    let mut auth = enabled_auth();
     auth.grant_permission("reader", permission(Type::Readwrite, b"g", b"")).unwrap();
     auth.grant_permission("reader", permission(Type::Read, b"g", b"z")).unwrap();
     for key in b"abcdefhijkl".chunks(1) {

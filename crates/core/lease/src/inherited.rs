@@ -12,7 +12,7 @@ use core::time::Duration;
 
 use units::{LeaseId, Time};
 
-use crate::under_way::CHECKPOINTS_MAX;
+use crate::in_flight::CHECKPOINTS_MAX;
 
 /// The time from a promotion to the first round. Checkpoints have whole seconds, so an earlier one
 /// would not shorten a lease.
@@ -20,37 +20,37 @@ const FIRST_ROUND: Duration = Duration::from_secs(1);
 
 /// The longest time between two commands of a round. It is shorter if the round would otherwise
 /// last until the next one.
-const STEP_MAX: Duration = Duration::from_millis(100);
+const BATCH_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
 /// A lease with more time left than this is long. It is etcd's interval of periodic checkpoints.
-const LONG_S: i64 = 300;
+const LONG_LEASE_S: i64 = 300;
 
 /// Long leases take part in one of this many rounds: after 1, 8, 64 … seconds. They are often
 /// idle and many, like those of Kubernetes' events. A term still uses up an eighth of its length.
-const LONG_EVERY: u32 = 3;
+const LONG_LEASE_EVERY_ROUNDS: u32 = 3;
 
 /// The inherited leases that need checkpoints.
 #[derive(Debug, Default)]
-pub(crate) struct Inherited {
+pub(crate) struct InheritedLeases {
     ids: BTreeSet<LeaseId>,
-    promoted: Time,
+    promoted_at: Time,
     /// The time from the promotion to the current or next round: a power of two, in seconds.
-    round: Duration,
+    round_offset: Duration,
     /// The next command of the current round; `None` between rounds.
-    next: Option<NextCommand>,
+    next: Option<NextCheckpointBatch>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct NextCommand {
+struct NextCheckpointBatch {
     at: Time,
     first: LeaseId,
     /// The time between the commands of this round.
-    step: Duration,
+    interval: Duration,
 }
 
-impl Inherited {
-    pub(crate) fn new(promoted: Time, ids: BTreeSet<LeaseId>) -> Self {
-        Self { ids, promoted, round: FIRST_ROUND, next: None }
+impl InheritedLeases {
+    pub(crate) fn new(promoted_at: Time, ids: BTreeSet<LeaseId>) -> Self {
+        Self { ids, promoted_at, round_offset: FIRST_ROUND, next: None }
     }
 
     pub(crate) fn remove(&mut self, id: LeaseId) {
@@ -59,11 +59,12 @@ impl Inherited {
 
     /// When the next leases are due.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        (!self.ids.is_empty()).then(|| self.next.map_or(self.promoted + self.round, |next| next.at))
+        (!self.ids.is_empty())
+            .then(|| self.next.map_or(self.promoted_at + self.round_offset, |next| next.at))
     }
 
     /// The checkpoints for one command, if one is due. `left_s` returns the time of a lease.
-    pub(crate) fn due(
+    pub(crate) fn due_checkpoints(
         &mut self,
         now: Time,
         left_s: impl Fn(LeaseId) -> i64,
@@ -71,44 +72,51 @@ impl Inherited {
         if self.deadline().is_none_or(|deadline| now < deadline) {
             return Vec::new();
         }
-        let (at, from, step) = match self.next {
-            Some(NextCommand { at, first, step }) => (at, Bound::Included(first), step),
-            None => (now, Bound::Unbounded, self.step()),
+        let (at, from, interval) = match self.next {
+            Some(NextCheckpointBatch { at, first, interval }) => {
+                (at, Bound::Included(first), interval)
+            }
+            None => (now, Bound::Unbounded, self.batch_interval()),
         };
-        let takes_long = self.round.as_secs().ilog2().is_multiple_of(LONG_EVERY);
+        let includes_long_leases =
+            self.round_offset.as_secs().ilog2().is_multiple_of(LONG_LEASE_EVERY_ROUNDS);
         let mut rest = self.ids.range((from, Bound::Unbounded)).copied();
         let due: Vec<(LeaseId, i64)> = rest
             .by_ref()
             .take(CHECKPOINTS_MAX)
             .map(|id| (id, left_s(id)))
-            .filter(|(_, remaining_s)| *remaining_s > 0 && (takes_long || *remaining_s <= LONG_S))
+            .filter(|(_, remaining_s)| {
+                *remaining_s > 0 && (includes_long_leases || *remaining_s <= LONG_LEASE_S)
+            })
             .collect();
-        self.next = rest.next().map(|first| NextCommand { at: at + step, first, step });
+        self.next =
+            rest.next().map(|first| NextCheckpointBatch { at: at + interval, first, interval });
         if self.next.is_none() {
             // Rounds that this member has missed are left out.
-            let next_s = (now.since(self.promoted).as_secs() + 1).next_power_of_two();
-            self.round = Duration::from_secs(next_s);
+            let next_s = (now.since(self.promoted_at).as_secs() + 1).next_power_of_two();
+            self.round_offset = Duration::from_secs(next_s);
         }
         due
     }
 
     /// The time between the commands of a round that begins. There must be a lease.
-    fn step(&self) -> Duration {
-        let commands = u32::try_from(self.ids.len().div_ceil(CHECKPOINTS_MAX)).unwrap_or(u32::MAX);
-        (self.round / commands).min(STEP_MAX)
+    fn batch_interval(&self) -> Duration {
+        let batches = u32::try_from(self.ids.len().div_ceil(CHECKPOINTS_MAX)).unwrap_or(u32::MAX);
+        (self.round_offset / batches).min(BATCH_INTERVAL_MAX)
     }
 }
 
 /// The length of the previous term, by the times at which this member applied the first entries.
 #[derive(Debug, Default)]
 pub(crate) struct TermLengths {
-    began: Option<Time>,
+    started_at: Option<Time>,
     previous: Duration,
 }
 
 impl TermLengths {
-    pub(crate) fn begin(&mut self, now: Time) {
-        self.previous = self.began.replace(now).map_or(Duration::ZERO, |began| now.since(began));
+    pub(crate) fn begin_term(&mut self, now: Time) {
+        self.previous =
+            self.started_at.replace(now).map_or(Duration::ZERO, |started_at| now.since(started_at));
     }
 
     /// The length includes the election that ended the term. It is zero if it is not known.

@@ -6,10 +6,10 @@ use core::time::Duration;
 
 use units::{LeaseId, Time, planted};
 
-use crate::inherited::{Inherited, TermLengths};
-use crate::schedule::Schedule;
-use crate::under_way::{CHECKPOINTS_MAX, UnderWay};
-use crate::{Record, Refusal, TTL_MAX_S};
+use crate::in_flight::{CHECKPOINTS_MAX, InFlightCheckpoints};
+use crate::inherited::{InheritedLeases, TermLengths};
+use crate::schedule::LeaseSchedule;
+use crate::{LeaseRecord, LeaseRefusal, TTL_MAX_S};
 
 /// The number of leases that may expire in one round, as in etcd.
 const EXPIRED_MAX: usize = 500;
@@ -20,10 +20,10 @@ const EXPIRE_EVERY: Duration = Duration::from_millis(500);
 
 /// How many deadlines a promotion may set within one second: three quarters of the leases that can
 /// expire in a second. The rest is left to leases that expire at their regular time, as in etcd.
-const PROMOTED_PER_SECOND: usize = 750;
+const DEADLINES_PER_SECOND_MAX: usize = 750;
 
 /// A promotion spreads the deadlines if at least this many leases have no checkpoint.
-const SPREAD_FROM: usize = 1_000;
+const SPREAD_LEASES_MIN: usize = 1_000;
 
 /// The settings of a [`Lessor`].
 #[derive(Clone, Copy, Debug)]
@@ -46,22 +46,22 @@ pub struct Config {
 #[derive(Debug)]
 pub struct Lessor {
     config: Config,
-    leases: BTreeMap<LeaseId, Lease>,
+    leases: BTreeMap<LeaseId, LeaseState>,
     /// On the leader, when each lease must be checked next; empty on other members. Most leases are
     /// renewed many times before they expire, so a renewal does not move the entry. Each lease has
     /// one entry, at or before the time when it must be checked.
-    schedule: Schedule,
-    inherited: Inherited,
-    under_way: UnderWay,
+    schedule: LeaseSchedule,
+    inherited: InheritedLeases,
+    in_flight: InFlightCheckpoints,
     terms: TermLengths,
     /// Until this time, a former leader may renew leases.
     grace_until: Time,
     /// Whether this member is the leader, so that its deadlines count.
     primary: bool,
     /// The earliest time of the next round of expiry.
-    expire_from: Time,
+    next_expiry_round: Time,
     /// The last period in which this member could not renew leases.
-    pause: Option<Pause>,
+    pause: Option<RenewalPause>,
     effects: VecDeque<Effect>,
 }
 
@@ -78,7 +78,7 @@ pub enum Effect {
 
 /// The result of a keep-alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Renewal {
+pub enum RenewalOutcome {
     /// The lease is past its deadline and will be revoked. Answer the request after the revoke is
     /// applied.
     Expired,
@@ -99,7 +99,7 @@ pub enum Renewal {
 
 /// The remaining time of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Remaining {
+pub struct RemainingTtl {
     /// Whole seconds, rounded down. Negative if the deadline has passed.
     pub remaining_s: i64,
     /// The granted TTL in seconds.
@@ -107,34 +107,34 @@ pub struct Remaining {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Lease {
+struct LeaseState {
     ttl_s: i64,
     remaining_s: i64,
     /// Valid only on the leader.
     deadline: Time,
     /// Valid only on the leader.
-    origin: Origin,
+    origin: LeaseOrigin,
     /// On a leader that checkpoints leases, when to checkpoint this one next. `None` if too little
     /// time is left.
-    checkpoint: Option<Time>,
+    checkpoint_at: Option<Time>,
     /// The time of this lease's entry in the schedule, if it has one.
-    wake: Option<Time>,
+    check_at: Option<Time>,
 }
 
 /// How the leader got a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Origin {
+enum LeaseOrigin {
     /// It was granted in this term.
     Granted,
     /// It existed at the promotion, and no keep-alive has arrived since.
     Inherited,
     /// It existed at the promotion, and a keep-alive has arrived since.
-    Claimed,
+    InheritedAndRenewed,
 }
 
 /// A lease whose deadline is later than `from` can be renewed until `until`.
 #[derive(Clone, Copy, Debug)]
-struct Pause {
+struct RenewalPause {
     from: Time,
     until: Time,
 }
@@ -146,13 +146,13 @@ impl Lessor {
         Self {
             config,
             leases: BTreeMap::new(),
-            schedule: Schedule::default(),
-            inherited: Inherited::default(),
-            under_way: UnderWay::default(),
+            schedule: LeaseSchedule::default(),
+            inherited: InheritedLeases::default(),
+            in_flight: InFlightCheckpoints::default(),
             terms: TermLengths::default(),
             grace_until: Time::ZERO,
             primary: false,
-            expire_from: Time::ZERO,
+            next_expiry_round: Time::ZERO,
             pause: None,
             effects: VecDeque::new(),
         }
@@ -160,15 +160,15 @@ impl Lessor {
 
     /// Adds a stored lease when the member starts. The configured minimum may have changed since
     /// the lease was stored, so a smaller TTL is raised to it.
-    pub fn restore(&mut self, record: Record) {
+    pub fn restore(&mut self, record: LeaseRecord) {
         assert!(!self.primary, "leases must be restored before this member is promoted");
-        let lease = Lease {
+        let lease = LeaseState {
             ttl_s: record.ttl_s.max(self.config.ttl_min_s),
             remaining_s: record.remaining_s,
             deadline: Time::ZERO,
-            origin: Origin::Inherited,
-            checkpoint: None,
-            wake: None,
+            origin: LeaseOrigin::Inherited,
+            checkpoint_at: None,
+            check_at: None,
         };
         self.leases.insert(record.id, lease);
     }
@@ -177,13 +177,18 @@ impl Lessor {
     ///
     /// # Errors
     ///
-    /// [`Refusal::TtlTooLarge`], [`Refusal::Exists`].
-    pub fn grant(&mut self, now: Time, id: LeaseId, ttl_s: i64) -> Result<Record, Refusal> {
+    /// [`LeaseRefusal::TtlTooLarge`], [`LeaseRefusal::Exists`].
+    pub fn grant(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        ttl_s: i64,
+    ) -> Result<LeaseRecord, LeaseRefusal> {
         if ttl_s > TTL_MAX_S {
-            return Err(Refusal::TtlTooLarge);
+            return Err(LeaseRefusal::TtlTooLarge);
         }
         if self.leases.contains_key(&id) {
-            return Err(Refusal::Exists);
+            return Err(LeaseRefusal::Exists);
         }
         self.insert(now, id, ttl_s.max(self.config.ttl_min_s));
         Ok(self.record(id).expect("the lease was just created"))
@@ -193,22 +198,22 @@ impl Lessor {
     ///
     /// # Errors
     ///
-    /// [`Refusal::NotFound`].
-    pub fn revoke(&mut self, id: LeaseId) -> Result<(), Refusal> {
-        let lease = self.leases.remove(&id).ok_or(Refusal::NotFound)?;
-        if let Some(wake) = lease.wake {
-            self.schedule.remove(wake, id);
+    /// [`LeaseRefusal::NotFound`].
+    pub fn revoke(&mut self, id: LeaseId) -> Result<(), LeaseRefusal> {
+        let lease = self.leases.remove(&id).ok_or(LeaseRefusal::NotFound)?;
+        if let Some(check_at) = lease.check_at {
+            self.schedule.remove(check_at, id);
         }
         self.inherited.remove(id);
-        self.under_way.revoked(id, self.leases.len());
+        self.in_flight.record_revoked(id, self.leases.len());
         Ok(())
     }
 
     /// Stores the remaining time of a lease; 0 removes the checkpoint. Returns the record to
     /// persist, or `None` if the lease does not exist, because it may have been revoked in the
     /// meantime.
-    pub fn checkpoint(&mut self, now: Time, id: LeaseId, remaining_s: i64) -> Option<Record> {
-        self.under_way.applied(id, remaining_s);
+    pub fn checkpoint(&mut self, now: Time, id: LeaseId, remaining_s: i64) -> Option<LeaseRecord> {
+        self.in_flight.record_applied(id, remaining_s);
         self.set_checkpoint(now, id, remaining_s)
     }
 
@@ -224,7 +229,7 @@ impl Lessor {
 
     /// This member applies the first entry of a term.
     pub fn begin_term(&mut self, now: Time) {
-        self.terms.begin(now);
+        self.terms.begin_term(now);
     }
 
     /// This member has become the leader. The new deadline of each lease is its checkpointed
@@ -232,10 +237,12 @@ impl Lessor {
     pub fn promote(&mut self, now: Time) {
         self.demote();
         self.primary = true;
-        self.grace_until = now + self.config.grace();
+        self.grace_until = now + self.config.grace_period();
         let (mut checkpointed, mut restarted) = (Vec::new(), Vec::new());
         for (id, lease) in &self.leases {
-            let left = seconds(lease.left_s() / if planted!(LeaseShortened) { 2 } else { 1 });
+            let left = seconds(
+                lease.ttl_after_failover_s() / if planted!(LeaseShortened) { 2 } else { 1 },
+            );
             // No leader can renew a lease while its checkpoint exists.
             if lease.remaining_s > 0 {
                 checkpointed.push((now + left, *id));
@@ -245,16 +252,16 @@ impl Lessor {
         }
         // Checkpoints are not spread. Each leader would put a dead client's lease behind those of
         // live clients again, and give it back the time that it has used up.
-        if restarted.len() >= SPREAD_FROM {
+        if restarted.len() >= SPREAD_LEASES_MIN {
             restarted.sort_unstable();
-            spread(&mut restarted);
+            spread_deadlines(&mut restarted);
         }
         for (deadline, id) in checkpointed.into_iter().chain(restarted) {
             let lease = self.leases.get_mut(&id).expect("the ids were taken from the leases");
             lease.deadline = deadline;
-            lease.origin = Origin::Inherited;
-            lease.checkpoint = self.config.next_checkpoint(now, lease.left_s());
-            self.wake(id);
+            lease.origin = LeaseOrigin::Inherited;
+            lease.checkpoint_at = self.config.next_checkpoint(now, lease.ttl_after_failover_s());
+            self.schedule_check(id);
         }
     }
 
@@ -266,24 +273,26 @@ impl Lessor {
         assert!(self.primary, "only the leader checkpoints leases");
         // The previous leader did not lead during the election, which can take two timeouts.
         let election = self.config.election_timeout.saturating_mul(2);
-        let led = self.terms.previous().saturating_sub(election);
+        let previous_tenure = self.terms.previous().saturating_sub(election);
         let ids = self
             .leases
             .iter()
-            .filter(|(_, lease)| lease.remaining_s > 0 || led < lease.deadline.since(now))
+            .filter(|(_, lease)| {
+                lease.remaining_s > 0 || previous_tenure < lease.deadline.since(now)
+            })
             .map(|(id, _)| *id);
-        self.inherited = Inherited::new(now, ids.collect());
+        self.inherited = InheritedLeases::new(now, ids.collect());
     }
 
     /// Ends the checkpoints that [`checkpoint_inherited`](Self::checkpoint_inherited) has started.
-    pub fn forget_inherited(&mut self) {
-        self.inherited = Inherited::default();
+    pub fn stop_inherited_checkpoints(&mut self) {
+        self.inherited = InheritedLeases::default();
     }
 
     /// Call this after a promotion if this lessor replaces another one within a term. The commands
     /// that the other one has emitted can still be applied.
-    pub fn continue_term_of(&mut self, former: &Self) {
-        self.under_way.clone_from(&former.under_way);
+    pub fn continue_term_of(&mut self, previous: &Self) {
+        self.in_flight.clone_from(&previous.in_flight);
     }
 
     /// This member is not the leader any more, so its deadlines do not count.
@@ -291,26 +300,26 @@ impl Lessor {
         self.primary = false;
         self.schedule.clear();
         self.effects.clear();
-        self.forget_inherited();
-        self.under_way = UnderWay::default();
+        self.stop_inherited_checkpoints();
+        self.in_flight = InFlightCheckpoints::default();
         for lease in self.leases.values_mut() {
-            lease.wake = None;
+            lease.check_at = None;
         }
     }
 
     /// This member could not renew leases between these times. A lease whose deadline passed in
     /// that period can be renewed until one election timeout after its end, so that keep-alives
     /// that were waiting are not too late.
-    pub fn paused(&mut self, from: Time, to: Time) {
+    pub fn record_pause(&mut self, from: Time, to: Time) {
         // A pause that begins before the end of the last grace period continues the last pause.
         // Otherwise, leases whose deadline passed in the last one would lose the rest of their
         // grace.
-        let before = self.pause.filter(|pause| from < pause.until);
-        let from = before.map_or(from, |pause| pause.from);
+        let ongoing = self.pause.filter(|pause| from < pause.until);
+        let from = ongoing.map_or(from, |pause| pause.from);
         let until = to + self.config.election_timeout;
-        self.pause = Some(Pause { from, until });
+        self.pause = Some(RenewalPause { from, until });
         // No lease may be revoked while it can still be renewed.
-        self.expire_from = self.expire_from.max(until);
+        self.next_expiry_round = self.next_expiry_round.max(until);
     }
 
     /// Whether this member is the leader, so that its deadlines count.
@@ -320,62 +329,63 @@ impl Lessor {
     }
 
     /// Handles a keep-alive.
-    pub fn renew(&mut self, now: Time, id: LeaseId) -> Renewal {
+    pub fn renew(&mut self, now: Time, id: LeaseId) -> RenewalOutcome {
         if !self.primary {
-            return Renewal::NotPrimary;
+            return RenewalOutcome::NotPrimary;
         }
         let pause = self.pause.filter(|pause| now < pause.until);
         let Some(lease) = self.leases.get_mut(&id) else {
-            return Renewal::Unknown;
+            return RenewalOutcome::Unknown;
         };
         if lease.deadline <= now && pause.is_none_or(|pause| lease.deadline <= pause.from) {
             // The keep-alive blocks its stream until the revoke, so that goes ahead of any backlog.
-            if lease.wake.is_some_and(|wake| wake <= now) {
+            if lease.check_at.is_some_and(|check_at| check_at <= now) {
                 self.schedule_at(id, Time::ZERO);
             }
-            return Renewal::Expired;
+            return RenewalOutcome::Expired;
         }
-        if lease.origin == Origin::Inherited {
-            lease.origin = Origin::Claimed;
+        if lease.origin == LeaseOrigin::Inherited {
+            lease.origin = LeaseOrigin::InheritedAndRenewed;
             self.inherited.remove(id);
         }
         // A former leader may answer a later keep-alive for a lease that it knows.
-        let from = if lease.origin == Origin::Granted { now } else { now.max(self.grace_until) };
+        let from =
+            if lease.origin == LeaseOrigin::Granted { now } else { now.max(self.grace_until) };
         // The deadline also moves if the answer has to wait, because the keep-alive came in time.
         lease.deadline = from + seconds(lease.ttl_s);
-        let Lease { ttl_s, remaining_s, deadline, wake, .. } = *lease;
+        let LeaseState { ttl_s, remaining_s, deadline, check_at, .. } = *lease;
         // An earlier entry in the schedule stays. `handle_timeout` finds the new deadline there.
-        if wake.is_some_and(|wake| wake > deadline) {
-            self.wake(id);
+        if check_at.is_some_and(|check_at| check_at > deadline) {
+            self.schedule_check(id);
         }
-        let is_emitted = self.under_way.has_checkpoint(id) && !planted!(CheckpointAfterRenewal);
-        if remaining_s > 0 || is_emitted {
-            self.under_way.request_removal(now, id);
-            return Renewal::NeedsCheckpoint;
+        let is_in_flight = self.in_flight.has_checkpoint(id) && !planted!(CheckpointAfterRenewal);
+        if remaining_s > 0 || is_in_flight {
+            self.in_flight.request_removal(now, id);
+            return RenewalOutcome::NeedsCheckpoint;
         }
-        Renewal::Renewed { ttl_s }
+        RenewalOutcome::Renewed { ttl_s }
     }
 
     /// The remaining time of a lease, or `None` if it does not exist.
     ///
     /// Other members than the leader return the whole TTL, because they have no deadlines.
     #[must_use]
-    pub fn remaining(&self, now: Time, id: LeaseId) -> Option<Remaining> {
+    pub fn remaining(&self, now: Time, id: LeaseId) -> Option<RemainingTtl> {
         let lease = self.leases.get(&id)?;
         let remaining_s = match lease.origin {
             _ if !self.primary => lease.ttl_s,
-            Origin::Granted | Origin::Inherited => whole_seconds(lease.deadline, now),
+            LeaseOrigin::Granted | LeaseOrigin::Inherited => seconds_until(lease.deadline, now),
             // As in etcd, a renewed lease shows no more than its TTL.
-            Origin::Claimed => whole_seconds(lease.deadline, now).min(lease.ttl_s),
+            LeaseOrigin::InheritedAndRenewed => seconds_until(lease.deadline, now).min(lease.ttl_s),
         };
-        Some(Remaining { remaining_s, ttl_s: lease.ttl_s })
+        Some(RemainingTtl { remaining_s, ttl_s: lease.ttl_s })
     }
 
     /// The record of a lease, as it is persisted.
     #[must_use]
-    pub fn record(&self, id: LeaseId) -> Option<Record> {
+    pub fn record(&self, id: LeaseId) -> Option<LeaseRecord> {
         let lease = self.leases.get(&id)?;
-        Some(Record { id, ttl_s: lease.ttl_s, remaining_s: lease.remaining_s })
+        Some(LeaseRecord { id, ttl_s: lease.ttl_s, remaining_s: lease.remaining_s })
     }
 
     /// The number of leases.
@@ -397,8 +407,8 @@ impl Lessor {
     /// When [`handle_timeout`](Self::handle_timeout) must be called next.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
-        let scheduled = self.schedule.first().map(|first| first.max(self.expire_from));
-        [scheduled, self.under_way.deadline(), self.inherited.deadline()]
+        let scheduled = self.schedule.next_due().map(|first| first.max(self.next_expiry_round));
+        [scheduled, self.in_flight.deadline(), self.inherited.deadline()]
             .into_iter()
             .flatten()
             .min()
@@ -410,15 +420,16 @@ impl Lessor {
             return;
         }
         // Keep-alives wait for a removal, so it is repeated sooner than a revocation.
-        let again = now + self.config.retry.min(self.config.election_timeout);
+        let retry_at = now + self.config.retry.min(self.config.election_timeout);
         let stored_s = |id: LeaseId| self.leases.get(&id).map(|lease| lease.remaining_s);
-        let removals = self.under_way.due_removals(now, again, stored_s);
+        let removals = self.in_flight.due_removals(now, retry_at, stored_s);
         self.emit_checkpoints(removals);
-        if now >= self.expire_from {
+        if now >= self.next_expiry_round {
             self.check_scheduled(now);
         }
-        let mut checkpoints = self.inherited.due(now, |id| self.leases[&id].rounded_up_s(now));
-        checkpoints.retain(|(id, _)| self.under_way.admit_checkpoint(*id));
+        let mut checkpoints =
+            self.inherited.due_checkpoints(now, |id| self.leases[&id].remaining_ceil_s(now));
+        checkpoints.retain(|(id, _)| self.in_flight.admit_checkpoint(*id));
         self.emit_checkpoints(checkpoints);
     }
 
@@ -432,11 +443,11 @@ impl Lessor {
         let mut expired = Vec::new();
         let mut checkpoints = Vec::new();
         while expired.len() < EXPIRED_MAX && checkpoints.len() < CHECKPOINTS_MAX {
-            let Some(id) = self.schedule.pop(now) else {
+            let Some(id) = self.schedule.pop_due(now) else {
                 break;
             };
             let lease = self.leases.get_mut(&id).expect("a revoked lease leaves the schedule");
-            lease.wake = None;
+            lease.check_at = None;
             if lease.deadline <= now {
                 expired.push(id);
                 // The revoke may be lost, for example when the leader changes.
@@ -446,21 +457,21 @@ impl Lessor {
             if let Some(remaining_s) = self.checkpoint_due(now, id) {
                 checkpoints.push((id, remaining_s));
             }
-            self.wake(id);
+            self.schedule_check(id);
         }
         if !expired.is_empty() {
-            self.expire_from = now + EXPIRE_EVERY;
+            self.next_expiry_round = now + EXPIRE_EVERY;
             self.effects.push_back(Effect::Expire(expired));
         }
         self.emit_checkpoints(checkpoints);
     }
 
-    fn set_checkpoint(&mut self, now: Time, id: LeaseId, remaining_s: i64) -> Option<Record> {
+    fn set_checkpoint(&mut self, now: Time, id: LeaseId, remaining_s: i64) -> Option<LeaseRecord> {
         let lease = self.leases.get_mut(&id)?;
         lease.remaining_s = remaining_s;
-        lease.checkpoint = self.config.next_checkpoint(now, lease.left_s());
+        lease.checkpoint_at = self.config.next_checkpoint(now, lease.ttl_after_failover_s());
         if self.primary && self.config.checkpoint_every.is_some() {
-            self.wake(id);
+            self.schedule_check(id);
         }
         self.record(id)
     }
@@ -479,15 +490,22 @@ impl Lessor {
     fn insert(&mut self, now: Time, id: LeaseId, ttl_s: i64) {
         let deadline = now + seconds(ttl_s);
         let checkpoint = self.config.next_checkpoint(now, ttl_s);
-        let origin = Origin::Granted;
-        let lease = Lease { ttl_s, remaining_s: 0, deadline, origin, checkpoint, wake: None };
+        let origin = LeaseOrigin::Granted;
+        let lease = LeaseState {
+            ttl_s,
+            remaining_s: 0,
+            deadline,
+            origin,
+            checkpoint_at: checkpoint,
+            check_at: None,
+        };
         self.leases.insert(id, lease);
         if self.primary {
-            self.wake(id);
+            self.schedule_check(id);
         }
         // The checkpoint of a revoked lease with this id would shorten the new one.
-        if self.under_way.has_checkpoint(id) {
-            self.under_way.request_removal(now, id);
+        if self.in_flight.has_checkpoint(id) {
+            self.in_flight.request_removal(now, id);
         }
     }
 
@@ -496,18 +514,18 @@ impl Lessor {
     fn checkpoint_due(&mut self, now: Time, id: LeaseId) -> Option<i64> {
         let every = self.config.checkpoint_every?;
         let lease = self.leases.get_mut(&id)?;
-        if lease.checkpoint? > now {
+        if lease.checkpoint_at? > now {
             return None;
         }
-        lease.checkpoint = Some(now + every);
-        let remaining_s = lease.rounded_up_s(now);
-        (remaining_s < lease.ttl_s && self.under_way.admit_checkpoint(id)).then_some(remaining_s)
+        lease.checkpoint_at = Some(now + every);
+        let remaining_s = lease.remaining_ceil_s(now);
+        (remaining_s < lease.ttl_s && self.in_flight.admit_checkpoint(id)).then_some(remaining_s)
     }
 
     /// Schedules the next check of the lease, for its checkpoint or its deadline.
-    fn wake(&mut self, id: LeaseId) {
+    fn schedule_check(&mut self, id: LeaseId) {
         let lease = &self.leases[&id];
-        let at = lease.checkpoint.map_or(lease.deadline, |at| at.min(lease.deadline));
+        let at = lease.checkpoint_at.map_or(lease.deadline, |at| at.min(lease.deadline));
         self.schedule_at(id, at);
     }
 
@@ -517,8 +535,8 @@ impl Lessor {
             self.primary,
             "only the leader schedules leases, but {id:?} is due at {at:?}"
         );
-        if let Some(former) = lease.wake.replace(at) {
-            self.schedule.remove(former, id);
+        if let Some(previous) = lease.check_at.replace(at) {
+            self.schedule.remove(previous, id);
         }
         self.schedule.insert(at, id);
     }
@@ -527,7 +545,7 @@ impl Lessor {
 impl Config {
     /// For how long a leader that is cut off can renew leases. It checks its quorum once in each
     /// election timeout, and the first check can still succeed.
-    fn grace(&self) -> Duration {
+    fn grace_period(&self) -> Duration {
         self.election_timeout.saturating_mul(2)
     }
 
@@ -540,26 +558,26 @@ impl Config {
     }
 }
 
-impl Lease {
+impl LeaseState {
     /// The time to the deadline, for a checkpoint. It is rounded up, because the next leader must
     /// not let the lease expire early.
-    fn rounded_up_s(&self, now: Time) -> i64 {
+    fn remaining_ceil_s(&self, now: Time) -> i64 {
         let left = self.deadline.since(now);
-        whole(left).saturating_add(i64::from(left.subsec_nanos() > 0))
+        floor_secs(left).saturating_add(i64::from(left.subsec_nanos() > 0))
     }
 
     /// The time that the next leader gives the lease, without election timeouts.
-    fn left_s(&self) -> i64 {
+    fn ttl_after_failover_s(&self) -> i64 {
         if self.remaining_s > 0 { self.remaining_s } else { self.ttl_s }
     }
 }
 
-/// Delays deadlines so that at most [`PROMOTED_PER_SECOND`] fall into any second. They must be
+/// Delays deadlines so that at most [`DEADLINES_PER_SECOND_MAX`] fall into any second. They must be
 /// sorted.
-fn spread(deadlines: &mut [(Time, LeaseId)]) {
+fn spread_deadlines(deadlines: &mut [(Time, LeaseId)]) {
     debug_assert!(deadlines.is_sorted(), "the deadlines must be sorted");
-    for later in PROMOTED_PER_SECOND..deadlines.len() {
-        let earliest = deadlines[later - PROMOTED_PER_SECOND].0 + Duration::from_secs(1);
+    for later in DEADLINES_PER_SECOND_MAX..deadlines.len() {
+        let earliest = deadlines[later - DEADLINES_PER_SECOND_MAX].0 + Duration::from_secs(1);
         deadlines[later].0 = deadlines[later].0.max(earliest);
     }
 }
@@ -570,15 +588,15 @@ fn seconds(ttl_s: i64) -> Duration {
     Duration::from_secs(ttl_s.unsigned_abs())
 }
 
-fn whole(span: Duration) -> i64 {
+fn floor_secs(span: Duration) -> i64 {
     i64::try_from(span.as_secs()).unwrap_or(i64::MAX)
 }
 
 /// The seconds from `now` to the deadline, rounded down. Negative if the deadline has passed.
-fn whole_seconds(deadline: Time, now: Time) -> i64 {
+fn seconds_until(deadline: Time, now: Time) -> i64 {
     if deadline >= now {
-        return whole(deadline.since(now));
+        return floor_secs(deadline.since(now));
     }
     let late = now.since(deadline);
-    -whole(late) - i64::from(late.subsec_nanos() > 0)
+    -floor_secs(late) - i64::from(late.subsec_nanos() > 0)
 }

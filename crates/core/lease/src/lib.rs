@@ -29,7 +29,7 @@
 //!   clock. That time is the whole TTL after a grant or a renewal. After a promotion it is the
 //!   checkpointed remaining time, or the whole TTL and two election timeouts without a checkpoint.
 //! - The same leader does not renew a lease after its deadline. The only exception is a deadline
-//!   that passed while this member could not renew leases ([`Lessor::paused`]).
+//!   that passed while this member could not renew leases ([`Lessor::record_pause`]).
 //! - A change of leader never shortens a lease below its last checkpoint.
 //! - A renewal is not answered while the lease has a checkpoint, or can still get one that was
 //!   emitted before (`under_way.rs`).
@@ -49,14 +49,14 @@
 
 extern crate alloc;
 
+mod in_flight;
 mod inherited;
 mod lessor;
 mod record;
 mod schedule;
-mod under_way;
 
 #[cfg(test)]
 mod tests;
 
-pub use lessor::{Config, Effect, Lessor, Remaining, Renewal};
-pub use record::{Record, Refusal, TTL_MAX_S};
+pub use lessor::{Config, Effect, Lessor, RemainingTtl, RenewalOutcome};
+pub use record::{LeaseRecord, LeaseRefusal, TTL_MAX_S};

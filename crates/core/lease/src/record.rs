@@ -8,7 +8,7 @@ pub const TTL_MAX_S: i64 = 9_000_000_000;
 
 /// The data of a lease that every member holds and stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Record {
+pub struct LeaseRecord {
     /// The lease's ID.
     pub id: LeaseId,
     /// The granted TTL in seconds. It is at least the minimum TTL of the member that returns it.
@@ -20,7 +20,7 @@ pub struct Record {
 
 /// Why a command about a lease is rejected. All members reject it for the same reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum LeaseRefusal {
     /// A lease with this ID exists.
     #[error("the lease already exists")]
     Exists,

@@ -6,33 +6,33 @@ use units::{LeaseId, Time};
 
 /// Leases ordered by the time of their next check.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Schedule {
-    wakes: BTreeSet<(Time, LeaseId)>,
+pub(crate) struct LeaseSchedule {
+    entries: BTreeSet<(Time, LeaseId)>,
 }
 
-impl Schedule {
+impl LeaseSchedule {
     pub(crate) fn insert(&mut self, at: Time, lease: LeaseId) {
-        self.wakes.insert((at, lease));
+        self.entries.insert((at, lease));
     }
 
     pub(crate) fn remove(&mut self, at: Time, lease: LeaseId) {
-        self.wakes.remove(&(at, lease));
+        self.entries.remove(&(at, lease));
     }
 
     pub(crate) fn clear(&mut self) {
-        self.wakes.clear();
+        self.entries.clear();
     }
 
-    pub(crate) fn first(&self) -> Option<Time> {
-        self.wakes.first().map(|(at, _)| *at)
+    pub(crate) fn next_due(&self) -> Option<Time> {
+        self.entries.first().map(|(at, _)| *at)
     }
 
     /// Removes and returns the next lease whose check is due.
-    pub(crate) fn pop(&mut self, now: Time) -> Option<LeaseId> {
-        let (at, _) = self.wakes.first()?;
+    pub(crate) fn pop_due(&mut self, now: Time) -> Option<LeaseId> {
+        let (at, _) = self.entries.first()?;
         if *at > now {
             return None;
         }
-        self.wakes.pop_first().map(|(_, lease)| lease)
+        self.entries.pop_first().map(|(_, lease)| lease)
     }
 }

@@ -7,7 +7,9 @@ use core::time::Duration;
 
 use units::{LeaseId, Time};
 
-use crate::{Config, Effect, Lessor, Record, Refusal, Remaining, Renewal, TTL_MAX_S};
+use crate::{
+    Config, Effect, LeaseRecord, LeaseRefusal, Lessor, RemainingTtl, RenewalOutcome, TTL_MAX_S,
+};
 
 const CONFIG: Config = Config {
     ttl_min_s: 2,
@@ -50,24 +52,24 @@ fn a_small_ttl_is_raised_and_a_large_one_refused() {
     let mut lessor = leader(CONFIG, &[]);
     for ttl_s in [-5, 0, 1] {
         let record = lessor.grant(at(0), LeaseId(ttl_s), ttl_s).unwrap();
-        assert_eq!(record, Record { id: LeaseId(ttl_s), ttl_s: 2, remaining_s: 0 });
+        assert_eq!(record, LeaseRecord { id: LeaseId(ttl_s), ttl_s: 2, remaining_s: 0 });
     }
     assert_eq!(lessor.grant(at(0), LeaseId(9), TTL_MAX_S).unwrap().ttl_s, TTL_MAX_S);
-    assert_eq!(lessor.grant(at(0), LeaseId(10), TTL_MAX_S + 1), Err(Refusal::TtlTooLarge));
+    assert_eq!(lessor.grant(at(0), LeaseId(10), TTL_MAX_S + 1), Err(LeaseRefusal::TtlTooLarge));
 }
 
 #[test]
-fn an_id_is_granted_once_and_again_after_its_revoke() {
+fn a_lease_id_can_be_reused_only_after_its_revocation() {
     let mut lessor = leader(CONFIG, &[]);
     lessor.grant(at(0), LeaseId(-3), 10).unwrap();
-    assert_eq!(lessor.grant(at(0), LeaseId(-3), 10), Err(Refusal::Exists));
+    assert_eq!(lessor.grant(at(0), LeaseId(-3), 10), Err(LeaseRefusal::Exists));
     lessor.revoke(LeaseId(-3)).unwrap();
-    assert_eq!(lessor.revoke(LeaseId(-3)), Err(Refusal::NotFound));
+    assert_eq!(lessor.revoke(LeaseId(-3)), Err(LeaseRefusal::NotFound));
     lessor.grant(at(0), LeaseId(-3), 10).unwrap();
 }
 
 #[test]
-fn a_lease_expires_at_its_ttl_and_is_asked_for_again_until_it_is_revoked() {
+fn a_lease_expires_at_its_ttl_and_the_revocation_is_retried() {
     let mut lessor = leader(CONFIG, &[]);
     lessor.grant(at(100), LeaseId(1), 5).unwrap();
     let expire = |millis| (at(millis), Effect::Expire([LeaseId(1)].to_vec()));
@@ -77,9 +79,9 @@ fn a_lease_expires_at_its_ttl_and_is_asked_for_again_until_it_is_revoked() {
 }
 
 #[test]
-fn a_renewal_gives_the_whole_ttl_again() {
+fn a_renewal_restores_the_full_ttl() {
     let mut lessor = leader(CONFIG, &[5]);
-    assert_eq!(lessor.renew(at(4_999), LeaseId(1)), Renewal::Renewed { ttl_s: 5 });
+    assert_eq!(lessor.renew(at(4_999), LeaseId(1)), RenewalOutcome::Renewed { ttl_s: 5 });
     assert_eq!(run(&mut lessor, at(9_998)), []);
     assert_eq!(run(&mut lessor, at(9_999)).len(), 1);
 }
@@ -87,10 +89,10 @@ fn a_renewal_gives_the_whole_ttl_again() {
 #[test]
 fn an_expired_lease_is_never_revived_by_the_same_leader() {
     let mut lessor = leader(CONFIG, &[5]);
-    assert_eq!(lessor.renew(at(5_000), LeaseId(1)), Renewal::Expired);
-    assert_eq!(lessor.renew(at(6_000), LeaseId(1)), Renewal::Expired);
+    assert_eq!(lessor.renew(at(5_000), LeaseId(1)), RenewalOutcome::Expired);
+    assert_eq!(lessor.renew(at(6_000), LeaseId(1)), RenewalOutcome::Expired);
     lessor.revoke(LeaseId(1)).unwrap();
-    assert_eq!(lessor.renew(at(6_001), LeaseId(1)), Renewal::Unknown);
+    assert_eq!(lessor.renew(at(6_001), LeaseId(1)), RenewalOutcome::Unknown);
 }
 
 #[test]
@@ -102,19 +104,19 @@ fn a_late_keep_alive_moves_its_lease_ahead_of_a_backlog_once() {
     let revoked = [5_000, 5_500, 6_000].map(|millis| {
         lessor.handle_timeout(at(millis));
         let Some(Effect::Expire(ids)) = lessor.poll() else { panic!("no lease expired") };
-        assert_eq!(lessor.renew(at(millis + 1), late), Renewal::Expired);
+        assert_eq!(lessor.renew(at(millis + 1), late), RenewalOutcome::Expired);
         ids.contains(&late)
     });
     assert_eq!(revoked, [false, true, false]);
 }
 
 #[test]
-fn a_lease_that_ended_while_nothing_could_be_renewed_can_be_renewed_afterwards() {
+fn a_lease_whose_deadline_passed_during_a_pause_can_be_renewed() {
     let mut lessor = leader(CONFIG, &[10, 10, 5]);
     assert_eq!(run(&mut lessor, at(6_000)).len(), 1, "the third lease expires before the pause");
-    lessor.paused(at(6_000), at(15_000));
-    assert_eq!(lessor.renew(at(15_100), LeaseId(1)), Renewal::Renewed { ttl_s: 10 });
-    assert_eq!(lessor.renew(at(15_100), LeaseId(3)), Renewal::Expired);
+    lessor.record_pause(at(6_000), at(15_000));
+    assert_eq!(lessor.renew(at(15_100), LeaseId(1)), RenewalOutcome::Renewed { ttl_s: 10 });
+    assert_eq!(lessor.renew(at(15_100), LeaseId(3)), RenewalOutcome::Expired);
     let expired = run(&mut lessor, at(20_000));
     let second = expired.iter().any(|(_, effect)| match effect {
         Effect::Expire(ids) => ids.contains(&LeaseId(2)),
@@ -127,7 +129,7 @@ fn a_lease_that_ended_while_nothing_could_be_renewed_can_be_renewed_afterwards()
 fn only_the_leader_renews_and_expires() {
     let mut lessor = Lessor::new(CONFIG);
     lessor.grant(at(0), LeaseId(1), 5).unwrap();
-    assert_eq!(lessor.renew(at(1), LeaseId(1)), Renewal::NotPrimary);
+    assert_eq!(lessor.renew(at(1), LeaseId(1)), RenewalOutcome::NotPrimary);
     assert_eq!(lessor.deadline(), None);
     lessor.promote(at(100_000));
     assert_eq!(lessor.deadline(), Some(at(107_000)), "whole TTL and two election timeouts");
@@ -136,24 +138,24 @@ fn only_the_leader_renews_and_expires() {
 }
 
 #[test]
-fn a_new_leader_goes_on_from_the_checkpoint() {
+fn a_new_leader_resumes_from_the_checkpoint() {
     let mut lessor = Lessor::new(CONFIG);
-    lessor.restore(Record { id: LeaseId(1), ttl_s: 100, remaining_s: 40 });
+    lessor.restore(LeaseRecord { id: LeaseId(1), ttl_s: 100, remaining_s: 40 });
     lessor.promote(at(0));
     assert_eq!(
         lessor.remaining(at(0), LeaseId(1)),
-        Some(Remaining { remaining_s: 40, ttl_s: 100 })
+        Some(RemainingTtl { remaining_s: 40, ttl_s: 100 })
     );
-    assert_eq!(lessor.renew(at(1), LeaseId(1)), Renewal::NeedsCheckpoint);
+    assert_eq!(lessor.renew(at(1), LeaseId(1)), RenewalOutcome::NeedsCheckpoint);
     lessor.checkpoint(at(1), LeaseId(1), 0).unwrap();
-    assert_eq!(lessor.renew(at(1), LeaseId(1)), Renewal::Renewed { ttl_s: 100 });
+    assert_eq!(lessor.renew(at(1), LeaseId(1)), RenewalOutcome::Renewed { ttl_s: 100 });
 }
 
 #[test]
-fn a_promotion_lets_no_second_hold_more_than_can_expire_in_it() {
+fn a_promotion_spreads_deadlines_to_fit_the_expiry_rate_limit() {
     let mut lessor = Lessor::new(CONFIG);
     for id in 1..=3_000 {
-        lessor.restore(Record { id: LeaseId(id), ttl_s: 10, remaining_s: 0 });
+        lessor.restore(LeaseRecord { id: LeaseId(id), ttl_s: 10, remaining_s: 0 });
     }
     lessor.promote(at(0));
     let mut expired: Vec<u128> = Vec::new();
@@ -167,7 +169,7 @@ fn a_promotion_lets_no_second_hold_more_than_can_expire_in_it() {
 }
 
 #[test]
-fn a_mass_expiry_comes_in_rounds() {
+fn a_mass_expiry_is_rate_limited() {
     let mut lessor = leader(CONFIG, &[5; 1_200]);
     let rounds: Vec<(Time, usize)> = run(&mut lessor, at(7_000))
         .into_iter()
@@ -181,13 +183,13 @@ fn a_mass_expiry_comes_in_rounds() {
 
 /// Lets time pass as [`run`] does, on a leader whose checkpoints are applied at once. Returns the
 /// checkpoints. No lease may expire.
-fn checkpoints(lessor: &mut Lessor, until: Time) -> Vec<(Time, i64, i64)> {
+fn run_checkpoints(lessor: &mut Lessor, until: Time) -> Vec<(Time, i64, i64)> {
     let mut checkpoints = Vec::new();
     while let Some(deadline) = lessor.deadline().filter(|deadline| *deadline <= until) {
         lessor.handle_timeout(deadline);
         while let Some(effect) = lessor.poll() {
-            let Effect::Checkpoint(left) = effect else { panic!("nothing expires here") };
-            for (id, remaining_s) in left {
+            let Effect::Checkpoint(remaining) = effect else { panic!("nothing expires here") };
+            for (id, remaining_s) in remaining {
                 checkpoints.push((deadline, id.0, remaining_s));
                 lessor.checkpoint(deadline, id, remaining_s).unwrap();
             }
@@ -200,13 +202,13 @@ fn checkpoints(lessor: &mut Lessor, until: Time) -> Vec<(Time, i64, i64)> {
 fn a_lease_is_checkpointed_as_long_as_more_than_the_interval_is_left() {
     let mut lessor = leader(CHECKPOINTING, &[1_000, 301]);
     lessor.grant(at(500), LeaseId(3), 650).unwrap();
-    let found = checkpoints(&mut lessor, at(300_999));
-    assert_eq!(found, [(at(300_000), 1, 700), (at(300_000), 2, 1), (at(300_500), 3, 350)]);
+    let actual = run_checkpoints(&mut lessor, at(300_999));
+    assert_eq!(actual, [(at(300_000), 1, 700), (at(300_000), 2, 1), (at(300_500), 3, 350)]);
     lessor.revoke(LeaseId(2)).unwrap();
-    let found = checkpoints(&mut lessor, at(650_000));
-    assert_eq!(found, [(at(600_000), 1, 400), (at(600_500), 3, 50)]);
+    let actual = run_checkpoints(&mut lessor, at(650_000));
+    assert_eq!(actual, [(at(600_000), 1, 400), (at(600_500), 3, 50)]);
     lessor.revoke(LeaseId(3)).unwrap();
-    assert_eq!(checkpoints(&mut lessor, at(999_999)), [(at(900_000), 1, 100)]);
+    assert_eq!(run_checkpoints(&mut lessor, at(999_999)), [(at(900_000), 1, 100)]);
 }
 
 #[test]
@@ -214,37 +216,38 @@ fn short_leases_are_never_checkpointed() {
     let mut lessor = leader(CHECKPOINTING, &[300]);
     for second in 0..1_000 {
         let now = at(second * 1_000);
-        assert_eq!(lessor.renew(now, LeaseId(1)), Renewal::Renewed { ttl_s: 300 });
-        assert_eq!(checkpoints(&mut lessor, now), []);
+        assert_eq!(lessor.renew(now, LeaseId(1)), RenewalOutcome::Renewed { ttl_s: 300 });
+        assert_eq!(run_checkpoints(&mut lessor, now), []);
     }
 }
 
 #[test]
-fn a_renewed_lease_is_checkpointed_in_its_turn() {
+fn a_renewed_lease_is_still_checkpointed_periodically() {
     let mut lessor = leader(CHECKPOINTING, &[1_000]);
     // At 300 s the whole TTL is left, so there is no checkpoint.
-    assert_eq!(lessor.renew(at(300_000), LeaseId(1)), Renewal::Renewed { ttl_s: 1_000 });
-    assert_eq!(checkpoints(&mut lessor, at(600_000)), [(at(600_000), 1, 700)]);
-    assert_eq!(lessor.renew(at(600_001), LeaseId(1)), Renewal::NeedsCheckpoint);
+    assert_eq!(lessor.renew(at(300_000), LeaseId(1)), RenewalOutcome::Renewed { ttl_s: 1_000 });
+    assert_eq!(run_checkpoints(&mut lessor, at(600_000)), [(at(600_000), 1, 700)]);
+    assert_eq!(lessor.renew(at(600_001), LeaseId(1)), RenewalOutcome::NeedsCheckpoint);
     lessor.checkpoint(at(600_002), LeaseId(1), 0).unwrap();
-    assert_eq!(lessor.renew(at(600_003), LeaseId(1)), Renewal::Renewed { ttl_s: 1_000 });
-    assert_eq!(checkpoints(&mut lessor, at(900_002)), [(at(900_002), 1, 701)]);
+    assert_eq!(lessor.renew(at(600_003), LeaseId(1)), RenewalOutcome::Renewed { ttl_s: 1_000 });
+    assert_eq!(run_checkpoints(&mut lessor, at(900_002)), [(at(900_002), 1, 701)]);
 }
 
 #[test]
-fn a_lost_checkpoint_is_made_again() {
+fn a_lost_checkpoint_is_followed_by_the_next_one() {
     let mut lessor = leader(CHECKPOINTING, &[1_000]);
-    let made = |millis, left| (at(millis), Effect::Checkpoint([(LeaseId(1), left)].to_vec()));
-    assert_eq!(run(&mut lessor, at(600_000)), [made(300_000, 700), made(600_000, 400)]);
+    let emitted =
+        |millis, remaining| (at(millis), Effect::Checkpoint([(LeaseId(1), remaining)].to_vec()));
+    assert_eq!(run(&mut lessor, at(600_000)), [emitted(300_000, 700), emitted(600_000, 400)]);
 }
 
 #[test]
-fn checkpoints_come_in_bounded_commands() {
+fn checkpoints_are_batched_into_bounded_commands() {
     let mut lessor = leader(CHECKPOINTING, &[1_000; 2_500]);
     let counts: Vec<usize> = run(&mut lessor, at(300_000))
         .into_iter()
         .map(|(_, effect)| match effect {
-            Effect::Checkpoint(left) => left.len(),
+            Effect::Checkpoint(remaining) => remaining.len(),
             Effect::Expire(_) => panic!("nothing expires here"),
         })
         .collect();
@@ -255,11 +258,11 @@ fn checkpoints_come_in_bounded_commands() {
 fn a_new_leader_continues_the_checkpoints_of_the_last_one() {
     let mut lessor = leader(CHECKPOINTING, &[1_000]);
     lessor.demote();
-    assert_eq!(checkpoints(&mut lessor, at(300_000)), []);
+    assert_eq!(run_checkpoints(&mut lessor, at(300_000)), []);
     lessor.checkpoint(at(300_000), LeaseId(1), 700).unwrap();
     lessor.promote(at(400_000));
     assert_eq!(
-        checkpoints(&mut lessor, at(1_000_000)),
+        run_checkpoints(&mut lessor, at(1_000_000)),
         [(at(700_000), 1, 400), (at(1_000_000), 1, 100)]
     );
 }
@@ -267,13 +270,16 @@ fn a_new_leader_continues_the_checkpoints_of_the_last_one() {
 #[test]
 fn time_left_is_rounded_down_and_goes_below_zero() {
     let lessor = leader(CONFIG, &[5]);
-    let left = |millis| lessor.remaining(at(millis), LeaseId(1)).unwrap().remaining_s;
-    assert_eq!([left(0), left(1), left(4_999), left(5_000), left(5_001)], [5, 4, 0, 0, -1]);
+    let remaining = |millis| lessor.remaining(at(millis), LeaseId(1)).unwrap().remaining_s;
+    assert_eq!(
+        [remaining(0), remaining(1), remaining(4_999), remaining(5_000), remaining(5_001)],
+        [5, 4, 0, 0, -1]
+    );
     assert_eq!(lessor.remaining(at(0), LeaseId(2)), None);
 }
 
 #[test]
-fn leases_are_listed_by_what_is_left_of_them() {
+fn leases_are_listed_in_order_of_remaining_time() {
     let lessor = leader(CONFIG, &[30, 10, 20]);
     assert_eq!(lessor.ids(), [LeaseId(2), LeaseId(3), LeaseId(1)]);
 }

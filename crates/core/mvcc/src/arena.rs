@@ -13,11 +13,11 @@ const PAGE_BYTES: usize = 16 << 10;
 const FIRST_PAGE_BYTES: usize = 1 << 10;
 
 /// Records of at least this size get their own allocation, so that no page is mostly unused.
-pub(crate) const OWN_BYTES: usize = PAGE_BYTES / 4;
+pub(crate) const DEDICATED_BYTES_MIN: usize = PAGE_BYTES / 4;
 
 /// Longer records are encoded directly into their own allocation. That costs less than to copy them
 /// to a page, and the engine can keep them without a copy.
-const DRAFT_BYTES_MAX: usize = 1 << 10;
+const SCRATCH_BYTES_MAX: usize = 1 << 10;
 
 /// Copies records that a scan lends or a group writes, so that 500 records cost a few allocations
 /// instead of 500. A page is freed when the last record in it is dropped.
@@ -26,7 +26,7 @@ pub struct Arena {
     page: BytesMut,
     has_page: bool,
     /// The record that is being encoded.
-    draft: Vec<u8>,
+    scratch: Vec<u8>,
 }
 
 impl Arena {
@@ -38,29 +38,30 @@ impl Arena {
 
     /// Keeps the bytes that `write` appends to an empty vector. There are about `length` of them.
     pub(crate) fn encode(&mut self, length: usize, write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
-        if length > DRAFT_BYTES_MAX {
-            let mut own = Vec::with_capacity(length);
-            write(&mut own);
-            return own.into();
+        if length > SCRATCH_BYTES_MAX {
+            let mut buffer = Vec::with_capacity(length);
+            write(&mut buffer);
+            return buffer.into();
         }
-        let mut draft = core::mem::take(&mut self.draft);
-        draft.clear();
-        draft.reserve(length);
-        write(&mut draft);
-        let kept = self.keep(&draft);
-        self.draft = draft;
-        kept
+        let mut scratch = core::mem::take(&mut self.scratch);
+        scratch.clear();
+        scratch.reserve(length);
+        write(&mut scratch);
+        let copy = self.keep(&scratch);
+        self.scratch = scratch;
+        copy
     }
 
     /// Copies the bytes. The copy is independent of the arena's lifetime.
     #[must_use]
     pub fn keep(&mut self, bytes: &[u8]) -> Bytes {
-        if bytes.len() >= OWN_BYTES {
+        if bytes.len() >= DEDICATED_BYTES_MIN {
             return Bytes::copy_from_slice(bytes);
         }
         if self.page.capacity() < bytes.len() {
-            let room = if self.has_page { PAGE_BYTES } else { FIRST_PAGE_BYTES.max(bytes.len()) };
-            (self.page, self.has_page) = (BytesMut::with_capacity(room), true);
+            let capacity =
+                if self.has_page { PAGE_BYTES } else { FIRST_PAGE_BYTES.max(bytes.len()) };
+            (self.page, self.has_page) = (BytesMut::with_capacity(capacity), true);
         }
         self.page.extend_from_slice(bytes);
         self.page.split().freeze()

@@ -7,7 +7,7 @@ use backend::{Direction, Fault, Projection, Step, View};
 use crate::folded::Unfolded;
 use crate::reader::Reader;
 use crate::revision::RevisionKey;
-use crate::tables::{HEADS, Head, REVISIONS, Version, read_head, scan};
+use crate::tables::{HEADS, KeyHead, REVISIONS, StoredVersion, read_head, scan};
 
 impl Reader<'_> {
     /// Whether the head of each key is its newest version in the history. This reads both tables,
@@ -19,21 +19,24 @@ impl Reader<'_> {
     pub fn heads_match_history(&self) -> Result<bool, Fault> {
         let (all, how) =
             ((Bound::Unbounded, Bound::Unbounded), (Direction::Ascending, Projection::Records));
-        let (mut matches, mut confirmed, mut living) = (true, 0_u64, 0_u64);
+        let (mut matches, mut matched_heads, mut live_heads) = (true, 0_u64, 0_u64);
         scan(self.view, REVISIONS, all, how, &mut |key, value| {
-            let version = Version::read(value)?;
+            let version = StoredVersion::read(value)?;
             let meta = version.meta()?;
             let stored = Unfolded(self.view).get(HEADS, meta.key(version.record()))?;
             matches =
                 match (stored.as_deref().map(read_head).transpose()?, RevisionKey::decode(key)) {
-                    (Some((head, whole)), Some(at)) if head.at == at => {
-                        confirmed += u64::from(head.lives());
-                        let life = head.life.map(|life| (life.create, life.version, life.lease));
-                        life == (!version.tombstone).then_some((
-                            meta.create,
-                            meta.version,
-                            meta.lease,
-                        )) && whole.is_none_or(|whole| whole.record == version.record())
+                    (Some((head, inline)), Some(at)) if head.at == at => {
+                        matched_heads += u64::from(head.is_live());
+                        let fields =
+                            head.live.map(|fields| (fields.create, fields.version, fields.lease));
+                        fields
+                            == (!version.tombstone).then_some((
+                                meta.create,
+                                meta.version,
+                                meta.lease,
+                            ))
+                            && inline.is_none_or(|inline| inline.record == version.record())
                     }
                     (Some((head, _)), Some(at)) => head.at > at,
                     _ => false,
@@ -41,9 +44,9 @@ impl Reader<'_> {
             Ok(if matches { Step::Next } else { Step::Stop })
         })?;
         scan(self.view, HEADS, all, how, &mut |_, value| {
-            living += u64::from(Head::read(value)?.lives());
+            live_heads += u64::from(KeyHead::read(value)?.is_live());
             Ok(Step::Next)
         })?;
-        Ok(matches && confirmed == living)
+        Ok(matches && matched_heads == live_heads)
     }
 }

@@ -13,7 +13,7 @@ use crate::reader::Reader;
 use crate::record::{KeyValue, Meta, write_varint};
 use crate::revision::RevisionKey;
 use crate::tables::scan;
-use crate::tables::{REVISIONS, Version, damaged};
+use crate::tables::{REVISIONS, StoredVersion, corrupt_table};
 
 /// Tags of `mvccpb.Event`.
 const TYPE: u8 = 0x08;
@@ -60,7 +60,7 @@ pub struct Selection<'a> {
 /// A change in the engine, during a scan.
 pub struct StoredChange<'a> {
     at: RevisionKey,
-    version: Version<'a>,
+    version: StoredVersion<'a>,
     meta: Meta,
     /// The bytes that the scan has read for it.
     bytes: usize,
@@ -138,7 +138,7 @@ impl StoredChange<'_> {
     /// [`Snapshot::resolve_previous`](crate::Snapshot::resolve_previous).
     #[must_use]
     pub fn event(&self) -> Event {
-        read_event(self.at, &self.version, &self.meta)
+        decode_event(self.at, &self.version, &self.meta)
     }
 }
 
@@ -171,8 +171,8 @@ pub(crate) fn encode_delete(record: &KeyValue<'_>) -> Bytes {
 }
 
 /// The key in an event that was encoded from this record, shared with the event's bytes.
-pub(crate) fn key_of(encoded: &Bytes, record: &KeyValue<'_>) -> Bytes {
-    encoded.slice_ref(&encoded[encoded.len() - record.len()..][record.key_place()])
+pub(crate) fn shared_key(encoded: &Bytes, record: &KeyValue<'_>) -> Bytes {
+    encoded.slice_ref(&encoded[encoded.len() - record.len()..][record.key_range()])
 }
 
 impl Reader<'_> {
@@ -184,34 +184,34 @@ impl Reader<'_> {
         Selection { wants, kept_bytes_max, read_bytes_max, revision_bytes_max }: Selection<'_>,
     ) -> Result<(Vec<Arc<Changes>>, Revision), Fault> {
         let mut all: Vec<Changes> = Vec::new();
-        let (mut kept, mut read, mut current, mut through) = (0, 0, from, to);
-        let (mut kept_before, mut firsts) = (0, FirstEvents::default());
+        let (mut kept_bytes, mut read_bytes, mut current, mut through) = (0, 0, from, to);
+        let (mut kept_bytes_before, mut first_events) = (0, FirstEventIndex::default());
         self.each_change(RevisionKey::first(from)..=RevisionKey::last(to), &mut |change| {
             let revision = change.at.main;
-            if revision != current && (kept > kept_bytes_max || read > read_bytes_max) {
+            if revision != current && (kept_bytes > kept_bytes_max || read_bytes > read_bytes_max) {
                 through = current;
                 return Step::Stop;
             }
-            (current, read) = (revision, read + change.bytes);
+            (current, read_bytes) = (revision, read_bytes + change.bytes);
             if !wants(revision, change.key()) {
                 return Step::Next;
             }
             if all.last().is_none_or(|last| last.revision != revision) {
                 all.push(Changes { revision, events: Vec::new() });
-                (kept_before, firsts) = (kept, FirstEvents::default());
+                (kept_bytes_before, first_events) = (kept_bytes, FirstEventIndex::default());
             }
             let mut event = change.event();
             let events = &mut all.last_mut().expect("the revision has an element").events;
             if event.may_repeat_key(revision)
-                && let Some(first) = firsts.find(events, &event.key)
+                && let Some(first) = first_events.find(events, &event.key)
             {
                 // The same command changed the key before. `Previous` refers to the state before
                 // the whole command, so it is that of the first change.
                 event.previous = first.previous.clone();
             }
-            kept += event.memory();
+            kept_bytes += event.memory();
             events.push(event);
-            if kept - kept_before > revision_bytes_max {
+            if kept_bytes - kept_bytes_before > revision_bytes_max {
                 all.pop();
                 through = Revision(revision.0 - 1);
                 return Step::Stop;
@@ -236,8 +236,8 @@ impl Reader<'_> {
         let how = (Direction::Ascending, Projection::Records);
         scan(self.view, REVISIONS, bounds, how, &mut |key, value| {
             let at = RevisionKey::decode(key)
-                .ok_or_else(|| damaged(REVISIONS, "a key is not a revision"))?;
-            let version = Version::read(value)?;
+                .ok_or_else(|| corrupt_table(REVISIONS, "a key is not a revision"))?;
+            let version = StoredVersion::read(value)?;
             let meta = version.meta()?;
             Ok(visit(&StoredChange { at, version, meta, bytes: key.len() + value.len() }))
         })
@@ -247,30 +247,30 @@ impl Reader<'_> {
 /// The place of each key's first event in a revision. Events are indexed only when a key is
 /// searched, because most revisions need no search.
 #[derive(Default)]
-struct FirstEvents {
-    places: BTreeMap<Bytes, usize>,
+struct FirstEventIndex {
+    positions: BTreeMap<Bytes, usize>,
     indexed: usize,
 }
 
-impl FirstEvents {
+impl FirstEventIndex {
     /// `events` must begin with those of the former call.
     fn find<'a>(&mut self, events: &'a [Event], key: &[u8]) -> Option<&'a Event> {
         assert!(self.indexed <= events.len(), "{} of {} are indexed", self.indexed, events.len());
-        for (place, event) in events.iter().enumerate().skip(self.indexed) {
-            self.places.entry(event.key.clone()).or_insert(place);
+        for (position, event) in events.iter().enumerate().skip(self.indexed) {
+            self.positions.entry(event.key.clone()).or_insert(position);
         }
         self.indexed = events.len();
-        self.places.get(key).map(|place| &events[*place])
+        self.positions.get(key).map(|position| &events[*position])
     }
 }
 
-fn read_event(at: RevisionKey, version: &Version<'_>, meta: &Meta) -> Event {
+fn decode_event(at: RevisionKey, version: &StoredVersion<'_>, meta: &Meta) -> Event {
     let key = meta.key(version.record());
     let previous = version.previous.map_or(Previous::None, Previous::At);
     if version.tombstone {
         let record = KeyValue { key, modified: at.main, ..KeyValue::default() };
         let encoded = encode_delete(&record);
-        let key = key_of(&encoded, &record);
+        let key = shared_key(&encoded, &record);
         let kind = EventKind::Delete;
         return Event { key, kind, create: false, encoded, previous };
     }

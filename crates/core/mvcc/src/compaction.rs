@@ -13,7 +13,7 @@ use crate::size;
 use crate::store::Store;
 use crate::tables::scan;
 use crate::tables::{
-    COMPACT_FINISHED, HISTORY, KEYSPACE, REVISIONS, Version, damaged, history_key,
+    COMPACT_FINISHED, HISTORY, KEYSPACE, REVISIONS, StoredVersion, corrupt_table, history_key,
 };
 
 /// A running compaction. It removes the versions that were superseded between the previous
@@ -46,7 +46,7 @@ pub struct Budget {
 }
 
 /// A version that supersedes another one, or is a tombstone.
-struct Passed {
+struct CompactionCandidate {
     at: RevisionKey,
     key: Bytes,
     /// The length of the `KeyValue`.
@@ -79,11 +79,11 @@ impl Compaction {
     ///
     /// A fault of the engine.
     pub fn step(&mut self, group: &mut Group, budget: Budget) -> Result<bool, Fault> {
-        let (mut passed, done) = self.pass(group, budget)?;
+        let (mut candidates, done) = self.scan_candidates(group, budget)?;
         // Two passes write the keys of a deleted range in ascending order, which is cheaper.
-        passed.iter().try_for_each(|version| self.drop_previous(group, version))?;
-        passed.retain(|version| version.tombstone && version.at.main < self.to);
-        for chunk in passed.chunks(PREFETCHED_KEYS) {
+        candidates.iter().try_for_each(|version| self.drop_previous(group, version))?;
+        candidates.retain(|version| version.tombstone && version.at.main < self.to);
+        for chunk in candidates.chunks(PREFETCHED_KEYS) {
             group.prefetch(chunk.iter().map(|version| &version.key[..]));
             chunk.iter().try_for_each(|version| Self::drop_tombstone(group, version))?;
         }
@@ -97,8 +97,12 @@ impl Compaction {
 
     /// Reads the next versions, and returns those that supersede another version or are tombstones.
     /// Also returns whether the end is reached.
-    fn pass(&mut self, group: &Group, budget: Budget) -> Result<(Vec<Passed>, bool), Fault> {
-        let mut passed = Vec::new();
+    fn scan_candidates(
+        &mut self,
+        group: &Group,
+        budget: Budget,
+    ) -> Result<(Vec<CompactionCandidate>, bool), Fault> {
+        let mut candidates = Vec::new();
         let (mut versions, mut bytes) = (0, 0);
         let mut done = true;
         let to = if planted!(CompactionOffByOne) { self.to.next() } else { self.to };
@@ -107,32 +111,44 @@ impl Compaction {
         let how = (Direction::Ascending, Projection::Records);
         scan(&group.overlay, REVISIONS, bounds, how, &mut |key, value| {
             let at = RevisionKey::decode(key)
-                .ok_or_else(|| damaged(REVISIONS, "a key is not a revision"))?;
+                .ok_or_else(|| corrupt_table(REVISIONS, "a key is not a revision"))?;
             if versions == budget.versions_max || bytes >= budget.bytes_max {
                 (self.next, done) = (at, false);
                 return Ok(Step::Stop);
             }
             (versions, bytes) = (versions + 1, bytes + value.len());
-            let version = Version::read(value)?;
+            let version = StoredVersion::read(value)?;
             if version.tombstone || version.previous.is_some() {
                 let key = Bytes::copy_from_slice(version.meta()?.key(version.record()));
                 let bytes = version.record().len() as u64;
-                let Version { tombstone, previous, previous_bytes, .. } = version;
-                passed.push(Passed { at, key, bytes, tombstone, previous, previous_bytes });
+                let StoredVersion { tombstone, previous, previous_bytes, .. } = version;
+                candidates.push(CompactionCandidate {
+                    at,
+                    key,
+                    bytes,
+                    tombstone,
+                    previous,
+                    previous_bytes,
+                });
             }
             Ok(Step::Next)
         })?;
-        Ok((passed, done))
+        Ok((candidates, done))
     }
 
     /// Removes the version that `version` supersedes.
-    fn drop_previous(&self, group: &mut Group, version: &Passed) -> Result<(), Fault> {
-        let Passed { at, key, previous, previous_bytes, .. } = version;
+    fn drop_previous(&self, group: &mut Group, version: &CompactionCandidate) -> Result<(), Fault> {
+        let CompactionCandidate { at, key, previous, previous_bytes, .. } = version;
         // The previous compaction removed the versions that were superseded up to `from`.
         if let Some(previous) = previous.filter(|_| at.main > self.from) {
             // An interrupted compaction may have removed the version and counted its bytes.
-            let is_known = *previous_bytes > 0 && at.main > group.store.interrupted;
-            let freed = if is_known { Some(*previous_bytes) } else { stored(group, previous)? };
+            let is_length_known =
+                *previous_bytes > 0 && at.main > group.store.interrupted_compaction;
+            let freed = if is_length_known {
+                Some(*previous_bytes)
+            } else {
+                stored_length(group, previous)?
+            };
             drop_superseded(group, key, previous, freed);
         }
         Ok(())
@@ -141,14 +157,14 @@ impl Compaction {
     /// Removes a tombstone below the compacted revision.
     fn drop_tombstone(
         group: &mut Group,
-        Passed { at, key, bytes, .. }: &Passed,
+        CompactionCandidate { at, key, bytes, .. }: &CompactionCandidate,
     ) -> Result<(), Fault> {
         // If the key was not created again, its head refers to the tombstone and must go with it.
         if group.reader().head(key)?.is_some_and(|head| head.at == *at) {
             group.overlay.delete(REVISIONS, at.encode().to_vec());
             group.operations.dropped += 1;
-            group.store.free(size::of_version(key.len(), *bytes));
-            group.bury(key)?;
+            group.store.subtract_size(size::of_version(key.len(), *bytes));
+            group.purge_head(key)?;
         } else {
             drop_superseded(group, key, *at, Some(*bytes));
         }
@@ -157,17 +173,17 @@ impl Compaction {
 }
 
 /// The length of the version's `KeyValue`; `None` if the version has been removed.
-fn stored(group: &Group, at: RevisionKey) -> Result<Option<u64>, Fault> {
+fn stored_length(group: &Group, at: RevisionKey) -> Result<Option<u64>, Fault> {
     let Some(value) = group.overlay.get(REVISIONS, &at.encode())? else {
         return Ok(None);
     };
-    Ok(Some(Version::read(&value)?.record().len() as u64))
+    Ok(Some(StoredVersion::read(&value)?.record().len() as u64))
 }
 
 /// Removes a superseded version. `bytes` is the length of its `KeyValue`, or `None` if the version
 /// is gone and only its entry in `history` may be left.
 fn drop_superseded(group: &mut Group, key: &[u8], at: RevisionKey, bytes: Option<u64>) {
-    group.store.free(bytes.map_or(0, |bytes| size::of_version(key.len(), bytes)));
+    group.store.subtract_size(bytes.map_or(0, |bytes| size::of_version(key.len(), bytes)));
     group.operations.dropped += u64::from(bytes.is_some());
     group.overlay.delete(REVISIONS, at.encode().to_vec());
     group.overlay.delete(HISTORY, history_key(key, at));

@@ -7,20 +7,20 @@ use backend::{Bounds, Direction, Fault, Projection, Step};
 use bytes::Bytes;
 use units::Revision;
 
-use crate::fences::Block;
+use crate::fences::KeyBlock;
 use crate::interval::Interval;
 use crate::reader::Reader;
 use crate::revision::RevisionKey;
 use crate::tables::scan;
-use crate::tables::{HEADS, Head, REVISIONS, Version};
+use crate::tables::{HEADS, KeyHead, REVISIONS, StoredVersion};
 
 /// A count at an older revision starts from the newest count and undoes the changes since then,
 /// unless there are more changes than this. Reading a change costs about as much as reading a head.
-const CORRECTIONS_MAX: u64 = 16 << 10;
+const UNDONE_CHANGES_MAX: u64 = 16 << 10;
 
 /// Heads that are read first on either side of a position in a block. Small in tests, so that both
 /// sides are common there.
-const FEW: u64 = if cfg!(test) { 1 } else { 16 };
+const PROBE_HEADS_MIN: u64 = if cfg!(test) { 1 } else { 16 };
 
 impl Reader<'_> {
     /// Counts the keys of an interval that exist at a [resolved](Self::resolve) revision.
@@ -30,50 +30,50 @@ impl Reader<'_> {
     /// A fault of the engine.
     pub fn count(&self, keys: &Interval, at: Revision) -> Result<u64, Fault> {
         if let Some(key) = keys.as_single() {
-            return Ok(u64::from(self.lives(key, at)?));
+            return Ok(u64::from(self.exists_at(key, at)?));
         }
         if at >= self.newest() {
-            return self.count_now(keys);
+            return self.count_newest(keys);
         }
         // The newest count, from which the changes since `at` are undone.
-        let estimate = self.count_now(keys)?;
-        if let Some(toggles) = self.store.lately.above(at) {
+        let newest_count = self.count_newest(keys)?;
+        if let Some(changes) = self.store.recent.changes_after(at) {
             let (mut created, mut deleted) = (0, 0);
-            for toggle in toggles.filter(|toggle| keys.contains(&toggle.key)) {
-                created += u64::from(toggle.created);
-                deleted += u64::from(!toggle.created);
+            for change in changes.filter(|change| keys.contains(&change.key)) {
+                created += u64::from(change.created);
+                deleted += u64::from(!change.created);
             }
             // The addition comes first, because more keys may have been created since than exist
             // now.
-            return Ok(estimate + deleted - created);
+            return Ok(newest_count + deleted - created);
         }
-        let since = (self.newest().0 - at.0).unsigned_abs();
+        let revisions_since = (self.newest().0 - at.0).unsigned_abs();
         // Every revision has at least one change. If there are more revisions than keys, reading
         // the heads costs less.
-        if since < estimate.min(CORRECTIONS_MAX)
-            && let Some(count) = self.corrected(keys, at, estimate)?
+        if revisions_since < newest_count.min(UNDONE_CHANGES_MAX)
+            && let Some(count) = self.count_by_undoing(keys, at, newest_count)?
         {
             return Ok(count);
         }
-        self.walked_at(keys.bounds(), at)
+        self.count_by_scan_at(keys.bounds(), at)
     }
 
     /// Whether [`count`](Self::count) at this revision is sure to read only a few records.
     #[must_use]
     pub fn counts_quickly(&self, at: Revision) -> bool {
-        at >= self.newest() || self.store.lately.above(at).is_some()
+        at >= self.newest() || self.store.recent.changes_after(at).is_some()
     }
 
     /// A key near the middle of an interval, if its estimated number of keys is within `counts`.
     #[must_use]
     pub fn middle(&self, keys: &Interval, counts: core::ops::Range<u64>) -> Option<Bytes> {
         let fences = &self.store.fences;
-        let second = fences.after(&fences.block(keys.start()));
-        let blocks = core::iter::successors(second, |block| fences.after(block));
+        let second = fences.next_block(&fences.block(keys.start()));
+        let blocks = core::iter::successors(second, |block| fences.next_block(block));
         let (mut starts, mut count) = (Vec::new(), 0);
         for block in blocks.take_while(|block| keys.contains(block.start)) {
             starts.push((count, block.start));
-            count += block.living;
+            count += block.live;
             if count >= counts.end {
                 return None;
             }
@@ -84,17 +84,17 @@ impl Reader<'_> {
         counts.contains(&count).then(|| Bytes::clone(middle))
     }
 
-    fn lives(&self, key: &[u8], at: Revision) -> Result<bool, Fault> {
+    fn exists_at(&self, key: &[u8], at: Revision) -> Result<bool, Fault> {
         match self.head(key)? {
-            Some(head) if head.at.main > at => self.lived(key, at),
-            Some(head) => Ok(head.lives()),
+            Some(head) if head.at.main > at => self.existed_at(key, at),
+            Some(head) => Ok(head.is_live()),
             None => Ok(false),
         }
     }
 
     /// Counts at the newest revision. The fences count whole blocks; only the blocks at both ends
     /// are scanned.
-    fn count_now(&self, keys: &Interval) -> Result<u64, Fault> {
+    fn count_newest(&self, keys: &Interval) -> Result<u64, Fault> {
         let fences = &self.store.fences;
         let (start, end) = keys.bounds();
         let first = fences.block(keys.start());
@@ -102,122 +102,138 @@ impl Reader<'_> {
             Bound::Excluded(end) | Bound::Included(end) => Some(fences.block(end)),
             Bound::Unbounded => None,
         };
-        let Some(second) = fences.after(&first) else {
-            return self.walked_block(&first, keys.bounds());
+        let Some(second) = fences.next_block(&first) else {
+            return self.count_in_block(&first, keys.bounds());
         };
         // Both ends are in one block. An interval that ends before it starts gets here too: its
         // scan finds nothing.
         if last.as_ref().is_some_and(|last| last.start <= first.start) {
-            return self.walked_block(&first, keys.bounds());
+            return self.count_in_block(&first, keys.bounds());
         }
-        let begun = if first.start == keys.start() {
-            first.living
+        let in_first = if first.start == keys.start() {
+            first.live
         } else {
             let outside = (Bound::Included(&first.start[..]), Bound::Excluded(&keys.start()[..]));
-            self.side_of(&first, (start, Bound::Excluded(&second.start[..])), outside)?
+            self.count_side(&first, (start, Bound::Excluded(&second.start[..])), outside)?
         };
-        let ended = match &last {
-            Some(last) => self.begin_of(last, end)?,
+        let in_last = match &last {
+            Some(last) => self.count_block_start(last, end)?,
             None => 0,
         };
-        Ok(begun + fences.living(&second, last.as_ref()) + ended)
+        Ok(in_first + fences.live_between(&second, last.as_ref()) + in_last)
     }
 
     /// Counts the living keys from the start of a block up to an end within it.
-    pub(crate) fn begin_of(&self, block: &Block<'_>, end: Bound<&[u8]>) -> Result<u64, Fault> {
-        let next = self.store.fences.after(block);
-        let behind = match end {
+    pub(crate) fn count_block_start(
+        &self,
+        block: &KeyBlock<'_>,
+        end: Bound<&[u8]>,
+    ) -> Result<u64, Fault> {
+        let next = self.store.fences.next_block(block);
+        let after_end = match end {
             Bound::Excluded(end) => Bound::Included(end),
             Bound::Included(end) => Bound::Excluded(end),
-            Bound::Unbounded => return Ok(block.living),
+            Bound::Unbounded => return Ok(block.live),
         };
-        let rest = next.map_or(Bound::Unbounded, |next| Bound::Excluded(&next.start[..]));
-        self.side_of(block, (Bound::Included(&block.start[..]), end), (behind, rest))
+        let other_side = next.map_or(Bound::Unbounded, |next| Bound::Excluded(&next.start[..]));
+        self.count_side(block, (Bound::Included(&block.start[..]), end), (after_end, other_side))
     }
 
-    /// Counts the living keys in `side`, the keys of a block on one side of a position; `rest` is
+    /// Counts the living keys in `side`, the keys of a block on one side of a position; `other_side` is
     /// the other side. It scans both sides in turns, each time a little further, because one of
     /// them is often short: after the last key with a prefix there are usually no other keys in the
     /// block.
-    fn side_of(&self, block: &Block<'_>, side: Bounds<'_>, rest: Bounds<'_>) -> Result<u64, Fault> {
+    fn count_side(
+        &self,
+        block: &KeyBlock<'_>,
+        side: Bounds<'_>,
+        other_side: Bounds<'_>,
+    ) -> Result<u64, Fault> {
         if !block.all_live {
-            return self.walked_block(block, side);
+            return self.count_in_block(block, side);
         }
-        let mut few = FEW;
-        while few < block.living {
-            if let Some(count) = self.few(rest, few)? {
-                return Ok(block.living - count);
+        let mut limit = PROBE_HEADS_MIN;
+        while limit < block.live {
+            if let Some(count) = self.count_heads_up_to(other_side, limit)? {
+                return Ok(block.live - count);
             }
-            if let Some(count) = self.few(side, few)? {
+            if let Some(count) = self.count_heads_up_to(side, limit)? {
                 return Ok(count);
             }
-            few *= 4;
+            limit *= 4;
         }
-        self.walked_block(block, side)
+        self.count_in_block(block, side)
     }
 
-    /// Counts the heads within the bounds. Returns `None` if there are more than `few`.
-    fn few(&self, bounds: Bounds<'_>, few: u64) -> Result<Option<u64>, Fault> {
+    /// Counts the heads within the bounds. Returns `None` if there are more than `limit`.
+    fn count_heads_up_to(&self, bounds: Bounds<'_>, limit: u64) -> Result<Option<u64>, Fault> {
         let mut count = 0;
         scan(self.view, HEADS, bounds, (Direction::Ascending, Projection::Keys), &mut |_, _| {
             count += 1;
-            Ok(if count > few { Step::Stop } else { Step::Next })
+            Ok(if count > limit { Step::Stop } else { Step::Next })
         })?;
-        Ok((count <= few).then_some(count))
+        Ok((count <= limit).then_some(count))
     }
 
     /// Counts the living keys within bounds inside a block by scanning them. Values are read only
     /// if the block contains deleted keys, which is rare.
-    fn walked_block(&self, block: &Block<'_>, bounds: Bounds<'_>) -> Result<u64, Fault> {
-        if block.living == 0 {
+    fn count_in_block(&self, block: &KeyBlock<'_>, bounds: Bounds<'_>) -> Result<u64, Fault> {
+        if block.live == 0 {
             return Ok(0);
         }
         if !block.all_live {
-            return self.walked_at(bounds, self.newest());
+            return self.count_by_scan_at(bounds, self.newest());
         }
-        Ok(self.few(bounds, u64::MAX)?.unwrap_or(u64::MAX))
+        Ok(self.count_heads_up_to(bounds, u64::MAX)?.unwrap_or(u64::MAX))
     }
 
     /// Counts the living keys within the bounds by scanning them.
-    pub(crate) fn walked(&self, bounds: Bounds<'_>) -> Result<u64, Fault> {
-        self.walked_at(bounds, self.newest())
+    pub(crate) fn count_by_scan(&self, bounds: Bounds<'_>) -> Result<u64, Fault> {
+        self.count_by_scan_at(bounds, self.newest())
     }
 
     /// Counts the keys within the bounds that exist at a revision, by scanning them.
-    fn walked_at(&self, bounds: Bounds<'_>, at: Revision) -> Result<u64, Fault> {
+    fn count_by_scan_at(&self, bounds: Bounds<'_>, at: Revision) -> Result<u64, Fault> {
         let mut count = 0;
         let how = (Direction::Ascending, Projection::Records);
         scan(self.view, HEADS, bounds, how, &mut |key, value| {
-            let head = Head::read(value)?;
-            let lives = if head.at.main > at { self.lived(key, at)? } else { head.lives() };
-            count += u64::from(lives);
+            let head = KeyHead::read(value)?;
+            let exists = if head.at.main > at { self.existed_at(key, at)? } else { head.is_live() };
+            count += u64::from(exists);
             Ok(Step::Next)
         })?;
         Ok(count)
     }
 
-    /// Computes the count at `at` from the newest count `now`: subtracts the keys that were created
+    /// Computes the count at `at` from the newest count `newest_count`: subtracts the keys that were created
     /// since and adds those that were deleted. It reads the changes from `revisions`, because
-    /// [`Lately`](crate::lately::Lately) has dropped them. Returns `None` if there are too many.
-    fn corrected(&self, keys: &Interval, at: Revision, now: u64) -> Result<Option<u64>, Fault> {
-        let (mut born, mut died, mut seen) = (0, 0, 0);
+    /// [`RecentKeyChanges`](crate::recent::RecentKeyChanges) has dropped them. Returns `None` if there are too many.
+    fn count_by_undoing(
+        &self,
+        keys: &Interval,
+        at: Revision,
+        newest_count: u64,
+    ) -> Result<Option<u64>, Fault> {
+        let (mut created, mut deleted, mut seen) = (0, 0, 0);
         let from = RevisionKey::first(at.next()).encode();
         let bounds = (Bound::Included(&from[..]), Bound::Unbounded);
         let how = (Direction::Ascending, Projection::Records);
         scan(self.view, REVISIONS, bounds, how, &mut |_, value| {
             seen += 1;
             // The caller knows only the number of revisions, and each may have many changes.
-            if seen > CORRECTIONS_MAX {
+            if seen > UNDONE_CHANGES_MAX {
                 return Ok(Step::Stop);
             }
-            let version = Version::read(value)?;
-            let begins = !version.tombstone && version.previous.is_none();
-            if (begins || version.tombstone) && keys.contains(version.meta()?.key(version.record()))
+            let version = StoredVersion::read(value)?;
+            let is_creation = !version.tombstone && version.previous.is_none();
+            if (is_creation || version.tombstone)
+                && keys.contains(version.meta()?.key(version.record()))
             {
-                (born, died) = (born + u64::from(begins), died + u64::from(version.tombstone));
+                (created, deleted) =
+                    (created + u64::from(is_creation), deleted + u64::from(version.tombstone));
             }
             Ok(Step::Next)
         })?;
-        Ok((seen <= CORRECTIONS_MAX).then(|| now + died - born))
+        Ok((seen <= UNDONE_CHANGES_MAX).then(|| newest_count + deleted - created))
     }
 }

@@ -6,7 +6,7 @@ use core::ops::Bound;
 use backend::Fault;
 use units::Revision;
 
-use crate::fences::Block;
+use crate::fences::KeyBlock;
 use crate::interval::Interval;
 use crate::reader::Reader;
 
@@ -15,27 +15,27 @@ use crate::reader::Reader;
 /// the first block again.
 pub struct Counter<'a> {
     /// The block after that of the first key.
-    second: Block<'a>,
+    second: KeyBlock<'a>,
     /// The block that contains the interval's end, if the interval has one.
-    last: Option<Block<'a>>,
+    last: Option<KeyBlock<'a>>,
     /// The number of reported keys before the second block.
-    met: u64,
+    reported: u64,
     /// The last of them.
-    newest: Vec<u8>,
-    passed: bool,
+    last_key: Vec<u8>,
+    reached_second: bool,
 }
 
 impl Counter<'_> {
     /// Reports the next living key of the interval. No key may be left out.
     pub fn meet(&mut self, key: &[u8]) {
-        if self.passed {
+        if self.reached_second {
             return;
         }
-        self.passed = key >= self.second.start;
-        if !self.passed {
-            self.met += 1;
-            self.newest.clear();
-            self.newest.extend_from_slice(key);
+        self.reached_second = key >= self.second.start;
+        if !self.reached_second {
+            self.reported += 1;
+            self.last_key.clear();
+            self.last_key.extend_from_slice(key);
         }
     }
 }
@@ -57,8 +57,8 @@ impl Reader<'_> {
         if last.as_ref().is_some_and(|last| last.start <= first.start) {
             return None;
         }
-        let second = fences.after(&first)?;
-        Some(Counter { second, last, met: 0, newest: Vec::new(), passed: false })
+        let second = fences.next_block(&first)?;
+        Some(Counter { second, last, reported: 0, last_key: Vec::new(), reached_second: false })
     }
 
     /// Another name for [`counter`](Self::counter).
@@ -74,19 +74,19 @@ impl Reader<'_> {
     ///
     /// A fault of the engine.
     pub fn count_on(&self, keys: &Interval, counter: &Counter<'_>) -> Result<u64, Fault> {
-        let Counter { second, last, met, newest, passed } = counter;
-        let begun = if *passed {
-            *met
-        } else if *met == 0 {
-            self.walked((Bound::Included(keys.start()), Bound::Excluded(&second.start[..])))?
+        let Counter { second, last, reported, last_key, reached_second } = counter;
+        let in_first = if *reached_second {
+            *reported
+        } else if *reported == 0 {
+            self.count_by_scan((Bound::Included(keys.start()), Bound::Excluded(&second.start[..])))?
         } else {
-            let behind = (Bound::Excluded(&newest[..]), Bound::Excluded(&second.start[..]));
-            met + self.walked(behind)?
+            let unreported = (Bound::Excluded(&last_key[..]), Bound::Excluded(&second.start[..]));
+            reported + self.count_by_scan(unreported)?
         };
-        let ended = match last {
-            Some(last) => self.begin_of(last, keys.bounds().1)?,
+        let in_last = match last {
+            Some(last) => self.count_block_start(last, keys.bounds().1)?,
             None => 0,
         };
-        Ok(begun + self.store.fences.living(second, last.as_ref()) + ended)
+        Ok(in_first + self.store.fences.live_between(second, last.as_ref()) + in_last)
     }
 }

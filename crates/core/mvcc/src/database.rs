@@ -14,8 +14,9 @@ use crate::revision::RevisionKey;
 use crate::size;
 use crate::store::Snapshot;
 use crate::tables::{
-    COMPACT_FINISHED, COMPACT_SCHEDULED, CURRENT, HEADS, Head, KEYSPACE, Life, PLAIN_KEY_BYTES_MAX,
-    REVISIONS, Version, damaged, scan, write_dead_head, write_head, write_version,
+    COMPACT_FINISHED, COMPACT_SCHEDULED, CURRENT, HEADS, KEYSPACE, KeyHead, LiveFields,
+    PLAIN_KEY_BYTES_MAX, REVISIONS, StoredVersion, corrupt_table, scan, write_deleted_head,
+    write_head, write_version,
 };
 use crate::uncached::UncachedView;
 
@@ -66,12 +67,12 @@ impl Snapshot {
     ///
     /// A fault of the engine.
     pub fn each_stored(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Step) -> Result<(), Fault> {
-        let every = (Bound::Unbounded, Bound::Unbounded);
+        let all = (Bound::Unbounded, Bound::Unbounded);
         let how = (Direction::Ascending, Projection::Records);
-        scan(&UncachedView(self.view().clone()), REVISIONS, every, how, &mut |key, value| {
+        scan(&UncachedView(self.view().clone()), REVISIONS, all, how, &mut |key, value| {
             let at = RevisionKey::decode(key)
-                .ok_or_else(|| damaged(REVISIONS, "a key is not a revision"))?;
-            let version = Version::read(value)?;
+                .ok_or_else(|| corrupt_table(REVISIONS, "a key is not a revision"))?;
+            let version = StoredVersion::read(value)?;
             let (key, length) = at.etcd_key(version.tombstone);
             Ok(visit(&key[..length], version.record()))
         })
@@ -94,36 +95,37 @@ impl Group {
         let Some(Record { bytes, meta }) = &stored.record else { return Ok(None) };
         let key = meta.key(bytes);
         self.store.has_long_keys |= key.len() > PLAIN_KEY_BYTES_MAX;
-        let life = Life { create: meta.create, version: meta.version, lease: meta.lease };
+        let fields = LiveFields { create: meta.create, version: meta.version, lease: meta.lease };
         let record =
-            KeyValue { value: meta.value(bytes), ..life.without_value(key, meta.modified) };
+            KeyValue { value: meta.value(bytes), ..fields.without_value(key, meta.modified) };
         let head = self.reader().head(key)?;
-        let living = head.filter(Head::lives);
-        let (place, version) =
-            write_version(&mut self.arena, at, tombstone, living.as_ref(), &record);
+        let live_head = head.filter(KeyHead::is_live);
+        let (revision_key, version) =
+            write_version(&mut self.arena, at, tombstone, live_head.as_ref(), &record);
         self.store.size += size::of_version(key.len(), record.len() as u64);
-        let written = if tombstone {
-            write_dead_head(&mut self.arena, key, at)
+        let head_entry = if tombstone {
+            write_deleted_head(&mut self.arena, key, at)
         } else {
-            self.store.size += size::of_copy(record.len() as u64);
+            self.store.size += size::of_inline_copy(record.len() as u64);
             write_head(&mut self.arena, at, &record, self.store.fences.keys())
         };
-        self.overlay.put_folded(HEADS, written.0, written.1);
+        self.overlay.put_folded(HEADS, head_entry.0, head_entry.1);
         if let Some(head) = &head {
             self.supersede(key, head);
         }
-        let head_change = match (head.map(|head| head.lives()), tombstone) {
-            (None, false) => Some(HeadChange::Born),
-            (None, true) => Some(HeadChange::FoundDead),
-            (Some(false), false) => Some(HeadChange::Revived),
-            (Some(true), true) => Some(HeadChange::Died),
+        let head_change = match (head.map(|head| head.is_live()), tombstone) {
+            (None, false) => Some(HeadChange::Created),
+            (None, true) => Some(HeadChange::TombstoneImported),
+            (Some(false), false) => Some(HeadChange::Recreated),
+            (Some(true), true) => Some(HeadChange::Deleted),
             (Some(false), true) | (Some(true), false) => None,
         };
         if let Some(head_change) = head_change {
             self.store.fences.record(&self.overlay, key, head_change)?;
         }
-        let former_lease = head.and_then(|head| head.life).map_or(LeaseId::NONE, |life| life.lease);
-        Ok(Some(Inserted { former_lease, version: (REVISIONS, place, version) }))
+        let former_lease =
+            head.and_then(|head| head.live).map_or(LeaseId::NONE, |fields| fields.lease);
+        Ok(Some(Inserted { former_lease, version: (REVISIONS, revision_key, version) }))
     }
 
     /// Sets the revisions of the scheduled and the finished compaction; −1 stands for none. The
@@ -132,7 +134,7 @@ impl Group {
         let store = &mut self.store;
         (store.compacted, store.finished) = (scheduled.max(finished), finished);
         store.revision = store.revision.max(store.compacted);
-        self.overlay.put(KEYSPACE, CURRENT, store.current());
+        self.overlay.put(KEYSPACE, CURRENT, store.encode_revision());
         for (name, revision) in
             [(COMPACT_SCHEDULED, store.compacted), (COMPACT_FINISHED, store.finished)]
         {

@@ -21,11 +21,11 @@ use sha2::{Digest, Sha256};
 
 use crate::overlay::{Overlay, is_before};
 use crate::record::{read_varint, write_varint};
-use crate::tables::{damaged, scan_stored};
+use crate::tables::{corrupt_table, scan_stored};
 
 /// The length of the longest short key. Released versions store only short keys in these tables.
 /// Small in tests, so that long keys are common there.
-const BEGINNING_BYTES: usize = if cfg!(test) { 2 } else { 32 << 10 };
+const PREFIX_BYTES: usize = if cfg!(test) { 2 } else { 32 << 10 };
 
 /// The bytes that a scan sorts at once. If there are more, it reads them several times.
 const SORTED_BYTES_MAX: usize = if cfg!(test) { 200 } else { 16 << 20 };
@@ -40,9 +40,9 @@ impl Overlay {
     /// Sets the value of a key of any length.
     pub fn put_folded(&mut self, table: Table, key: Bytes, value: Bytes) {
         let Cow::Owned(folded) = fold(&key) else { return self.put(table, key, value) };
-        let (end, mut length) = (&key[BEGINNING_BYTES..], Vec::new());
-        write_varint(&mut length, end.len() as u64);
-        self.put(table, folded, [&length, end, &value].concat());
+        let (suffix, mut length) = (&key[PREFIX_BYTES..], Vec::new());
+        write_varint(&mut length, suffix.len() as u64);
+        self.put(table, folded, [&length, suffix, &value].concat());
     }
 
     /// Deletes a key of any length.
@@ -54,7 +54,9 @@ impl Overlay {
 impl View for Unfolded<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         match self.0.get(table, &fold(key))? {
-            Some(stored) if is_long(key) => Ok(Some(stored.slice_ref(split(table, &stored)?.1))),
+            Some(stored) if is_long(key) => {
+                Ok(Some(stored.slice_ref(split_suffix(table, &stored)?.1)))
+            }
             found => Ok(found),
         }
     }
@@ -69,24 +71,25 @@ impl View for Unfolded<'_> {
     ) -> Result<(), Fault> {
         let (low, high) = (widen(bounds.0, u8::MIN), widen(bounds.1, u8::MAX));
         let stored = (low.as_ref().map(|key| &key[..]), high.as_ref().map(|key| &key[..]));
-        let (view, target) = (self.0, None);
-        let mut scan = Scan { view, table, bounds, direction, projection, visit, target };
-        let mut sorted = Vec::new();
+        let (view, seek_target) = (self.0, None);
+        let mut scan =
+            UnfoldingScan { view, table, bounds, direction, projection, visit, seek_target };
+        let mut visited_prefix = Vec::new();
         scan_stored(view, table, stored, (direction, projection), &mut |key, value| {
             if !is_long(key) {
-                return Ok(scan.show(key, value));
+                return Ok(scan.emit(key, value));
             }
-            let beginning = &key[..BEGINNING_BYTES];
-            if sorted == beginning {
+            let prefix = &key[..PREFIX_BYTES];
+            if visited_prefix == prefix {
                 return Ok(Step::Next);
             }
-            sorted = beginning.to_vec();
-            scan.show_sorted(beginning)
+            visited_prefix = prefix.to_vec();
+            scan.emit_long_keys(prefix)
         })
     }
 }
 
-struct Scan<'a> {
+struct UnfoldingScan<'a> {
     view: &'a dyn View,
     table: Table,
     bounds: Bounds<'a>,
@@ -94,87 +97,100 @@ struct Scan<'a> {
     projection: Projection,
     visit: &'a mut dyn FnMut(&[u8], &[u8]) -> Step,
     /// The key to which the visitor asked to seek last.
-    target: Option<Vec<u8>>,
+    seek_target: Option<Vec<u8>>,
 }
 
-impl Scan<'_> {
+impl UnfoldingScan<'_> {
     /// Passes a record to the visitor, unless a seek skips it. Returns the step for the engine.
-    fn show(&mut self, key: &[u8], value: &[u8]) -> Step {
-        let target = match self.target.take() {
-            Some(target) if is_before(self.direction, key, &target) => target,
+    fn emit(&mut self, key: &[u8], value: &[u8]) -> Step {
+        let seek_target = match self.seek_target.take() {
+            Some(seek_target) if is_before(self.direction, key, &seek_target) => seek_target,
             _ => match (self.visit)(key, value) {
-                Step::Seek(target) => target,
+                Step::Seek(seek_target) => seek_target,
                 step => return step,
             },
         };
-        let target = self.target.insert(target);
-        let side = if self.direction == Direction::Ascending { u8::MIN } else { u8::MAX };
-        Step::Seek(if is_long(target) { edge(target, side) } else { target.clone() })
+        let seek_target = self.seek_target.insert(seek_target);
+        let fill = if self.direction == Direction::Ascending { u8::MIN } else { u8::MAX };
+        Step::Seek(if is_long(seek_target) {
+            folded_bound(seek_target, fill)
+        } else {
+            seek_target.clone()
+        })
     }
 
     /// Passes all long keys with this beginning to the visitor.
-    fn show_sorted(&mut self, beginning: &[u8]) -> Result<Step, Fault> {
+    fn emit_long_keys(&mut self, prefix: &[u8]) -> Result<Step, Fault> {
         let mut after = None;
         loop {
-            let (records, is_all) = self.sort(beginning, after.as_deref())?;
-            assert!(is_all || !records.is_empty(), "a pass over long keys made no progress");
-            for (end, value) in records {
-                let key = [beginning, &end].concat();
-                if self.show(&key, &value) == Step::Stop {
+            let (records, is_last_batch) = self.next_sorted_batch(prefix, after.as_deref())?;
+            assert!(is_last_batch || !records.is_empty(), "a pass over long keys made no progress");
+            for (suffix, value) in records {
+                let key = [prefix, &suffix].concat();
+                if self.emit(&key, &value) == Step::Stop {
                     return Ok(Step::Stop);
                 }
-                after = Some(end);
+                after = Some(suffix);
             }
-            if is_all {
+            if is_last_batch {
                 return Ok(Step::Next);
             }
         }
     }
 
-    fn wants(&self, key: &[u8]) -> bool {
+    fn is_wanted(&self, key: &[u8]) -> bool {
         RangeBounds::<[u8]>::contains(&self.bounds, key)
-            && self.target.as_ref().is_none_or(|target| !is_before(self.direction, key, target))
+            && self
+                .seek_target
+                .as_ref()
+                .is_none_or(|seek_target| !is_before(self.direction, key, seek_target))
     }
 
     /// The next ends of keys with this beginning, and whether they are the last ones.
-    fn sort(&self, beginning: &[u8], after: Option<&[u8]>) -> Result<(Vec<Ended>, bool), Fault> {
+    fn next_sorted_batch(
+        &self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+    ) -> Result<(Vec<SuffixEntry>, bool), Fault> {
         let is_ascending = self.direction == Direction::Ascending;
-        let size = |end: &[u8], value: &[u8]| SORTED_OVERHEAD + end.len() + value.len();
+        let size = |suffix: &[u8], value: &[u8]| SORTED_OVERHEAD + suffix.len() + value.len();
         let (mut records, mut bytes) = (BTreeMap::new(), 0);
         // The first end that did not fit. All later ones must wait, too.
-        let mut dropped: Option<Vec<u8>> = None;
-        let last = edge(beginning, u8::MAX);
-        let bounds = (Bound::Excluded(beginning), Bound::Included(&last[..]));
+        let mut first_deferred: Option<Vec<u8>> = None;
+        let last = folded_bound(prefix, u8::MAX);
+        let bounds = (Bound::Excluded(prefix), Bound::Included(&last[..]));
         let how = (Direction::Ascending, Projection::Records);
         scan_stored(self.view, self.table, bounds, how, &mut |_, stored| {
-            let (end, value) = split(self.table, stored)?;
+            let (suffix, value) = split_suffix(self.table, stored)?;
             let value = if self.projection == Projection::Keys { &[] } else { value };
-            if after.is_none_or(|after| is_before(self.direction, after, end))
-                && dropped.as_ref().is_none_or(|dropped| is_before(self.direction, end, dropped))
-                && self.wants(&[beginning, end].concat())
+            if after.is_none_or(|after| is_before(self.direction, after, suffix))
+                && first_deferred
+                    .as_ref()
+                    .is_none_or(|first_deferred| is_before(self.direction, suffix, first_deferred))
+                && self.is_wanted(&[prefix, suffix].concat())
             {
-                bytes += size(end, value);
-                records.insert(end.to_vec(), value.to_vec());
+                bytes += size(suffix, value);
+                records.insert(suffix.to_vec(), value.to_vec());
             }
             while bytes > SORTED_BYTES_MAX && records.len() > 1 {
                 let furthest = if is_ascending { records.pop_last() } else { records.pop_first() };
-                let (end, value) = furthest.expect("there are several records");
-                bytes -= size(&end, &value);
-                dropped = Some(end);
+                let (suffix, value) = furthest.expect("there are several records");
+                bytes -= size(&suffix, &value);
+                first_deferred = Some(suffix);
             }
             Ok(Step::Next)
         })?;
         let records = records.into_iter();
         let records = if is_ascending { records.collect() } else { records.rev().collect() };
-        Ok((records, dropped.is_none()))
+        Ok((records, first_deferred.is_none()))
     }
 }
 
 /// The end of a long key, and its value.
-type Ended = (Vec<u8>, Vec<u8>);
+type SuffixEntry = (Vec<u8>, Vec<u8>);
 
 fn is_long(key: &[u8]) -> bool {
-    key.len() > BEGINNING_BYTES
+    key.len() > PREFIX_BYTES
 }
 
 /// The key in the engine.
@@ -182,27 +198,27 @@ fn fold(key: &[u8]) -> Cow<'_, [u8]> {
     if !is_long(key) {
         return key.into();
     }
-    let (beginning, end) = key.split_at(BEGINNING_BYTES);
-    [beginning, &Sha256::digest(end)[..]].concat().into()
+    let (prefix, suffix) = key.split_at(PREFIX_BYTES);
+    [prefix, &Sha256::digest(suffix)[..]].concat().into()
 }
 
 /// Splits what is stored for a long key into the key's end and the value.
-fn split(table: Table, stored: &[u8]) -> Result<(&[u8], &[u8]), Fault> {
+fn split_suffix(table: Table, stored: &[u8]) -> Result<(&[u8], &[u8]), Fault> {
     read_varint(stored, 0)
         .and_then(|(length, at)| stored[at..].split_at_checked(usize::try_from(length).ok()?))
-        .ok_or_else(|| damaged(table, "the end of a long key is malformed"))
+        .ok_or_else(|| corrupt_table(table, "the end of a long key is malformed"))
 }
 
 /// The lowest or highest key in the engine that can stand for a long key with this beginning.
-fn edge(key: &[u8], side: u8) -> Vec<u8> {
-    [&key[..BEGINNING_BYTES], &[side; 32]].concat()
+fn folded_bound(key: &[u8], fill: u8) -> Vec<u8> {
+    [&key[..PREFIX_BYTES], &[fill; 32]].concat()
 }
 
 /// Moves a long bound outwards, so that it includes all long keys with its beginning.
-fn widen(bound: Bound<&[u8]>, side: u8) -> Bound<Cow<'_, [u8]>> {
+fn widen(bound: Bound<&[u8]>, fill: u8) -> Bound<Cow<'_, [u8]>> {
     match bound {
         Bound::Included(key) | Bound::Excluded(key) if is_long(key) => {
-            Bound::Included(edge(key, side).into())
+            Bound::Included(folded_bound(key, fill).into())
         }
         short => short.map(Cow::from),
     }

@@ -10,7 +10,7 @@ use units::{LeaseId, Revision, planted};
 
 use crate::arena::Arena;
 use crate::change::{
-    Changes, Event, EventKind, LargeRevision, Previous, encode_delete, encode_put, key_of,
+    Changes, Event, EventKind, LargeRevision, Previous, encode_delete, encode_put, shared_key,
 };
 use crate::fences::HeadChange;
 use crate::heads::Heads;
@@ -23,8 +23,8 @@ use crate::size;
 use crate::store::{Snapshot, Store};
 use crate::tables::scan;
 use crate::tables::{
-    COMPACT_SCHEDULED, CURRENT, HEADS, HISTORY, Head, KEYSPACE, Life, PLAIN_KEY_BYTES_MAX,
-    REVISIONS, SIZE, history_key, history_value, write_dead_head, write_head, write_version,
+    COMPACT_SCHEDULED, CURRENT, HEADS, HISTORY, KEYSPACE, KeyHead, LiveFields, PLAIN_KEY_BYTES_MAX,
+    REVISIONS, SIZE, history_key, history_value, write_deleted_head, write_head, write_version,
 };
 use crate::uncached::UncachedView;
 
@@ -56,13 +56,13 @@ pub struct Group {
     /// The heads of recently written keys, after the commands so far.
     heads: Heads,
     /// The state that the engine holds: that before the group, or after its last piece.
-    former: Arc<Store>,
+    written_store: Arc<Store>,
     /// The events of the current command, since its last piece.
     events: Vec<Event>,
     /// The number of changes that the current command has made.
     changes: u32,
     /// The memory that the ended commands take.
-    ended_bytes: usize,
+    finished_bytes: usize,
     /// The memory that the current command takes, since its last piece.
     command_bytes: usize,
     /// Whether a command is written in pieces. It is the last one of the group.
@@ -105,10 +105,10 @@ impl Group {
             store: Store::clone(snapshot.store()),
             arena: Arena::new(),
             heads,
-            former: snapshot.store().clone(),
+            written_store: snapshot.store().clone(),
             events: Vec::new(),
             changes: 0,
-            ended_bytes: 0,
+            finished_bytes: 0,
             command_bytes: 0,
             has_pieces: false,
             unlisted: None,
@@ -148,7 +148,7 @@ impl Group {
     /// the last one was written in pieces.
     #[must_use]
     pub fn is_full(&self, bytes_max: usize) -> bool {
-        self.has_pieces || self.ended_bytes >= bytes_max
+        self.has_pieces || self.finished_bytes >= bytes_max
     }
 
     /// The revision of the last command, if that was written in pieces.
@@ -211,38 +211,39 @@ impl Group {
         self.store.has_long_keys |= key.len() > PLAIN_KEY_BYTES_MAX;
         self.operations.puts += 1;
         self.operations.put_bytes += (key.len() + value.len()) as u64;
-        let at = self.next_place();
+        let at = self.next_position();
         let head = self.reader().head(key)?;
-        let former = head.and_then(|head| former(key, &head));
-        let life = match head.and_then(|head| head.life) {
-            Some(before) => Life { version: before.version + 1, lease, ..before },
-            None => Life { create: at.main, version: 1, lease },
+        let superseded = head.and_then(|head| live_version(key, &head));
+        let fields = match head.and_then(|head| head.live) {
+            Some(before) => LiveFields { version: before.version + 1, lease, ..before },
+            None => LiveFields { create: at.main, version: 1, lease },
         };
-        let record = KeyValue { value, ..life.without_value(key, at.main) };
+        let record = KeyValue { value, ..fields.without_value(key, at.main) };
         // A new generation has no link to the tombstone before it. The missing link shows that the
         // key was created, and a compaction finds the tombstone by itself.
-        let previous = head.as_ref().filter(|head| head.lives());
-        let (place, version) = write_version(&mut self.arena, at, false, previous, &record);
+        let previous = head.as_ref().filter(|head| head.is_live());
+        let (revision_key, version) = write_version(&mut self.arena, at, false, previous, &record);
         let stored = &version[version.len() - record.len()..];
         let (encoded, bytes) = (encode_put(stored), stored.len() as u64);
-        self.overlay.put(REVISIONS, place, version);
+        self.overlay.put(REVISIONS, revision_key, version);
 
-        self.store.size += size::of_version(key.len(), bytes) + size::of_copy(bytes);
-        let written = write_head(&mut self.arena, at, &record, self.store.fences.keys());
-        self.write_head(key, Head { at, life: Some(life), bytes }, written);
+        self.store.size += size::of_version(key.len(), bytes) + size::of_inline_copy(bytes);
+        let head_entry = write_head(&mut self.arena, at, &record, self.store.fences.keys());
+        self.write_head(key, KeyHead { at, live: Some(fields), bytes }, head_entry);
         if let Some(head) = &head {
             self.supersede(key, head);
         }
-        if former.is_none() {
+        if superseded.is_none() {
             // The head must be written before, because a split of the block counts its heads.
-            let head_change = if head.is_some() { HeadChange::Revived } else { HeadChange::Born };
+            let head_change =
+                if head.is_some() { HeadChange::Recreated } else { HeadChange::Created };
             self.store.fences.record(&self.overlay, key, head_change)?;
-            self.store.lately.push(at.main, true, key);
+            self.store.recent.push(at.main, true, key);
         }
-        let (key, previous) = (key_of(&encoded, &record), self.previous(key, head.as_ref())?);
-        let (kind, create) = (EventKind::Put, former.is_none());
-        self.note(Event { key, kind, create, encoded, previous }, value.len());
-        Ok(former)
+        let (key, previous) = (shared_key(&encoded, &record), self.previous(key, head.as_ref())?);
+        let (kind, create) = (EventKind::Put, superseded.is_none());
+        self.record_event(Event { key, kind, create, encoded, previous }, value.len());
+        Ok(superseded)
     }
 
     /// Deletes the keys of the interval in ascending order. Returns their last versions.
@@ -266,16 +267,16 @@ impl Group {
         keys: &Interval,
         bytes_max: usize,
     ) -> Result<(Vec<SupersededVersion>, Option<Interval>), Fault> {
-        let (mut found, mut rest) = (Vec::<(Head, SupersededVersion)>::new(), None);
+        let (mut found, mut rest) = (Vec::<(KeyHead, SupersededVersion)>::new(), None);
         if let Some(key) = keys.as_single() {
             let head = self.reader().head(key)?;
-            found.extend(head.and_then(|head| Some((head, former(key, &head)?))));
+            found.extend(head.and_then(|head| Some((head, live_version(key, &head)?))));
         } else {
             let (mut arena, mut bytes) = (Arena::new(), self.command_bytes);
             let how = (Direction::Ascending, Projection::Records);
             scan(&self.overlay, HEADS, keys.bounds(), how, &mut |key, value| {
-                let head = Head::read(value)?;
-                if !head.lives() {
+                let head = KeyHead::read(value)?;
+                if !head.is_live() {
                     return Ok(Step::Next);
                 }
                 if bytes >= bytes_max && !found.is_empty() {
@@ -283,21 +284,23 @@ impl Group {
                     return Ok(Step::Stop);
                 }
                 bytes += change_memory(key.len(), 0);
-                found.extend(former(&arena.keep(key), &head).map(|former| (head, former)));
+                found.extend(
+                    live_version(&arena.keep(key), &head).map(|superseded| (head, superseded)),
+                );
                 Ok(Step::Next)
             })?;
         }
         self.operations.deletes += u64::from(rest.is_none());
         for chunk in found.chunks(PREFETCHED_KEYS) {
             if chunk.len() > 1 {
-                self.prefetch(chunk.iter().map(|(_, former)| &former.key[..]));
+                self.prefetch(chunk.iter().map(|(_, superseded)| &superseded.key[..]));
             }
-            chunk.iter().try_for_each(|(head, former)| self.delete(&former.key, head))?;
+            chunk.iter().try_for_each(|(head, superseded)| self.delete(&superseded.key, head))?;
         }
         if !planted!(FenceForgetsDelete) {
-            self.store.fences.record_deaths(found.iter().map(|(_, former)| &former.key));
+            self.store.fences.record_deletions(found.iter().map(|(_, superseded)| &superseded.key));
         }
-        Ok((found.into_iter().map(|(_, former)| former).collect(), rest))
+        Ok((found.into_iter().map(|(_, superseded)| superseded).collect(), rest))
     }
 
     /// Writes the changes so far to the engine in the middle of a command, and frees their memory.
@@ -311,11 +314,11 @@ impl Group {
     ///
     /// A fault of the engine.
     pub fn write_piece(&mut self, engine: &dyn Backend) -> Result<(), Fault> {
-        self.unlist();
+        self.drop_events();
         let before = self.store.revision;
         self.store.revision = self.newest();
-        self.seal();
-        self.former = Arc::new(self.store.clone());
+        self.write_store_changes();
+        self.written_store = Arc::new(self.store.clone());
         self.store.revision = before;
         (self.command_bytes, self.has_pieces) = (0, true);
         engine.write(mem::replace(&mut self.overlay, Overlay::new(engine.view())).into_batch())?;
@@ -329,7 +332,7 @@ impl Group {
     /// written in pieces.
     pub fn end(&mut self) -> Option<Arc<Changes>> {
         if self.has_pieces {
-            self.unlist();
+            self.drop_events();
         }
         let revision = self.newest();
         self.store.revision = revision;
@@ -340,7 +343,7 @@ impl Group {
             self.events.len()
         );
         self.changes = 0;
-        self.ended_bytes += mem::take(&mut self.command_bytes);
+        self.finished_bytes += mem::take(&mut self.command_bytes);
         if self.events.is_empty() {
             return None;
         }
@@ -374,7 +377,7 @@ impl Group {
     #[must_use]
     pub fn finish(mut self) -> (Batch, Store, Heads) {
         assert!(self.changes == 0, "the last command was not ended");
-        self.seal();
+        self.write_store_changes();
         (self.overlay.into_batch(), self.store, self.heads)
     }
 
@@ -386,47 +389,51 @@ impl Group {
     }
 
     /// The position of the current command's next change.
-    fn next_place(&self) -> RevisionKey {
+    fn next_position(&self) -> RevisionKey {
         RevisionKey { main: self.store.revision.next(), sub: self.changes }
     }
 
     /// Deletes a living key, whose head is `head`. The caller updates the fences.
-    fn delete(&mut self, key: &Bytes, head: &Head) -> Result<(), Fault> {
-        let at = self.next_place();
+    fn delete(&mut self, key: &Bytes, head: &KeyHead) -> Result<(), Fault> {
+        let at = self.next_position();
         let record = KeyValue { key, ..KeyValue::default() };
-        let (place, version) = write_version(&mut self.arena, at, true, Some(head), &record);
-        self.overlay.put(REVISIONS, place, version);
+        let (revision_key, version) = write_version(&mut self.arena, at, true, Some(head), &record);
+        self.overlay.put(REVISIONS, revision_key, version);
         self.store.size += size::of_version(key.len(), record.len() as u64);
-        let written = write_dead_head(&mut self.arena, key, at);
-        self.write_head(key, Head { at, life: None, bytes: 0 }, written);
+        let head_entry = write_deleted_head(&mut self.arena, key, at);
+        self.write_head(key, KeyHead { at, live: None, bytes: 0 }, head_entry);
         self.supersede(key, head);
-        self.store.lately.push(at.main, false, key);
-        let gone = KeyValue { modified: at.main, ..record };
+        self.store.recent.push(at.main, false, key);
+        let deleted = KeyValue { modified: at.main, ..record };
         let previous = self.previous(key, Some(head))?;
         // Of the events of a command in pieces, only the keys are used.
         let (key, encoded) = if self.has_pieces {
             (key.clone(), Bytes::new())
         } else {
-            let encoded = encode_delete(&gone);
-            (key_of(&encoded, &gone), encoded)
+            let encoded = encode_delete(&deleted);
+            (shared_key(&encoded, &deleted), encoded)
         };
-        self.note(Event { key, kind: EventKind::Delete, create: false, encoded, previous }, 0);
+        self.record_event(
+            Event { key, kind: EventKind::Delete, create: false, encoded, previous },
+            0,
+        );
         Ok(())
     }
 
     /// Counts a change of the current command, and keeps its event.
-    fn note(&mut self, event: Event, value_bytes: usize) {
+    fn record_event(&mut self, event: Event, value_bytes: usize) {
         self.changes = self.changes.checked_add(1).expect("a command has fewer changes than 2^32");
         self.command_bytes += change_memory(event.key.len(), value_bytes) + event.previous.memory();
         self.events.push(event);
     }
 
     /// Drops the events of the current command, and keeps only their lowest and highest key.
-    fn unlist(&mut self) {
+    fn drop_events(&mut self) {
         let revision = self.newest();
         for Event { key, .. } in self.events.drain(..) {
-            let alone = || LargeRevision { revision, lowest: key.clone(), highest: key.clone() };
-            let unlisted = self.unlisted.get_or_insert_with(alone);
+            let single_key =
+                || LargeRevision { revision, lowest: key.clone(), highest: key.clone() };
+            let unlisted = self.unlisted.get_or_insert_with(single_key);
             if key < unlisted.lowest {
                 unlisted.lowest = key;
             } else if key > unlisted.highest {
@@ -436,44 +443,44 @@ impl Group {
     }
 
     /// Adds the changes of the store to the batch.
-    fn seal(&mut self) {
-        let (store, former) = (&mut self.store, &self.former);
-        store.fences.write(&former.fences, &mut self.overlay);
-        store.lately.seal(store.revision);
-        if (store.revision, store.has_long_keys) != (former.revision, former.has_long_keys) {
-            self.overlay.put(KEYSPACE, CURRENT, store.current());
+    fn write_store_changes(&mut self) {
+        let (store, old) = (&mut self.store, &self.written_store);
+        store.fences.write(&old.fences, &mut self.overlay);
+        store.recent.seal(store.revision);
+        if (store.revision, store.has_long_keys) != (old.revision, old.has_long_keys) {
+            self.overlay.put(KEYSPACE, CURRENT, store.encode_revision());
         }
         let size = size::encode(store);
-        if size != size::encode(former) {
+        if size != size::encode(old) {
             self.overlay.put(KEYSPACE, SIZE, size.to_vec());
         }
     }
 
-    /// Replaces the key's head. `written` is its encoding for the engine.
-    fn write_head(&mut self, key: &[u8], head: Head, written: (Bytes, Bytes)) {
-        if head.lives() || !planted!(DeadHeadLives) {
-            self.heads.note(key, head);
+    /// Replaces the key's head. `head_entry` is its encoding for the engine.
+    fn write_head(&mut self, key: &[u8], head: KeyHead, head_entry: (Bytes, Bytes)) {
+        if head.is_live() || !planted!(DeadHeadLives) {
+            self.heads.insert(key, head);
         }
-        self.overlay.put_folded(HEADS, written.0, written.1);
+        self.overlay.put_folded(HEADS, head_entry.0, head_entry.1);
     }
 
     /// Removes the head of a deleted key, because a compaction has removed its tombstone.
-    pub(crate) fn bury(&mut self, key: &Bytes) -> Result<(), Fault> {
-        self.heads.forget(key);
+    pub(crate) fn purge_head(&mut self, key: &Bytes) -> Result<(), Fault> {
+        self.heads.remove(key);
         self.overlay.delete_folded(HEADS, key);
-        self.store.fences.record(&self.overlay, key, HeadChange::Buried)
+        self.store.fences.record(&self.overlay, key, HeadChange::Purged)
     }
 
     /// Notes in `history` that the version in `head` is superseded.
-    pub(crate) fn supersede(&mut self, key: &[u8], head: &Head) {
-        let tombstone = !head.lives();
-        self.store.free(size::of_copy(head.bytes));
+    pub(crate) fn supersede(&mut self, key: &[u8], head: &KeyHead) {
+        let tombstone = !head.is_live();
+        self.store.subtract_size(size::of_inline_copy(head.bytes));
         self.overlay.put(HISTORY, history_key(key, head.at), history_value(tombstone));
     }
 
     /// The state of the key before the current command. `head` is the key's head at this point,
     /// which the current command may have written.
-    fn previous(&self, key: &[u8], head: Option<&Head>) -> Result<Previous, Fault> {
+    fn previous(&self, key: &[u8], head: Option<&KeyHead>) -> Result<Previous, Fault> {
         // The events of a command in pieces are dropped.
         let Some(head) = head.filter(|_| !self.has_pieces) else { return Ok(Previous::None) };
         if head.at.main > self.store.revision && !planted!(PreviousOfTxn) {
@@ -482,10 +489,10 @@ impl Group {
             let first = self.events.iter().find(|event| event.key == key);
             return Ok(first.expect("every change has an event").previous.clone());
         }
-        if !head.lives() {
+        if !head.is_live() {
             return Ok(Previous::None);
         }
-        if head.at.main > self.former.revision {
+        if head.at.main > self.written_store.revision {
             // Watchers receive the group's events before its batch is published, so the previous
             // version may not be readable yet. The event therefore contains a copy.
             let record = self.reader().version(head.at)?;
@@ -496,7 +503,7 @@ impl Group {
 }
 
 /// The version in a head; `None` if the key is deleted.
-fn former(key: &Bytes, head: &Head) -> Option<SupersededVersion> {
-    let lease = head.life?.lease;
+fn live_version(key: &Bytes, head: &KeyHead) -> Option<SupersededVersion> {
+    let lease = head.live?.lease;
     Some(SupersededVersion { key: key.clone(), at: head.at, lease })
 }

@@ -16,10 +16,10 @@ use crate::reader::{Reader, Refused, Walk};
 use crate::record::Meta;
 use crate::revision::RevisionKey;
 use crate::tables::scan;
-use crate::tables::{REVISIONS, Version, damaged};
+use crate::tables::{REVISIONS, StoredVersion, corrupt_table};
 
 /// The first bytes of every hash.
-const SEED: &[u8] = b"key";
+const BUCKET_NAME: &[u8] = b"key";
 
 /// Superseded versions that a hash knows at once. While they are collected, they take up to 32 MiB.
 /// If there are more, the hash searches for them several times. Small in tests, so that this is
@@ -73,7 +73,7 @@ impl Reader<'_> {
     ///
     /// As [`hash`](Self::hash).
     pub fn former_hash(&self, scope: HashScope) -> Result<Result<Hash, Refused>, Fault> {
-        self.hash_with(scope, Self::lives_any)
+        self.hash_with(scope, Self::has_live_key)
     }
 
     /// Whether etcd's hash at this revision knows a version that a compaction must keep. It takes a
@@ -101,7 +101,8 @@ impl Reader<'_> {
             self.each_version_at(at, &mut |version| {
                 if version.tombstone == tombstones {
                     let meta = Meta::read(version.record());
-                    let meta = meta.ok_or_else(|| damaged(REVISIONS, "a record is malformed"))?;
+                    let meta =
+                        meta.ok_or_else(|| corrupt_table(REVISIONS, "a record is malformed"))?;
                     let key = meta.key(version.record());
                     _ = if tombstones { puts.remove(key) } else { puts.insert(key.to_vec()) };
                 }
@@ -114,48 +115,52 @@ impl Reader<'_> {
     fn each_version_at(
         &self,
         at: Revision,
-        visit: &mut dyn FnMut(Version<'_>) -> Result<Step, Fault>,
+        visit: &mut dyn FnMut(StoredVersion<'_>) -> Result<Step, Fault>,
     ) -> Result<(), Fault> {
         let (start, end) = (RevisionKey::first(at).encode(), RevisionKey::last(at).encode());
         let bounds = (Bound::Included(&start[..]), Bound::Included(&end[..]));
         let how = (Direction::Ascending, Projection::Records);
-        scan(self.view, REVISIONS, bounds, how, &mut |_, value| visit(Version::read(value)?))
+        scan(self.view, REVISIONS, bounds, how, &mut |_, value| visit(StoredVersion::read(value)?))
     }
 
     fn hash_with(
         &self,
         scope: HashScope,
-        keeps_any: fn(&Self, Revision) -> Result<bool, Fault>,
+        retains_any_at: fn(&Self, Revision) -> Result<bool, Fault>,
     ) -> Result<Result<Hash, Refused>, Fault> {
         let (revision, compacted) = match scope {
-            HashScope::Revision(asked) if asked.0 < 0 => {
+            HashScope::Revision(requested) if requested.0 < 0 => {
                 let compacted = self.store.compacted;
-                return Ok(Ok(Hash { hash: hash_of([]), compacted, revision: asked }));
+                return Ok(Ok(Hash {
+                    hash: combine_checksums([]),
+                    compacted,
+                    revision: requested,
+                }));
             }
-            HashScope::Revision(asked) => match self.resolve(asked) {
+            HashScope::Revision(requested) => match self.resolve(requested) {
                 Ok(revision) => (revision, self.store.compacted),
                 Err(refused) => return Ok(Err(refused)),
             },
             HashScope::BeforeCompaction { former, to } => (to, former),
         };
-        let keeps = match scope {
-            HashScope::Revision(_) => keeps_any(self, revision)?,
+        let retains_any = match scope {
+            HashScope::Revision(_) => retains_any_at(self, revision)?,
             // A compaction keeps a tombstone at its own revision, so in that case it keeps
             // something too.
             HashScope::BeforeCompaction { to, .. } => {
-                self.lives_any(revision)? || self.ends_with_tombstone(to)?
+                self.has_live_key(revision)? || self.has_tombstone_at(to)?
             }
         };
         // If no key lives, etcd hashes the versions that are in its file: those that a compaction
         // leaves. Here the result is the same even before the compaction has finished, so that the
         // hash does not depend on its progress.
-        let by = if keeps { revision } else { compacted.max(Revision(0)) };
+        let superseded_through = if retains_any { revision } else { compacted.max(Revision(0)) };
         // The pass that finds the superseded versions also hashes those above the compacted
         // revision, which all count. So each version is usually read once.
         let (mut older, mut newer) = (VersionHasher::default(), VersionHasher::default());
-        let mut superseded = Superseded::new(RevisionKey::default(), compacted);
-        self.each_linking_version(compacted, revision, |at, version| {
-            if at.main <= by {
+        let mut superseded = SupersededSet::new(RevisionKey::default(), compacted);
+        self.each_version_since_compaction(compacted, revision, |at, version| {
+            if at.main <= superseded_through {
                 superseded.add(version);
             }
             if at.main > compacted {
@@ -163,15 +168,21 @@ impl Reader<'_> {
             }
         })?;
         loop {
-            let (first, left_out) = (superseded.first, superseded.left_out);
-            let end = left_out.unwrap_or(RevisionKey::first(compacted.next()));
+            let (first, first_excluded) = (superseded.first, superseded.first_excluded);
+            let end = first_excluded.unwrap_or(RevisionKey::first(compacted.next()));
             let sorted = superseded.into_sorted();
             self.each_hashed(first..end, &sorted, compacted, |at, it| older.add(at, it))?;
-            let Some(first) = left_out else { break };
-            superseded = Superseded::new(first, compacted);
-            self.each_linking_version(compacted, by, |_, version| superseded.add(version))?;
+            let Some(first) = first_excluded else { break };
+            superseded = SupersededSet::new(first, compacted);
+            self.each_version_since_compaction(compacted, superseded_through, |_, version| {
+                superseded.add(version)
+            })?;
         }
-        Ok(Ok(Hash { hash: hash_of([older.finish(), newer.finish()]), compacted, revision }))
+        Ok(Ok(Hash {
+            hash: combine_checksums([older.finish(), newer.finish()]),
+            compacted,
+            revision,
+        }))
     }
 
     /// Visits the versions of a range that a hash covers. `superseded` is sorted.
@@ -180,7 +191,7 @@ impl Reader<'_> {
         range: Range<RevisionKey>,
         superseded: &[RevisionKey],
         compacted: Revision,
-        mut visit: impl FnMut(RevisionKey, Version<'_>),
+        mut visit: impl FnMut(RevisionKey, StoredVersion<'_>),
     ) -> Result<(), Fault> {
         let skipped = superseded.partition_point(|at| *at < range.start);
         let mut superseded = superseded[skipped..].iter().peekable();
@@ -195,19 +206,19 @@ impl Reader<'_> {
     }
 
     /// Visits the versions up to `last` whose predecessors no finished compaction has removed.
-    fn each_linking_version(
+    fn each_version_since_compaction(
         &self,
         compacted: Revision,
         last: Revision,
-        visit: impl FnMut(RevisionKey, Version<'_>),
+        visit: impl FnMut(RevisionKey, StoredVersion<'_>),
     ) -> Result<(), Fault> {
-        self.each_version(between(self.store.finished.min(compacted), last), visit)
+        self.each_version(revision_range(self.store.finished.min(compacted), last), visit)
     }
 
     fn each_version(
         &self,
         range: Range<RevisionKey>,
-        mut visit: impl FnMut(RevisionKey, Version<'_>),
+        mut visit: impl FnMut(RevisionKey, StoredVersion<'_>),
     ) -> Result<(), Fault> {
         if range.is_empty() {
             return Ok(());
@@ -216,12 +227,12 @@ impl Reader<'_> {
         let bounds = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
         let how = (Direction::Ascending, Projection::Records);
         scan(self.view, REVISIONS, bounds, how, &mut |key, value| {
-            visit(revision_key(key)?, Version::read(value)?);
+            visit(revision_key(key)?, StoredVersion::read(value)?);
             Ok(Step::Next)
         })
     }
 
-    fn lives_any(&self, at: Revision) -> Result<bool, Fault> {
+    fn has_live_key(&self, at: Revision) -> Result<bool, Fault> {
         let mut any = false;
         let walk = Walk { order: Direction::Ascending, projection: Projection::Keys, ahead: 1 };
         self.scan(&Interval::all(), at, walk, &mut |_| {
@@ -231,7 +242,7 @@ impl Reader<'_> {
         Ok(any)
     }
 
-    fn ends_with_tombstone(&self, at: Revision) -> Result<bool, Fault> {
+    fn has_tombstone_at(&self, at: Revision) -> Result<bool, Fault> {
         let mut any = false;
         self.each_version_at(at, &mut |version| {
             any |= version.tombstone;
@@ -242,25 +253,25 @@ impl Reader<'_> {
 }
 
 /// Collects the versions from `first` up to `compacted` that later ones have superseded.
-struct Superseded {
+struct SupersededSet {
     first: RevisionKey,
     compacted: Revision,
     versions: Vec<RevisionKey>,
     /// The first one that is left out, if there are too many.
-    left_out: Option<RevisionKey>,
+    first_excluded: Option<RevisionKey>,
 }
 
-impl Superseded {
+impl SupersededSet {
     fn new(first: RevisionKey, compacted: Revision) -> Self {
-        Self { first, compacted, versions: Vec::new(), left_out: None }
+        Self { first, compacted, versions: Vec::new(), first_excluded: None }
     }
 
     /// Adds the predecessor of a version.
-    fn add(&mut self, version: Version<'_>) {
-        let end = self.left_out.unwrap_or(RevisionKey::first(self.compacted.next()));
+    fn add(&mut self, version: StoredVersion<'_>) {
+        let end = self.first_excluded.unwrap_or(RevisionKey::first(self.compacted.next()));
         self.versions.extend(version.previous.filter(|at| (self.first..end).contains(at)));
         if self.versions.len() == 2 * SUPERSEDED_MAX {
-            self.left_out = Some(*self.versions.select_nth_unstable(SUPERSEDED_MAX).1);
+            self.first_excluded = Some(*self.versions.select_nth_unstable(SUPERSEDED_MAX).1);
             self.versions.truncate(SUPERSEDED_MAX);
         }
     }
@@ -279,7 +290,7 @@ struct VersionHasher {
 }
 
 impl VersionHasher {
-    fn add(&mut self, at: RevisionKey, version: Version<'_>) {
+    fn add(&mut self, at: RevisionKey, version: StoredVersion<'_>) {
         let (etcd_key, length) = at.etcd_key(version.tombstone);
         self.crc.update(&etcd_key[..length]);
         self.crc.update(version.record());
@@ -292,18 +303,18 @@ impl VersionHasher {
 }
 
 /// The hash of a keyspace that consists of these ranges of versions.
-fn hash_of(ranges: impl IntoIterator<Item = CrcSuffix>) -> u32 {
+fn combine_checksums(ranges: impl IntoIterator<Item = CrcSuffix>) -> u32 {
     let mut crc = Crc32c::new();
-    crc.update(SEED);
+    crc.update(BUCKET_NAME);
     ranges.into_iter().for_each(|range| crc.append(range));
     crc.finish()
 }
 
 /// The versions above one revision, up to and including another.
-fn between(after: Revision, last: Revision) -> Range<RevisionKey> {
+fn revision_range(after: Revision, last: Revision) -> Range<RevisionKey> {
     RevisionKey::first(after.next())..RevisionKey::first(last.next())
 }
 
 fn revision_key(key: &[u8]) -> Result<RevisionKey, Fault> {
-    RevisionKey::decode(key).ok_or_else(|| damaged(REVISIONS, "a key is not a revision"))
+    RevisionKey::decode(key).ok_or_else(|| corrupt_table(REVISIONS, "a key is not a revision"))
 }

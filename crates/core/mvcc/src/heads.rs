@@ -6,13 +6,13 @@ use core::hint::black_box;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::tables::Head;
+use crate::tables::KeyHead;
 
 /// The usual buckets, a power of two. They are few in tests, so that evictions are common there.
-const BUCKETS: usize = if cfg!(test) { 2 } else { 32 << 10 };
+const BUCKETS_DEFAULT: usize = if cfg!(test) { 2 } else { 32 << 10 };
 
 /// The buckets for about ten million keys.
-const BUCKETS_MAX: usize = 64 * BUCKETS;
+const BUCKETS_MAX: usize = 64 * BUCKETS_DEFAULT;
 
 /// Heads in a bucket: few enough for a linear search. When the cache is half full, about one key in
 /// a hundred is evicted because its bucket is full.
@@ -22,7 +22,7 @@ const BUCKET_HEADS_MAX: usize = if cfg!(test) { 3 } else { 6 };
 /// to 46 MiB. With keys of 40 bytes the cache takes up to 22 MiB and holds the last 150,000 keys
 /// written, about as many as a large cluster has. Reading a head from the engine costs as much as
 /// everything else that applying a put does.
-const REMEMBERED_KEY_BYTES_MAX: usize = if cfg!(test) { 3 } else { 160 };
+const CACHED_KEY_BYTES_MAX: usize = if cfg!(test) { 3 } else { 160 };
 
 /// The memory of a full bucket with the longest keys: those 46 MiB, divided by the usual buckets.
 const BUCKET_BYTES_MAX: usize = 1472;
@@ -43,23 +43,23 @@ const BUCKET_BYTES_MAX: usize = 1472;
 #[derive(Debug)]
 pub struct Heads {
     /// Empty until the first head is noted.
-    buckets: Vec<Vec<Known>>,
+    buckets: Vec<Vec<CachedHead>>,
     /// The number of buckets, less one.
     mask: usize,
 }
 
 impl Default for Heads {
     fn default() -> Self {
-        Self { buckets: Vec::new(), mask: BUCKETS - 1 }
+        Self { buckets: Vec::new(), mask: BUCKETS_DEFAULT - 1 }
     }
 }
 
 #[derive(Debug)]
-struct Known {
+struct CachedHead {
     /// A hash of the key, so that most comparisons with other keys of the bucket are cheap.
     tag: u32,
     key: Box<[u8]>,
-    head: Head,
+    head: KeyHead,
 }
 
 impl Heads {
@@ -77,86 +77,86 @@ impl Heads {
     }
 
     /// The key's head, if it is cached.
-    pub(crate) fn find(&self, key: &[u8]) -> Option<Head> {
-        let (bucket, tag) = self.place(key);
-        let known = self.buckets.get(bucket)?.iter().find(|known| known.is(key, tag))?;
-        Some(known.head)
+    pub(crate) fn find(&self, key: &[u8]) -> Option<KeyHead> {
+        let (bucket, tag) = self.bucket_and_tag(key);
+        let cached = self.buckets.get(bucket)?.iter().find(|cached| cached.has_key(key, tag))?;
+        Some(cached.head)
     }
 
     /// Reads the memory that [`find`](Self::find) needs for these keys. A search waits for three
     /// places, one after the other. Here the processor waits for each step of all keys at once.
     pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
-        let remembered = keys.filter(|key| is_remembered(key));
-        let places: Vec<_> = remembered.map(|key| self.place(key)).collect();
-        let buckets = || places.iter().filter_map(|(at, tag)| Some((self.buckets.get(*at)?, *tag)));
+        let cacheable = keys.filter(|key| is_cacheable(key));
+        let slots: Vec<_> = cacheable.map(|key| self.bucket_and_tag(key)).collect();
+        let buckets = || slots.iter().filter_map(|(at, tag)| Some((self.buckets.get(*at)?, *tag)));
         black_box(buckets().fold(0, |all, (bucket, _)| all | bucket.len()));
-        black_box(buckets().flat_map(|(bucket, _)| bucket).fold(0, |all, known| all | known.tag));
+        black_box(buckets().flat_map(|(bucket, _)| bucket).fold(0, |all, cached| all | cached.tag));
         let found = buckets().filter_map(|(bucket, tag)| bucket.iter().find(|one| one.tag == tag));
-        black_box(found.filter_map(|known| known.key.first()).fold(0, |all, byte| all | byte));
+        black_box(found.filter_map(|cached| cached.key.first()).fold(0, |all, byte| all | byte));
     }
 
     /// Notes the key's new head.
-    pub(crate) fn note(&mut self, key: &[u8], head: Head) {
-        if !is_remembered(key) {
+    pub(crate) fn insert(&mut self, key: &[u8], head: KeyHead) {
+        if !is_cacheable(key) {
             return;
         }
         if self.buckets.is_empty() {
             self.buckets.resize_with(self.mask + 1, Vec::new);
         }
-        let (bucket, tag) = self.place(key);
+        let (bucket, tag) = self.bucket_and_tag(key);
         let bucket = &mut self.buckets[bucket];
-        if let Some(known) = bucket.iter_mut().find(|known| known.is(key, tag)) {
+        if let Some(cached) = bucket.iter_mut().find(|cached| cached.has_key(key, tag)) {
             assert!(
-                known.head.at < head.at,
+                cached.head.at < head.at,
                 "the head at {:?} does not follow the one at {:?}",
                 head.at,
-                known.head.at
+                cached.head.at
             );
-            known.head = head;
+            cached.head = head;
             return;
         }
-        let known = Known { tag, key: key.into(), head };
+        let cached = CachedHead { tag, key: key.into(), head };
         if bucket.len() < BUCKET_HEADS_MAX {
             // Doubling would exceed the size of a full bucket.
             if !bucket.is_empty() && bucket.len() == bucket.capacity() {
                 bucket.reserve_exact(BUCKET_HEADS_MAX - bucket.len());
             }
-            bucket.push(known);
+            bucket.push(cached);
             return;
         }
-        let oldest = bucket.iter_mut().min_by_key(|known| known.head.at);
-        *oldest.expect("a full bucket is not empty") = known;
+        let oldest = bucket.iter_mut().min_by_key(|cached| cached.head.at);
+        *oldest.expect("a full bucket is not empty") = cached;
     }
 
     /// All cached heads.
     #[cfg(test)]
-    pub(crate) fn all(&self) -> impl Iterator<Item = (&[u8], Head)> {
-        self.buckets.iter().flatten().map(|known| (&known.key[..], known.head))
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&[u8], KeyHead)> {
+        self.buckets.iter().flatten().map(|cached| (&cached.key[..], cached.head))
     }
 
     /// Removes a key whose head is deleted.
-    pub(crate) fn forget(&mut self, key: &[u8]) {
-        let (bucket, tag) = self.place(key);
+    pub(crate) fn remove(&mut self, key: &[u8]) {
+        let (bucket, tag) = self.bucket_and_tag(key);
         if let Some(bucket) = self.buckets.get_mut(bucket)
-            && let Some(at) = bucket.iter().position(|known| known.is(key, tag))
+            && let Some(at) = bucket.iter().position(|cached| cached.has_key(key, tag))
         {
             bucket.swap_remove(at);
         }
     }
 
     /// The key's bucket, and its tag there.
-    fn place(&self, key: &[u8]) -> (usize, u32) {
+    fn bucket_and_tag(&self, key: &[u8]) -> (usize, u32) {
         let tag = (xxh3_64(key) >> 32) as u32;
         (tag as usize & self.mask, tag)
     }
 }
 
-impl Known {
-    fn is(&self, key: &[u8], tag: u32) -> bool {
+impl CachedHead {
+    fn has_key(&self, key: &[u8], tag: u32) -> bool {
         self.tag == tag && *self.key == *key
     }
 }
 
-fn is_remembered(key: &[u8]) -> bool {
-    key.len() <= REMEMBERED_KEY_BYTES_MAX
+fn is_cacheable(key: &[u8]) -> bool {
+    key.len() <= CACHED_KEY_BYTES_MAX
 }

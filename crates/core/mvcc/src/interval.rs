@@ -9,11 +9,11 @@ use bytes::Bytes;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interval {
     start: Bytes,
-    end: End,
+    end: IntervalEnd,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum End {
+enum IntervalEnd {
     /// The interval ends before this key. If the end is not above the start, the interval is empty.
     Before(Bytes),
     /// The interval has no upper bound.
@@ -29,9 +29,9 @@ impl Interval {
     #[must_use]
     pub fn new(key: Bytes, range_end: Bytes) -> Self {
         let end = match &range_end[..] {
-            [] => End::Single,
-            [0] => End::Open,
-            _ => End::Before(range_end),
+            [] => IntervalEnd::Single,
+            [0] => IntervalEnd::Open,
+            _ => IntervalEnd::Before(range_end),
         };
         Self { start: key, end }
     }
@@ -39,19 +39,19 @@ impl Interval {
     /// An interval of one key.
     #[must_use]
     pub fn single(key: Bytes) -> Self {
-        Self { start: key, end: End::Single }
+        Self { start: key, end: IntervalEnd::Single }
     }
 
     /// The interval of all keys.
     #[must_use]
     pub fn all() -> Self {
-        Self { start: Bytes::new(), end: End::Open }
+        Self { start: Bytes::new(), end: IntervalEnd::Open }
     }
 
     /// The key, if the interval was constructed from a single one.
     #[must_use]
     pub fn as_single(&self) -> Option<&Bytes> {
-        matches!(self.end, End::Single).then_some(&self.start)
+        matches!(self.end, IntervalEnd::Single).then_some(&self.start)
     }
 
     /// The lowest key that can be in the interval.
@@ -70,9 +70,9 @@ impl Interval {
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         match &self.end {
-            End::Before(end) => self.start <= key && key < &end[..],
-            End::Open => self.start <= key,
-            End::Single => self.start == key,
+            IntervalEnd::Before(end) => self.start <= key && key < &end[..],
+            IntervalEnd::Open => self.start <= key,
+            IntervalEnd::Single => self.start == key,
         }
     }
 
@@ -80,9 +80,9 @@ impl Interval {
     #[must_use]
     pub fn bounds(&self) -> Bounds<'_> {
         let end = match &self.end {
-            End::Before(end) => Bound::Excluded(&end[..]),
-            End::Open => Bound::Unbounded,
-            End::Single => Bound::Included(&self.start[..]),
+            IntervalEnd::Before(end) => Bound::Excluded(&end[..]),
+            IntervalEnd::Open => Bound::Unbounded,
+            IntervalEnd::Single => Bound::Included(&self.start[..]),
         };
         (Bound::Included(&self.start[..]), end)
     }

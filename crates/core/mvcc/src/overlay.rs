@@ -14,7 +14,7 @@ use bytes::Bytes;
 use self::changes::TableChanges;
 
 /// The tables that a put with a lease changes.
-const TABLES_USUAL: usize = 7;
+const TABLES_CAPACITY: usize = 7;
 
 /// A view with changes on top. It reads as the engine will once the changes are written. Commands
 /// can therefore read the changes of earlier commands in their group with the code that reads an
@@ -32,7 +32,7 @@ impl Overlay {
     /// An overlay without changes.
     #[must_use]
     pub fn new(view: Arc<dyn View>) -> Self {
-        Self { view, tables: Vec::with_capacity(TABLES_USUAL) }
+        Self { view, tables: Vec::with_capacity(TABLES_CAPACITY) }
     }
 
     /// Sets the value of a key.
@@ -63,16 +63,16 @@ impl Overlay {
     }
 
     fn changes(&self, table: Table) -> Option<&TableChanges> {
-        self.tables.iter().find(|(one, _)| one.id == table.id).map(|(_, changes)| changes)
+        self.tables.iter().find(|(existing, _)| existing.id == table.id).map(|(_, changes)| changes)
     }
 
     fn changes_mut(&mut self, table: Table) -> &mut TableChanges {
-        let place = self.tables.iter().position(|(one, _)| one.id == table.id);
-        let place = place.unwrap_or_else(|| {
+        let index = self.tables.iter().position(|(existing, _)| existing.id == table.id);
+        let index = index.unwrap_or_else(|| {
             self.tables.push((table, TableChanges::default()));
             self.tables.len() - 1
         });
-        &mut self.tables[place].1
+        &mut self.tables[index].1
     }
 }
 
@@ -98,122 +98,126 @@ impl View for Overlay {
         let Some(changes) = self.changes(table) else {
             return self.view.scan(table, bounds, direction, projection, visit);
         };
-        let mut merge = Merge {
+        let mut merge = MergingScan {
             changes,
             bounds,
             direction,
             projection,
-            mine: between(changes, bounds, direction).peekable(),
-            target: None,
+            pending: changes_within(changes, bounds, direction).peekable(),
+            seek_target: None,
             stopped: false,
             visit,
         };
-        if merge.mine.peek().is_none() {
+        if merge.pending.peek().is_none() {
             return self.view.scan(table, bounds, direction, projection, merge.visit);
         }
         self.view.scan(table, bounds, direction, projection, &mut |key, value| {
-            merge.theirs(key, value)
+            merge.visit_view_record(key, value)
         })?;
-        merge.rest();
+        merge.visit_remaining_changes();
         Ok(())
     }
 }
 
-type Mine<'a> = Box<dyn Iterator<Item = (&'a Bytes, &'a Option<Bytes>)> + 'a>;
+type PendingChanges<'a> = Box<dyn Iterator<Item = (&'a Bytes, &'a Option<Bytes>)> + 'a>;
 
 /// A scan that merges the changes with the records of the view.
-struct Merge<'a, 'v> {
+struct MergingScan<'a, 'v> {
     changes: &'a TableChanges,
     bounds: Bounds<'a>,
     direction: Direction,
     projection: Projection,
     /// The changes that are not visited yet.
-    mine: Peekable<Mine<'a>>,
+    pending: Peekable<PendingChanges<'a>>,
     /// The key to which the visitor asked to seek.
-    target: Option<Vec<u8>>,
+    seek_target: Option<Vec<u8>>,
     stopped: bool,
     visit: &'v mut dyn FnMut(&[u8], &[u8]) -> Step,
 }
 
-impl Merge<'_, '_> {
+impl MergingScan<'_, '_> {
     /// Handles the view's next record. Visits the changes that sort before it first.
-    fn theirs(&mut self, key: &[u8], value: &[u8]) -> Step {
+    fn visit_view_record(&mut self, key: &[u8], value: &[u8]) -> Step {
         loop {
             if self.stopped {
                 return Step::Stop;
             }
             // The visitor may have asked to seek when it got a change. The view does not know that
             // target yet.
-            if let Some(target) =
-                self.target.take_if(|target| is_before(self.direction, key, target))
+            if let Some(seek_target) =
+                self.seek_target.take_if(|seek_target| is_before(self.direction, key, seek_target))
             {
-                self.target = Some(target.clone());
-                return Step::Seek(target);
+                self.seek_target = Some(seek_target.clone());
+                return Step::Seek(seek_target);
             }
-            let Some((mine, _)) = self.mine.peek() else {
+            let Some((pending, _)) = self.pending.peek() else {
                 break;
             };
             // The view still has the old record of this key, which the change replaces.
-            if *mine == key {
-                self.step_mine();
-                return self.next();
+            if *pending == key {
+                self.visit_next_change();
+                return self.next_step();
             }
-            if is_before(self.direction, key, mine) {
+            if is_before(self.direction, key, pending) {
                 break;
             }
-            self.step_mine();
+            self.visit_next_change();
         }
-        self.show(key, value);
-        self.next()
+        self.emit(key, value);
+        self.next_step()
     }
 
     /// Visits the changes that sort after the view's last record.
-    fn rest(&mut self) {
-        while !self.stopped && self.mine.peek().is_some() {
-            self.step_mine();
+    fn visit_remaining_changes(&mut self) {
+        while !self.stopped && self.pending.peek().is_some() {
+            self.visit_next_change();
         }
     }
 
-    fn step_mine(&mut self) {
-        let Some((key, value)) = self.mine.next() else {
+    fn visit_next_change(&mut self) {
+        let Some((key, value)) = self.pending.next() else {
             return;
         };
         if let Some(value) = value {
             let value = if self.projection == Projection::Keys { &[] } else { &value[..] };
-            self.show(key, value);
+            self.emit(key, value);
         }
     }
 
-    fn show(&mut self, key: &[u8], value: &[u8]) {
+    fn emit(&mut self, key: &[u8], value: &[u8]) {
         match (self.visit)(key, value) {
-            Step::Next => self.target = None,
-            Step::Seek(target) if is_before(self.direction, key, &target) => {
+            Step::Next => self.seek_target = None,
+            Step::Seek(seek_target) if is_before(self.direction, key, &seek_target) => {
                 let bounds = match self.direction {
-                    Direction::Ascending => (Bound::Included(&target[..]), self.bounds.1),
-                    Direction::Descending => (self.bounds.0, Bound::Included(&target[..])),
+                    Direction::Ascending => (Bound::Included(&seek_target[..]), self.bounds.1),
+                    Direction::Descending => (self.bounds.0, Bound::Included(&seek_target[..])),
                 };
-                self.mine = if is_empty(bounds) {
-                    (Box::new(core::iter::empty()) as Mine<'_>).peekable()
+                self.pending = if is_empty(bounds) {
+                    (Box::new(core::iter::empty()) as PendingChanges<'_>).peekable()
                 } else {
-                    between(self.changes, bounds, self.direction).peekable()
+                    changes_within(self.changes, bounds, self.direction).peekable()
                 };
-                self.target = Some(target);
+                self.seek_target = Some(seek_target);
             }
-            Step::Seek(_) => self.target = None,
+            Step::Seek(_) => self.seek_target = None,
             Step::Stop => self.stopped = true,
         }
     }
 
-    fn next(&self) -> Step {
-        match &self.target {
+    fn next_step(&self) -> Step {
+        match &self.seek_target {
             _ if self.stopped => Step::Stop,
-            Some(target) => Step::Seek(target.clone()),
+            Some(seek_target) => Step::Seek(seek_target.clone()),
             None => Step::Next,
         }
     }
 }
 
-fn between<'a>(changes: &'a TableChanges, bounds: Bounds<'_>, direction: Direction) -> Mine<'a> {
+fn changes_within<'a>(
+    changes: &'a TableChanges,
+    bounds: Bounds<'_>,
+    direction: Direction,
+) -> PendingChanges<'a> {
     let range = changes.range(bounds);
     match direction {
         Direction::Ascending => Box::new(range),

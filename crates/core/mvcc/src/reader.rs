@@ -12,14 +12,14 @@ use crate::arena::Arena;
 use crate::folded::Unfolded;
 use crate::heads::Heads;
 use crate::interval::Interval;
+use crate::read_ahead::{ReadAheadBuffer, missing_version};
 use crate::record::{Meta, Record};
 use crate::revision::{REVISION_KEY_BYTES, RevisionKey};
 use crate::store::Store;
-use crate::stretch::{Stretch, missing};
 use crate::tables::scan;
 use crate::tables::{
-    HEADS, HISTORY, Head, REVISIONS, Version, Whole, history_key, history_revision, history_value,
-    read_head, record,
+    HEADS, HISTORY, InlineRecord, KeyHead, REVISIONS, StoredVersion, history_key, history_revision,
+    history_value, read_head, record,
 };
 
 /// Reads one state of the keyspace: that of a snapshot, or the state in the middle of a command.
@@ -62,14 +62,14 @@ pub enum Refused {
 pub struct ScannedRecord<'a> {
     /// The fields of the record.
     pub meta: Meta,
-    text: Text<'a>,
+    encoded: RecordBytes<'a>,
 }
 
-enum Text<'a> {
-    Lent(&'a [u8]),
+enum RecordBytes<'a> {
+    Borrowed(&'a [u8]),
     Shared(Bytes),
     /// The record without its value, and the length of the whole one; 0 if that is unknown.
-    Short(&'a [u8], u64),
+    WithoutValue(&'a [u8], u64),
 }
 
 /// A version that a put or a deletion has superseded, without its value. [`Reader::record`] reads
@@ -117,14 +117,14 @@ impl<'a> Reader<'a> {
     /// # Errors
     ///
     /// The revision does not exist yet, or is compacted.
-    pub fn resolve(&self, asked: Revision) -> Result<Revision, Refused> {
-        if asked.0 <= 0 {
+    pub fn resolve(&self, requested: Revision) -> Result<Revision, Refused> {
+        if requested.0 <= 0 {
             return Ok(self.newest);
         }
-        if asked > self.newest {
+        if requested > self.newest {
             return Err(Refused::Future);
         }
-        if asked < self.store.compacted { Err(Refused::Compacted) } else { Ok(asked) }
+        if requested < self.store.compacted { Err(Refused::Compacted) } else { Ok(requested) }
     }
 
     /// Reads a key at a [resolved](Self::resolve) revision.
@@ -133,25 +133,27 @@ impl<'a> Reader<'a> {
     ///
     /// A fault of the engine.
     pub fn get(&self, key: &[u8], at: Revision) -> Result<Option<Record>, Fault> {
-        let (head, whole) = match self.remembered(key) {
+        let (head, inline) = match self.cached_head(key) {
             Some(head) => (head, None),
             None => {
                 let Some(value) = Unfolded(self.view).get(HEADS, key)? else {
                     return Ok(None);
                 };
-                let (head, whole) = read_head(&value)?;
-                let record =
-                    |whole: Whole<'_>| Record { bytes: whole.share(&value), meta: whole.meta };
-                (head, whole.map(record))
+                let (head, inline) = read_head(&value)?;
+                let record = |inline: InlineRecord<'_>| Record {
+                    bytes: inline.shared_record(&value),
+                    meta: inline.meta,
+                };
+                (head, inline.map(record))
             }
         };
         if head.at.main > at {
-            return self.past(key, at);
+            return self.read_past(key, at);
         }
-        match whole {
+        match inline {
             Some(record) => Ok(Some(record)),
             // The head is short, or it comes from the cache, which holds no values.
-            None if head.lives() => self.version(head.at).map(Some),
+            None if head.is_live() => self.version(head.at).map(Some),
             None => Ok(None),
         }
     }
@@ -162,11 +164,11 @@ impl<'a> Reader<'a> {
     ///
     /// A fault of the engine.
     pub fn meta(&self, key: &[u8]) -> Result<Option<Meta>, Fault> {
-        let Some(Head { at, life: Some(life), .. }) = self.head(key)? else {
+        let Some(KeyHead { at, live: Some(fields), .. }) = self.head(key)? else {
             return Ok(None);
         };
-        let revisions = (life.create, at.main);
-        Ok(Some(Meta::alone(revisions, life.version, life.lease)))
+        let revisions = (fields.create, at.main);
+        Ok(Some(Meta::without_bytes(revisions, fields.version, fields.lease)))
     }
 
     /// Passes the records of an interval at a [resolved](Self::resolve) revision to the visitor, in
@@ -182,16 +184,17 @@ impl<'a> Reader<'a> {
         walk: Walk,
         visit: &mut dyn FnMut(ScannedRecord<'_>) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
-        let occupied = (at >= self.newest).then(|| self.store.fences.occupied(keys)).flatten();
-        let Some(mut parts) = occupied else {
-            return self.scan_part(keys.bounds(), at, walk, visit);
+        let occupied =
+            (at >= self.newest).then(|| self.store.fences.occupied_ranges(keys)).flatten();
+        let Some(mut ranges) = occupied else {
+            return self.scan_bounds(keys.bounds(), at, walk, visit);
         };
         if walk.order == Direction::Descending {
-            parts.reverse();
+            ranges.reverse();
         }
         let mut flow = ControlFlow::Continue(());
-        for bounds in parts {
-            self.scan_part(bounds, at, walk, &mut |record| {
+        for bounds in ranges {
+            self.scan_bounds(bounds, at, walk, &mut |record| {
                 flow = visit(record);
                 flow
             })?;
@@ -202,7 +205,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn scan_part(
+    fn scan_bounds(
         &self,
         bounds: Bounds<'_>,
         at: Revision,
@@ -212,34 +215,34 @@ impl<'a> Reader<'a> {
         if walk.projection == Projection::Keys {
             return self.scan_keys(bounds, at, walk.order, visit);
         }
-        let mut stretch = Stretch::new(*self, walk.ahead);
+        let mut read_ahead = ReadAheadBuffer::new(*self, walk.ahead);
         let mut flow = ControlFlow::Continue(());
         let how = (walk.order, Projection::Records);
         scan(self.view, HEADS, bounds, how, &mut |key, value| {
-            let (head, whole) = read_head(value)?;
+            let (head, inline) = read_head(value)?;
             if head.at.main > at {
-                if let Some((place, false)) = self.superseded(key, at)? {
-                    stretch.wait(place);
+                if let Some((position, false)) = self.find_in_history(key, at)? {
+                    read_ahead.push_unfetched(position);
                 }
-            } else if let Some(Whole { record, meta, .. }) = whole {
+            } else if let Some(InlineRecord { record, meta, .. }) = inline {
                 // The visitor gets the record without a copy, unless earlier ones still wait.
-                if stretch.is_empty() {
-                    stretch.pass();
-                    flow = visit(ScannedRecord { meta, text: Text::Lent(record) });
+                if read_ahead.is_empty() {
+                    read_ahead.count_unbuffered();
+                    flow = visit(ScannedRecord { meta, encoded: RecordBytes::Borrowed(record) });
                 } else {
-                    stretch.hold(head.at, record);
+                    read_ahead.push_loaded(head.at, record);
                 }
-            } else if head.lives() {
-                stretch.wait(head.at);
+            } else if head.is_live() {
+                read_ahead.push_unfetched(head.at);
             }
-            if stretch.is_full() {
-                flow = stretch.show(visit)?;
+            if read_ahead.is_full() {
+                flow = read_ahead.flush(visit)?;
             }
             Ok(if flow.is_break() { Step::Stop } else { Step::Next })
         })?;
         // The last records still wait if the stretch was not full.
         if flow.is_continue() {
-            _ = stretch.show(visit)?;
+            _ = read_ahead.flush(visit)?;
         }
         Ok(())
     }
@@ -252,18 +255,21 @@ impl<'a> Reader<'a> {
         order: Direction,
         visit: &mut dyn FnMut(ScannedRecord<'_>) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
-        let mut short = Vec::new();
+        let mut buffer = Vec::new();
         scan(self.view, HEADS, bounds, (order, Projection::Records), &mut |key, value| {
-            let (head, whole) = read_head(value)?;
+            let (head, inline) = read_head(value)?;
             let flow = if head.at.main > at {
-                self.past(key, at)?.map(|record| visit(ScannedRecord::from(record)))
-            } else if let Some(Whole { record, meta, .. }) = whole {
-                Some(visit(ScannedRecord { meta, text: Text::Lent(record) }))
-            } else if let Some(life) = head.life {
-                short.clear();
-                life.without_value(key, head.at.main).write(&mut short);
-                let meta = Meta::read(&short).expect("it was just written");
-                Some(visit(ScannedRecord { meta, text: Text::Short(&short, head.bytes) }))
+                self.read_past(key, at)?.map(|record| visit(ScannedRecord::from(record)))
+            } else if let Some(InlineRecord { record, meta, .. }) = inline {
+                Some(visit(ScannedRecord { meta, encoded: RecordBytes::Borrowed(record) }))
+            } else if let Some(fields) = head.live {
+                buffer.clear();
+                fields.without_value(key, head.at.main).write(&mut buffer);
+                let meta = Meta::read(&buffer).expect("it was just written");
+                Some(visit(ScannedRecord {
+                    meta,
+                    encoded: RecordBytes::WithoutValue(&buffer, head.bytes),
+                }))
             } else {
                 None
             };
@@ -276,37 +282,41 @@ impl<'a> Reader<'a> {
     /// # Errors
     ///
     /// A fault of the engine.
-    pub fn record(&self, former: &SupersededVersion) -> Result<Record, Fault> {
-        self.version(former.at)
+    pub fn record(&self, superseded: &SupersededVersion) -> Result<Record, Fault> {
+        self.version(superseded.at)
     }
 
     /// The key's head.
-    pub(crate) fn head(&self, key: &[u8]) -> Result<Option<Head>, Fault> {
-        if let Some(head) = self.remembered(key) {
+    pub(crate) fn head(&self, key: &[u8]) -> Result<Option<KeyHead>, Fault> {
+        if let Some(head) = self.cached_head(key) {
             return Ok(Some(head));
         }
-        Unfolded(self.view).get(HEADS, key)?.map(|value| Head::read(&value)).transpose()
+        Unfolded(self.view).get(HEADS, key)?.map(|value| KeyHead::read(&value)).transpose()
     }
 
-    fn remembered(&self, key: &[u8]) -> Option<Head> {
+    fn cached_head(&self, key: &[u8]) -> Option<KeyHead> {
         self.heads.and_then(|heads| heads.find(key))
     }
 
     /// Reads the key at a revision that is older than its head.
-    fn past(&self, key: &[u8], at: Revision) -> Result<Option<Record>, Fault> {
-        match self.superseded(key, at)? {
-            Some((place, false)) => self.version(place).map(Some),
+    fn read_past(&self, key: &[u8], at: Revision) -> Result<Option<Record>, Fault> {
+        match self.find_in_history(key, at)? {
+            Some((position, false)) => self.version(position).map(Some),
             Some((_, true)) | None => Ok(None),
         }
     }
 
     /// Whether the key existed at a revision that is older than its head.
-    pub(crate) fn lived(&self, key: &[u8], at: Revision) -> Result<bool, Fault> {
-        Ok(matches!(self.superseded(key, at)?, Some((_, false))))
+    pub(crate) fn existed_at(&self, key: &[u8], at: Revision) -> Result<bool, Fault> {
+        Ok(matches!(self.find_in_history(key, at)?, Some((_, false))))
     }
 
     /// The key's newest superseded version up to a revision, and whether it is a tombstone.
-    fn superseded(&self, key: &[u8], at: Revision) -> Result<Option<(RevisionKey, bool)>, Fault> {
+    fn find_in_history(
+        &self,
+        key: &[u8],
+        at: Revision,
+    ) -> Result<Option<(RevisionKey, bool)>, Fault> {
         let first = history_key(key, RevisionKey::last(at));
         let mut last = first.clone();
         let revision = last.len() - REVISION_KEY_BYTES;
@@ -325,9 +335,9 @@ impl<'a> Reader<'a> {
 
     /// Reads a version that must exist.
     pub(crate) fn version(&self, at: RevisionKey) -> Result<Record, Fault> {
-        let value = self.view.get(REVISIONS, &at.encode())?.ok_or_else(|| missing(at))?;
-        let version = Version::read(&value)?;
-        record(REVISIONS, version.share(&value))
+        let value = self.view.get(REVISIONS, &at.encode())?.ok_or_else(|| missing_version(at))?;
+        let version = StoredVersion::read(&value)?;
+        record(REVISIONS, version.shared_record(&value))
     }
 }
 
@@ -335,9 +345,9 @@ impl ScannedRecord<'_> {
     /// The encoded `KeyValue`.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
-        match &self.text {
-            Text::Lent(bytes) | Text::Short(bytes, _) => bytes,
-            Text::Shared(bytes) => bytes,
+        match &self.encoded {
+            RecordBytes::Borrowed(bytes) | RecordBytes::WithoutValue(bytes, _) => bytes,
+            RecordBytes::Shared(bytes) => bytes,
         }
     }
 
@@ -345,9 +355,11 @@ impl ScannedRecord<'_> {
     /// `None` for a head of format 1 that lacks the value.
     #[must_use]
     pub fn whole_length(&self) -> Option<usize> {
-        match self.text {
-            Text::Short(_, length) => usize::try_from(length).ok().filter(|length| *length > 0),
-            Text::Lent(_) | Text::Shared(_) => Some(self.bytes().len()),
+        match self.encoded {
+            RecordBytes::WithoutValue(_, length) => {
+                usize::try_from(length).ok().filter(|length| *length > 0)
+            }
+            RecordBytes::Borrowed(_) | RecordBytes::Shared(_) => Some(self.bytes().len()),
         }
     }
 
@@ -372,9 +384,9 @@ impl ScannedRecord<'_> {
     /// The encoded `KeyValue` if it can be kept without a copy.
     #[must_use]
     pub fn shared(&self) -> Option<&Bytes> {
-        match &self.text {
-            Text::Lent(_) | Text::Short(..) => None,
-            Text::Shared(bytes) => Some(bytes),
+        match &self.encoded {
+            RecordBytes::Borrowed(_) | RecordBytes::WithoutValue(..) => None,
+            RecordBytes::Shared(bytes) => Some(bytes),
         }
     }
 
@@ -382,9 +394,9 @@ impl ScannedRecord<'_> {
     #[must_use]
     pub fn record(mut self, arena: &mut Arena) -> Record {
         let meta = mem::take(&mut self.meta);
-        let bytes = match self.text {
-            Text::Lent(bytes) | Text::Short(bytes, _) => arena.keep(bytes),
-            Text::Shared(bytes) => bytes,
+        let bytes = match self.encoded {
+            RecordBytes::Borrowed(bytes) | RecordBytes::WithoutValue(bytes, _) => arena.keep(bytes),
+            RecordBytes::Shared(bytes) => bytes,
         };
         Record { bytes, meta }
     }
@@ -392,6 +404,6 @@ impl ScannedRecord<'_> {
 
 impl From<Record> for ScannedRecord<'_> {
     fn from(record: Record) -> Self {
-        Self { meta: record.meta, text: Text::Shared(record.bytes) }
+        Self { meta: record.meta, encoded: RecordBytes::Shared(record.bytes) }
     }
 }

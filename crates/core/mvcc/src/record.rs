@@ -29,7 +29,7 @@ pub struct Meta {
     key: Range<usize>,
     value: Range<usize>,
     /// The length of the fields before value and lease.
-    head: usize,
+    key_only_len: usize,
 }
 
 /// An encoded `mvccpb.KeyValue` and its fields.
@@ -64,7 +64,7 @@ impl Record {
     /// The record without value and lease: etcd's answer to a request for keys only.
     #[must_use]
     pub fn key_only(&self) -> Bytes {
-        self.bytes.slice(..self.meta.head)
+        self.bytes.slice(..self.meta.key_only_len)
     }
 
     /// The record without its value.
@@ -73,7 +73,7 @@ impl Record {
         if self.meta.value.is_empty() {
             return self.bytes.clone();
         }
-        [&self.bytes[..self.meta.head], &self.bytes[self.meta.value.end..]].concat().into()
+        [&self.bytes[..self.meta.key_only_len], &self.bytes[self.meta.value.end..]].concat().into()
     }
 }
 
@@ -83,20 +83,20 @@ impl Meta {
     /// whole.
     #[inline(always)]
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
-        let mut fields = Fields { bytes, at: 0 };
-        let key = fields.text(KEY)?;
-        let create = Revision(fields.number(CREATE)?);
-        let modified = Revision(fields.number(MODIFIED)?);
-        let version = fields.number(VERSION)?;
-        let head = fields.at;
-        let value = fields.text(VALUE)?;
-        let lease = LeaseId(fields.number(LEASE)?);
+        let mut fields = FieldReader { bytes, at: 0 };
+        let key = fields.bytes_field(KEY)?;
+        let create = Revision(fields.number_field(CREATE)?);
+        let modified = Revision(fields.number_field(MODIFIED)?);
+        let version = fields.number_field(VERSION)?;
+        let key_only_len = fields.at;
+        let value = fields.bytes_field(VALUE)?;
+        let lease = LeaseId(fields.number_field(LEASE)?);
         let is_valid = fields.at == bytes.len() && !key.is_empty();
-        is_valid.then_some(Self { create, modified, version, lease, key, value, head })
+        is_valid.then_some(Self { create, modified, version, lease, key, value, key_only_len })
     }
 
     /// The fields of a record whose bytes are not loaded.
-    pub(crate) fn alone(
+    pub(crate) fn without_bytes(
         (create, modified): (Revision, Revision),
         version: i64,
         lease: LeaseId,
@@ -113,20 +113,20 @@ impl Meta {
     }
 
     pub(crate) fn key_only<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
-        &bytes[..self.head]
+        &bytes[..self.key_only_len]
     }
 }
 
 /// Reads the fields of a record in their order. The methods return `None` for a malformed field.
-struct Fields<'a> {
+struct FieldReader<'a> {
     bytes: &'a [u8],
     at: usize,
 }
 
-impl Fields<'_> {
+impl FieldReader<'_> {
     /// The number after this tag; 0 if another tag comes next.
     #[inline]
-    fn number(&mut self, tag: u8) -> Option<i64> {
+    fn number_field(&mut self, tag: u8) -> Option<i64> {
         let mut number = 0;
         if self.bytes.get(self.at) == Some(&tag) {
             (number, self.at) = read_varint(self.bytes, self.at + 1)?;
@@ -136,8 +136,8 @@ impl Fields<'_> {
 
     /// The place of the bytes after this tag, which may exceed the record.
     #[inline]
-    fn text(&mut self, tag: u8) -> Option<Range<usize>> {
-        let length = usize::try_from(self.number(tag)?).ok()?;
+    fn bytes_field(&mut self, tag: u8) -> Option<Range<usize>> {
+        let length = usize::try_from(self.number_field(tag)?).ok()?;
         let start = self.at;
         self.at = start.checked_add(length)?;
         Some(if length == 0 { 0..0 } else { start..self.at })
@@ -173,7 +173,7 @@ impl KeyValue<'_> {
     }
 
     /// The range of the key's bytes in the encoding.
-    pub(crate) fn key_place(&self) -> Range<usize> {
+    pub(crate) fn key_range(&self) -> Range<usize> {
         let start = 1 + varint_len(self.key.len() as u64);
         start..start + self.key.len()
     }
@@ -230,10 +230,10 @@ pub(crate) fn write_varint(out: &mut Vec<u8>, mut number: u64) {
 pub(crate) fn read_varint(bytes: &[u8], at: usize) -> Option<(u64, usize)> {
     let mut number = 0;
     // A number of 64 bits takes at most ten bytes. More of them would overflow the shift.
-    for (place, byte) in bytes.get(at..)?.iter().take(10).enumerate() {
-        number |= u64::from(byte & 0x7f) << (7 * place);
+    for (index, byte) in bytes.get(at..)?.iter().take(10).enumerate() {
+        number |= u64::from(byte & 0x7f) << (7 * index);
         if byte & 0x80 == 0 {
-            return Some((number, at + place + 1));
+            return Some((number, at + index + 1));
         }
     }
     None

@@ -18,66 +18,69 @@ use backend::{Direction, Fault, Projection, Step, View};
 
 use crate::store::Store;
 use crate::tables::scan;
-use crate::tables::{HEAD_BYTES_MAX, HEADS, Head, KEYSPACE, REVISIONS, SIZE, Version, damaged};
+use crate::tables::{
+    HEADS, INLINE_RECORD_BYTES_MAX, KEYSPACE, KeyHead, REVISIONS, SIZE, StoredVersion,
+    corrupt_table,
+};
 
 /// The bytes of a version besides its `KeyValue` and its key: the links, and the revision in
 /// `revisions` and in `history` or `heads`.
-const VERSION_BYTES: u64 = 32;
+const VERSION_OVERHEAD_BYTES: u64 = 32;
 
 /// The bytes of a version: its record in `revisions`, and its entry in `heads` or `history`.
 pub(crate) fn of_version(key_bytes: usize, record_bytes: u64) -> u64 {
-    VERSION_BYTES + key_bytes as u64 + record_bytes
+    VERSION_OVERHEAD_BYTES + key_bytes as u64 + record_bytes
 }
 
 /// The bytes of the copy of a living key's newest version in `heads`, which holds small records as
 /// a whole. The copy also counts if a large store omits it, so that all versions get one size.
-pub(crate) fn of_copy(record_bytes: u64) -> u64 {
-    if record_bytes <= HEAD_BYTES_MAX as u64 { record_bytes } else { 0 }
+pub(crate) fn of_inline_copy(record_bytes: u64) -> u64 {
+    if record_bytes <= INLINE_RECORD_BYTES_MAX as u64 { record_bytes } else { 0 }
 }
 
 /// Reads the stored size, or counts if none is stored for this state.
 pub(crate) fn open(view: &dyn View, store: &Store) -> Result<u64, Fault> {
     if let Some(stored) = view.get(KEYSPACE, SIZE)? {
-        let (state, bytes) = stored
-            .split_last_chunk::<8>()
-            .ok_or_else(|| damaged(KEYSPACE, "the record of the size has the wrong length"))?;
-        if *state == state_of(store) {
+        let (state, bytes) = stored.split_last_chunk::<8>().ok_or_else(|| {
+            corrupt_table(KEYSPACE, "the record of the size has the wrong length")
+        })?;
+        if *state == encode_revisions(store) {
             return Ok(u64::from_be_bytes(*bytes));
         }
     }
-    count(view)
+    recompute(view)
 }
 
 /// The record that stores the size with the store's revisions.
 pub(crate) fn encode(store: &Store) -> [u8; 32] {
     let mut bytes = [0; 32];
-    bytes[..24].copy_from_slice(&state_of(store));
+    bytes[..24].copy_from_slice(&encode_revisions(store));
     bytes[24..].copy_from_slice(&store.size.to_be_bytes());
     bytes
 }
 
-fn state_of(store: &Store) -> [u8; 24] {
+fn encode_revisions(store: &Store) -> [u8; 24] {
     let mut state = [0; 24];
     let revisions = [store.revision, store.compacted, store.finished];
-    for (place, revision) in state.chunks_exact_mut(8).zip(revisions) {
-        place.copy_from_slice(&revision.0.to_be_bytes());
+    for (slot, revision) in state.chunks_exact_mut(8).zip(revisions) {
+        slot.copy_from_slice(&revision.0.to_be_bytes());
     }
     state
 }
 
 /// Computes the size by reading every version and every head.
-fn count(view: &dyn View) -> Result<u64, Fault> {
+fn recompute(view: &dyn View) -> Result<u64, Fault> {
     let mut size = 0;
-    let every = (Bound::Unbounded, Bound::Unbounded);
+    let all = (Bound::Unbounded, Bound::Unbounded);
     let how = (Direction::Ascending, Projection::Records);
-    scan(view, REVISIONS, every, how, &mut |_, value| {
-        let version = Version::read(value)?;
+    scan(view, REVISIONS, all, how, &mut |_, value| {
+        let version = StoredVersion::read(value)?;
         let key_bytes = version.meta()?.key(version.record()).len();
         size += of_version(key_bytes, version.record().len() as u64);
         Ok(Step::Next)
     })?;
-    scan(view, HEADS, every, how, &mut |_, value| {
-        size += of_copy(Head::read(value)?.bytes);
+    scan(view, HEADS, all, how, &mut |_, value| {
+        size += of_inline_copy(KeyHead::read(value)?.bytes);
         Ok(Step::Next)
     })?;
     Ok(size)

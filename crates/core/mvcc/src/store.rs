@@ -12,25 +12,25 @@ use units::Revision;
 
 use crate::change::{Changes, Event, Previous, Selection, StoredChange};
 use crate::fences::Fences;
-use crate::lately::Lately;
 use crate::reader::Reader;
+use crate::recent::RecentKeyChanges;
 use crate::revision::RevisionKey;
 use crate::size;
 use crate::tables::scan;
 use crate::tables::{
-    COMPACT_FINISHED, COMPACT_SCHEDULED, CURRENT, KEYSPACE, REVISIONS, Version, damaged,
+    COMPACT_FINISHED, COMPACT_SCHEDULED, CURRENT, KEYSPACE, REVISIONS, StoredVersion, corrupt_table,
 };
 
 /// The revision of an empty store, as in etcd.
-const FIRST: Revision = Revision(1);
+const FIRST_REVISION: Revision = Revision(1);
 
 /// The compacted revision of a store that was never compacted, as in etcd.
-const NOTHING: Revision = Revision(-1);
+const NEVER_COMPACTED: Revision = Revision(-1);
 
 /// Follows the stored revision if the store has long keys. Versions that would misread them cannot
 /// parse that record, and stop. The cluster's level does not suffice for this, because a restored
 /// snapshot can contain long keys at any level.
-const LONG_KEYS: &[u8] = b"long keys";
+const LONG_KEYS_MARKER: &[u8] = b"long keys";
 
 /// State of the keyspace that is kept in memory beside the engine. It is small and cheap to clone.
 #[derive(Clone, Debug)]
@@ -46,11 +46,11 @@ pub struct Store {
     pub size: u64,
     /// If a compaction was interrupted before the store was opened, the revision of that
     /// compaction: versions that were superseded up to here may be gone already. Otherwise −1.
-    pub(crate) interrupted: Revision,
+    pub(crate) interrupted_compaction: Revision,
     /// Whether a key was ever stored that released versions cannot read.
     pub(crate) has_long_keys: bool,
     pub(crate) fences: Fences,
-    pub(crate) lately: Lately,
+    pub(crate) recent: RecentKeyChanges,
     /// Shared by all states that follow from one [`open`](Self::open), and so have one history.
     pub(crate) origin: Arc<()>,
 }
@@ -63,25 +63,26 @@ impl Store {
     ///
     /// A fault of the engine.
     pub fn open(view: &dyn View) -> Result<Self, Fault> {
-        let scheduled = named(view, COMPACT_SCHEDULED)?.unwrap_or(NOTHING);
-        let finished = named(view, COMPACT_FINISHED)?.unwrap_or(NOTHING);
+        let scheduled = read_revision(view, COMPACT_SCHEDULED)?.unwrap_or(NEVER_COMPACTED);
+        let finished = read_revision(view, COMPACT_FINISHED)?.unwrap_or(NEVER_COMPACTED);
         let compacted = scheduled.max(finished);
         // The named revision is normally the highest. The others matter for an engine that was
         // filled by other means.
-        let current = named(view, CURRENT)?.unwrap_or(FIRST);
-        let revision = current.max(last_written(view)?).max(compacted);
-        let interrupted = if finished < compacted { compacted } else { NOTHING };
-        let (fences, lately) = (Fences::open(view)?, Lately::new(revision));
-        let has_long_keys = view.get(KEYSPACE, CURRENT)?.is_some_and(|it| it.ends_with(LONG_KEYS));
+        let current = read_revision(view, CURRENT)?.unwrap_or(FIRST_REVISION);
+        let revision = current.max(newest_stored_revision(view)?).max(compacted);
+        let interrupted_compaction = if finished < compacted { compacted } else { NEVER_COMPACTED };
+        let (fences, recent) = (Fences::open(view)?, RecentKeyChanges::new(revision));
+        let has_long_keys =
+            view.get(KEYSPACE, CURRENT)?.is_some_and(|it| it.ends_with(LONG_KEYS_MARKER));
         let mut store = Self {
             revision,
             compacted,
             finished,
             size: 0,
-            interrupted,
+            interrupted_compaction,
             has_long_keys,
             fences,
-            lately,
+            recent,
             origin: Arc::default(),
         };
         store.size = size::open(view, &store)?;
@@ -89,35 +90,38 @@ impl Store {
     }
 
     /// The record of the newest revision.
-    pub(crate) fn current(&self) -> Vec<u8> {
-        [&self.revision.0.to_be_bytes()[..], if self.has_long_keys { LONG_KEYS } else { &[] }]
-            .concat()
+    pub(crate) fn encode_revision(&self) -> Vec<u8> {
+        [
+            &self.revision.0.to_be_bytes()[..],
+            if self.has_long_keys { LONG_KEYS_MARKER } else { &[] },
+        ]
+        .concat()
     }
 
     /// Subtracts the bytes of removed versions. The size is used only for the quota, so a wrong
     /// count must not stop every member at once: the size ends at 0 instead.
-    pub(crate) fn free(&mut self, bytes: u64) {
+    pub(crate) fn subtract_size(&mut self, bytes: u64) {
         self.size = self.size.saturating_sub(bytes);
     }
 }
 
 /// Reads a revision that is stored under a name.
-fn named(view: &dyn View, name: &[u8]) -> Result<Option<Revision>, Fault> {
+fn read_revision(view: &dyn View, name: &[u8]) -> Result<Option<Revision>, Fault> {
     let Some(bytes) = view.get(KEYSPACE, name)? else {
         return Ok(None);
     };
-    let bytes = <[u8; 8]>::try_from(bytes.strip_suffix(LONG_KEYS).unwrap_or(&bytes))
-        .map_err(|_| damaged(KEYSPACE, "a revision has the wrong length"))?;
+    let bytes = <[u8; 8]>::try_from(bytes.strip_suffix(LONG_KEYS_MARKER).unwrap_or(&bytes))
+        .map_err(|_| corrupt_table(KEYSPACE, "a revision has the wrong length"))?;
     Ok(Some(Revision(i64::from_be_bytes(bytes))))
 }
 
 /// The main revision of the newest version.
-fn last_written(view: &dyn View) -> Result<Revision, Fault> {
-    let mut last = FIRST;
-    let every = (Bound::Unbounded, Bound::Unbounded);
-    scan(view, REVISIONS, every, (Direction::Descending, Projection::Keys), &mut |key, _| {
+fn newest_stored_revision(view: &dyn View) -> Result<Revision, Fault> {
+    let mut last = FIRST_REVISION;
+    let all = (Bound::Unbounded, Bound::Unbounded);
+    scan(view, REVISIONS, all, (Direction::Descending, Projection::Keys), &mut |key, _| {
         let at = RevisionKey::decode(key)
-            .ok_or_else(|| damaged(REVISIONS, "a key is not a revision"))?;
+            .ok_or_else(|| corrupt_table(REVISIONS, "a key is not a revision"))?;
         last = at.main;
         Ok(Step::Stop)
     })?;
@@ -272,9 +276,9 @@ impl Snapshot {
             let Some(value) = self.view.get(REVISIONS, &at.encode())? else {
                 return Ok(None);
             };
-            let version = Version::read(&value)?;
+            let version = StoredVersion::read(&value)?;
             if at.main < revision {
-                return Ok(Some(version.share(&value)));
+                return Ok(Some(version.shared_record(&value)));
             }
             match version.previous {
                 Some(previous) => at = previous,

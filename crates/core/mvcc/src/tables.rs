@@ -93,7 +93,7 @@ pub const PLAIN_KEY_BYTES_MAX: usize =
 /// million, and a page of keys that were written in order 1.2 million against 2.2 million; a put
 /// takes 10 % more. So small values, which are often listed, are stored in the head. If accesses to
 /// the engine became cheaper, this limit could be lower.
-pub(crate) const HEAD_BYTES_MAX: usize = 512;
+pub(crate) const INLINE_RECORD_BYTES_MAX: usize = 512;
 
 /// A new key's head is whole only if copies of its size for all living keys fit into these bytes.
 /// That holds for about 500,000 keys with values of 256 bytes, and for more keys with smaller ones.
@@ -102,12 +102,12 @@ pub(crate) const HEAD_BYTES_MAX: usize = 512;
 /// million such keys. With short heads only, the data directory is over 200 MiB smaller than
 /// etcd's, and the copies with their overhead in the engine fit into that difference. Small in
 /// tests, so that both kinds of heads are common there.
-const COPIES_BYTES_MAX: u64 = if cfg!(test) { 200 } else { 144 << 20 };
+const INLINE_TOTAL_BYTES_MAX: u64 = if cfg!(test) { 200 } else { 144 << 20 };
 
-const WHOLE: u8 = 0;
-const DEAD: u8 = 2;
+const KIND_INLINE: u8 = 0;
+const KIND_DELETED: u8 = 2;
 // 1 is reserved: an earlier format used it for a short head with a record.
-const SHORT: u8 = 3;
+const KIND_POINTER: u8 = 3;
 
 /// The flag of a tombstone.
 const TOMBSTONE: u64 = 1;
@@ -119,16 +119,16 @@ const KEY_END: [u8; 2] = [0x00, 0x01];
 const ESCAPED_ZERO: [u8; 2] = [0x00, 0xff];
 
 /// Begins the hash of a long key. No escaped key begins like this.
-const HASHED: [u8; 2] = [0x00, 0x02];
+const HASHED_KEY_PREFIX: [u8; 2] = [0x00, 0x02];
 
 /// The fault for a malformed record.
-pub(crate) fn damaged(table: Table, what: impl core::fmt::Display) -> Fault {
+pub(crate) fn corrupt_table(table: Table, what: impl core::fmt::Display) -> Fault {
     Fault::Corrupt { file: format!("table {}", table.name), what: format!("{what}") }
 }
 
 /// A version in the format of `revisions`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Version<'a> {
+pub(crate) struct StoredVersion<'a> {
     pub(crate) tombstone: bool,
     /// The version that this one superseded; `None` for the first version of a generation.
     pub(crate) previous: Option<RevisionKey>,
@@ -139,7 +139,7 @@ pub(crate) struct Version<'a> {
     value: &'a [u8],
 }
 
-impl<'a> Version<'a> {
+impl<'a> StoredVersion<'a> {
     pub(crate) fn read(value: &'a [u8]) -> Result<Self, Fault> {
         let read = || {
             let (flags, at) = read_varint(value, 0)?;
@@ -151,7 +151,7 @@ impl<'a> Version<'a> {
             let (tombstone, previous_bytes) = (flags & TOMBSTONE != 0, flags >> 1);
             Some(Self { tombstone, previous, previous_bytes, start, value })
         };
-        read().ok_or_else(|| damaged(REVISIONS, "the header of a version is malformed"))
+        read().ok_or_else(|| corrupt_table(REVISIONS, "the header of a version is malformed"))
     }
 
     /// The encoded `KeyValue`.
@@ -160,13 +160,13 @@ impl<'a> Version<'a> {
     }
 
     /// The encoded `KeyValue` as a slice of `value`, from which this version was read.
-    pub(crate) fn share(&self, value: &Bytes) -> Bytes {
+    pub(crate) fn shared_record(&self, value: &Bytes) -> Bytes {
         value.slice(self.start..)
     }
 
     /// The fields of the record.
     pub(crate) fn meta(&self) -> Result<Meta, Fault> {
-        Meta::read(self.record()).ok_or_else(|| damaged(REVISIONS, "a KeyValue is malformed"))
+        Meta::read(self.record()).ok_or_else(|| corrupt_table(REVISIONS, "a KeyValue is malformed"))
     }
 }
 
@@ -176,63 +176,63 @@ pub(crate) fn write_version(
     arena: &mut Arena,
     at: RevisionKey,
     tombstone: bool,
-    previous: Option<&Head>,
+    previous: Option<&KeyHead>,
     record: &KeyValue<'_>,
 ) -> (Bytes, Bytes) {
     let (previous, previous_bytes) = previous.map_or_else(Default::default, |p| (p.at, p.bytes));
     let (main, sub) = (previous.main.0.cast_unsigned(), u64::from(previous.sub));
     let flags = previous_bytes << 1 | if tombstone { TOMBSTONE } else { 0 };
-    let links = varint_len(flags) + varint_len(main) + varint_len(sub);
+    let header_len = varint_len(flags) + varint_len(main) + varint_len(sub);
     // A long value shares its buffer with nothing, so that the engine can take it over.
     let key = arena.keep(&at.encode());
-    let value = arena.encode(links + record.len(), |bytes| {
+    let value = arena.encode(header_len + record.len(), |bytes| {
         write_varint(bytes, flags);
         write_varint(bytes, main);
         write_varint(bytes, sub);
         record.write(bytes);
     });
-    debug_assert_eq!(value.len(), links + record.len(), "the computed length must be exact");
+    debug_assert_eq!(value.len(), header_len + record.len(), "the computed length must be exact");
     (key, value)
 }
 
 /// The newest version of a key, without its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct KeyHead {
     pub(crate) at: RevisionKey,
     /// The fields of the key's record; `None` if the key is deleted.
-    pub(crate) life: Option<Life>,
+    pub(crate) live: Option<LiveFields>,
     /// The length of the version's `KeyValue`; 0 if the key is deleted or the length is unknown.
     pub(crate) bytes: u64,
 }
 
 /// The fields of a living key's record besides key, value and modification revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Life {
+pub(crate) struct LiveFields {
     pub(crate) create: Revision,
     pub(crate) version: i64,
     pub(crate) lease: LeaseId,
 }
 
 /// The `KeyValue` that a whole head contains.
-pub(crate) struct Whole<'a> {
+pub(crate) struct InlineRecord<'a> {
     /// The offset of the record in the head.
     start: usize,
     pub(crate) record: &'a [u8],
     pub(crate) meta: Meta,
 }
 
-impl Head {
+impl KeyHead {
     /// Parses a head and ignores the `KeyValue` that it may contain.
     pub(crate) fn read(value: &[u8]) -> Result<Self, Fault> {
         read_head(value).map(|(head, _)| head)
     }
 
-    pub(crate) fn lives(&self) -> bool {
-        self.life.is_some()
+    pub(crate) fn is_live(&self) -> bool {
+        self.live.is_some()
     }
 }
 
-impl Life {
+impl LiveFields {
     /// The record of a version with these fields, without its value.
     pub(crate) fn without_value(self, key: &[u8], modified: Revision) -> KeyValue<'_> {
         let Self { create, version, lease } = self;
@@ -240,60 +240,64 @@ impl Life {
     }
 }
 
-impl Whole<'_> {
+impl InlineRecord<'_> {
     /// The `KeyValue` as a slice of `value`, from which the head was read.
-    pub(crate) fn share(&self, value: &Bytes) -> Bytes {
+    pub(crate) fn shared_record(&self, value: &Bytes) -> Bytes {
         value.slice(self.start..)
     }
 }
 
 /// Parses a head, and its `KeyValue` if the head is whole.
 #[inline(always)]
-pub(crate) fn read_head(value: &[u8]) -> Result<(Head, Option<Whole<'_>>), Fault> {
-    parse_head(value).ok_or_else(|| damaged(HEADS, "a head is malformed"))
+pub(crate) fn read_head(value: &[u8]) -> Result<(KeyHead, Option<InlineRecord<'_>>), Fault> {
+    parse_head(value).ok_or_else(|| corrupt_table(HEADS, "a head is malformed"))
 }
 
 /// A scan calls this for each key. Returning the result through memory costs more than parsing it.
 #[inline(always)]
-fn parse_head(value: &[u8]) -> Option<(Head, Option<Whole<'_>>)> {
+fn parse_head(value: &[u8]) -> Option<(KeyHead, Option<InlineRecord<'_>>)> {
     let kind = *value.first()?;
     let (sub, start) = read_varint(value, 1)?;
     let sub = u32::try_from(sub).ok()?;
-    if kind == WHOLE {
+    if kind == KIND_INLINE {
         let record = &value[start..];
         let meta = Meta::read(record)?;
         let at = RevisionKey { main: meta.modified, sub };
-        let life = Life { create: meta.create, version: meta.version, lease: meta.lease };
-        let head = Head { at, life: Some(life), bytes: record.len() as u64 };
-        return Some((head, Some(Whole { start, record, meta })));
+        let live = LiveFields { create: meta.create, version: meta.version, lease: meta.lease };
+        let head = KeyHead { at, live: Some(live), bytes: record.len() as u64 };
+        return Some((head, Some(InlineRecord { start, record, meta })));
     }
     let (main, next) = read_varint(value, start)?;
     let at = RevisionKey { main: Revision(i64::try_from(main).ok()?), sub };
-    if kind == DEAD {
-        return Some((Head { at, life: None, bytes: 0 }, None));
+    if kind == KIND_DELETED {
+        return Some((KeyHead { at, live: None, bytes: 0 }, None));
     }
     let (create, next) = read_varint(value, next)?;
     let (version, next) = read_varint(value, next)?;
     let (lease, next) = read_varint(value, next)?;
     let bytes = if next < value.len() { read_varint(value, next)?.0 } else { 0 };
-    let life = Life {
+    let live = LiveFields {
         create: Revision(create.cast_signed()),
         version: version.cast_signed(),
         lease: LeaseId(lease.cast_signed()),
     };
-    (kind == SHORT).then_some((Head { at, life: Some(life), bytes }, None))
+    (kind == KIND_POINTER).then_some((KeyHead { at, live: Some(live), bytes }, None))
 }
 
 /// Whether a record is also stored in its head, in a store with this many living keys.
 ///
 /// A store that has outgrown the limit must not lose all its copies as its keys are overwritten. So
 /// the share of overwritten keys that fits is copied. Less than half would gain too little.
-fn is_copied(at: RevisionKey, record: &KeyValue<'_>, keys: u64) -> bool {
-    let all = keys.saturating_mul(record.len() as u64);
+fn should_inline(at: RevisionKey, record: &KeyValue<'_>, live_keys: u64) -> bool {
+    let total_bytes = live_keys.saturating_mul(record.len() as u64);
     // Multiples of the golden ratio spread successive versions evenly.
-    let lot = (at.main.0.cast_unsigned() + u64::from(at.sub)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let is_chosen = || all <= 2 * COPIES_BYTES_MAX && ((lot >> 32) * all) >> 32 < COPIES_BYTES_MAX;
-    record.len() <= HEAD_BYTES_MAX && (all <= COPIES_BYTES_MAX || record.version > 1 && is_chosen())
+    let hash = (at.main.0.cast_unsigned() + u64::from(at.sub)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let is_chosen = || {
+        total_bytes <= 2 * INLINE_TOTAL_BYTES_MAX
+            && ((hash >> 32) * total_bytes) >> 32 < INLINE_TOTAL_BYTES_MAX
+    };
+    record.len() <= INLINE_RECORD_BYTES_MAX
+        && (total_bytes <= INLINE_TOTAL_BYTES_MAX || record.version > 1 && is_chosen())
 }
 
 /// Encodes the entry of a living key in `heads`, in a store with this many living keys. Returns the
@@ -302,9 +306,9 @@ pub(crate) fn write_head(
     arena: &mut Arena,
     at: RevisionKey,
     record: &KeyValue<'_>,
-    keys: u64,
+    live_keys: u64,
 ) -> (Bytes, Bytes) {
-    if !is_copied(at, record, keys) {
+    if !should_inline(at, record, live_keys) {
         let numbers = [
             record.modified.0.cast_unsigned(),
             record.create.0.cast_unsigned(),
@@ -312,25 +316,25 @@ pub(crate) fn write_head(
             record.lease.0.cast_unsigned(),
             record.len() as u64,
         ];
-        return write_numbers(arena, record.key, (SHORT, at.sub), &numbers);
+        return write_numeric_head(arena, record.key, (KIND_POINTER, at.sub), &numbers);
     }
     let sub = u64::from(at.sub);
     let start = 1 + varint_len(sub);
     let value = arena.encode(start + record.len(), |bytes| {
-        bytes.push(WHOLE);
+        bytes.push(KIND_INLINE);
         write_varint(bytes, sub);
         record.write(bytes);
     });
-    (value.slice_ref(&value[start..][record.key_place()]), value)
+    (value.slice_ref(&value[start..][record.key_range()]), value)
 }
 
 /// Encodes the entry of a deleted key in `heads`. Returns the key and the value of the entry.
-pub(crate) fn write_dead_head(arena: &mut Arena, key: &[u8], at: RevisionKey) -> (Bytes, Bytes) {
-    write_numbers(arena, key, (DEAD, at.sub), &[at.main.0.cast_unsigned()])
+pub(crate) fn write_deleted_head(arena: &mut Arena, key: &[u8], at: RevisionKey) -> (Bytes, Bytes) {
+    write_numeric_head(arena, key, (KIND_DELETED, at.sub), &[at.main.0.cast_unsigned()])
 }
 
 /// Encodes a head that holds only numbers.
-fn write_numbers(
+fn write_numeric_head(
     arena: &mut Arena,
     key: &[u8],
     (kind, sub): (u8, u32),
@@ -357,7 +361,7 @@ pub(crate) fn history_value(tombstone: bool) -> Bytes {
 
 /// The key of a superseded version in `history`.
 pub(crate) fn history_key(key: &[u8], at: RevisionKey) -> Vec<u8> {
-    let mut bytes = escaped(key);
+    let mut bytes = escape_key(key);
     bytes.extend_from_slice(&at.encode_descending());
     bytes
 }
@@ -366,19 +370,19 @@ pub(crate) fn history_key(key: &[u8], at: RevisionKey) -> Vec<u8> {
 pub(crate) fn history_revision(bytes: &[u8]) -> Result<RevisionKey, Fault> {
     let at = bytes.len().checked_sub(REVISION_KEY_BYTES);
     at.and_then(|at| RevisionKey::decode_descending(&bytes[at..]))
-        .ok_or_else(|| damaged(HISTORY, "a key does not end with a revision"))
+        .ok_or_else(|| corrupt_table(HISTORY, "a key does not end with a revision"))
 }
 
-fn escaped(key: &[u8]) -> Vec<u8> {
+fn escape_key(key: &[u8]) -> Vec<u8> {
     if key.len() > PLAIN_KEY_BYTES_MAX {
-        return [&HASHED[..], &Sha256::digest(key)[..]].concat();
+        return [&HASHED_KEY_PREFIX[..], &Sha256::digest(key)[..]].concat();
     }
     let mut bytes = Vec::with_capacity(key.len() + KEY_END.len() + REVISION_KEY_BYTES);
-    for (place, part) in key.split(|byte| *byte == 0).enumerate() {
-        if place > 0 {
+    for (index, segment) in key.split(|byte| *byte == 0).enumerate() {
+        if index > 0 {
             bytes.extend_from_slice(&ESCAPED_ZERO);
         }
-        bytes.extend_from_slice(part);
+        bytes.extend_from_slice(segment);
     }
     bytes.extend_from_slice(&KEY_END);
     bytes
@@ -386,7 +390,7 @@ fn escaped(key: &[u8]) -> Vec<u8> {
 
 /// Parses a record from a head or a version.
 pub(crate) fn record(table: Table, bytes: Bytes) -> Result<Record, Fault> {
-    Record::read(bytes).ok_or_else(|| damaged(table, "a KeyValue is malformed"))
+    Record::read(bytes).ok_or_else(|| corrupt_table(table, "a KeyValue is malformed"))
 }
 
 /// Called with the key and the value of each record. [`Step`] tells the scan how to continue.

@@ -7,5 +7,5 @@ mod heads;
 mod model;
 mod overlay;
 mod property;
-mod statements;
+mod semantics;
 mod world;

@@ -40,8 +40,8 @@ impl Reader<'_> {
         // The sample of a large interval is short only if most keys were created or deleted after
         // the revision.
         if sampled < SAMPLE_KEYS / 2 {
-            self.scan(interval, at, ascending(Projection::Records), &mut |found| {
-                bytes += (found.key().len() + found.value().len()) as u64;
+            self.scan(interval, at, ascending(Projection::Records), &mut |scanned| {
+                bytes += (scanned.key().len() + scanned.value().len()) as u64;
                 ControlFlow::Continue(())
             })?;
             return Ok(Usage { keys, bytes, estimated: false });
@@ -57,30 +57,31 @@ impl Reader<'_> {
     /// the blocks that contain such a key are scanned.
     fn sample(&self, interval: &Interval, at: Revision) -> Result<Vec<Vec<u8>>, Fault> {
         let fences = &self.store.fences;
-        let mut ranks = ranks(self.count(interval, self.newest())?).peekable();
+        let mut sample_ranks = sample_ranks(self.count(interval, self.newest())?).peekable();
         let first = fences.block(interval.start());
-        let mut outside = self.begin_of(&first, Bound::Excluded(&interval.start()[..]))?;
+        let mut before_start =
+            self.count_block_start(&first, Bound::Excluded(&interval.start()[..]))?;
         let (mut next, mut end, mut sample) = (Some(first), 0, Vec::new());
-        while let (Some(block), Some(&wanted)) = (next, ranks.peek()) {
+        while let (Some(block), Some(&wanted_rank)) = (next, sample_ranks.peek()) {
             let mut rank = end;
-            end += block.living - core::mem::take(&mut outside);
-            next = fences.after(&block);
-            if wanted >= end {
+            end += block.live - core::mem::take(&mut before_start);
+            next = fences.next_block(&block);
+            if wanted_rank >= end {
                 continue;
             }
             let rest = interval.from(block.start.max(interval.start()).clone());
-            self.scan(&rest, at, ascending(Projection::Keys), &mut |found| {
-                if ranks.next_if(|wanted| *wanted <= rank).is_some() {
-                    sample.push(found.key().to_vec());
+            self.scan(&rest, at, ascending(Projection::Keys), &mut |scanned| {
+                if sample_ranks.next_if(|wanted_rank| *wanted_rank <= rank).is_some() {
+                    sample.push(scanned.key().to_vec());
                 }
                 rank += 1;
-                match ranks.peek() {
-                    Some(wanted) if *wanted < end => ControlFlow::Continue(()),
+                match sample_ranks.peek() {
+                    Some(wanted_rank) if *wanted_rank < end => ControlFlow::Continue(()),
                     _ => ControlFlow::Break(()),
                 }
             })?;
             // Ranks are left if the interval had fewer keys at the revision.
-            while ranks.next_if(|wanted| *wanted < end).is_some() {}
+            while sample_ranks.next_if(|wanted_rank| *wanted_rank < end).is_some() {}
         }
         Ok(sample)
     }
@@ -92,11 +93,11 @@ fn ascending(projection: Projection) -> Walk {
 
 /// One position in each of [`SAMPLE_KEYS`] equal shares of the keys. The offset within a share
 /// varies, because sizes often repeat with a period, as in `1/data`, `1/owner`, `2/data`.
-fn ranks(keys: u64) -> impl Iterator<Item = u64> {
+fn sample_ranks(keys: u64) -> impl Iterator<Item = u64> {
     /// 2⁶⁴ divided by the golden ratio. Multiplying by it scatters small numbers.
     const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
-    (0..SAMPLE_KEYS).filter_map(move |share| {
-        let [start, end] = [share, share + 1].map(|share| share * keys / SAMPLE_KEYS);
-        Some(start + (share.pow(3).wrapping_mul(SCATTER) >> 32).checked_rem(end - start)?)
+    (0..SAMPLE_KEYS).filter_map(move |stratum| {
+        let [start, end] = [stratum, stratum + 1].map(|stratum| stratum * keys / SAMPLE_KEYS);
+        Some(start + (stratum.pow(3).wrapping_mul(SCATTER) >> 32).checked_rem(end - start)?)
     })
 }

@@ -8,21 +8,21 @@ use units::{Index, Position};
 
 /// The most that this member can have acknowledged: a leader's term, and an index in its log.
 #[derive(Debug)]
-pub(crate) struct Acknowledged {
+pub(crate) struct AckWatermark {
     before_start: Position,
     since_start: Position,
 }
 
-impl Acknowledged {
+impl AckWatermark {
     /// An acknowledgement is sent only when its term and its entries are durable. So none before
     /// the start has exceeded the stored term, or the end of the log in that term.
-    pub(crate) fn before(start: &Status) -> Self {
+    pub(crate) fn at_startup(start: &Status) -> Self {
         let before_start = Position { term: start.term, index: start.last.index };
         Self { before_start, since_start: Position::default() }
     }
 
     /// Records a message that this member sends.
-    pub(crate) fn sent(&mut self, message: &Message) {
+    pub(crate) fn record_sent(&mut self, message: &Message) {
         match (&message.body, message.term) {
             (Body::AppendAccepted { matched }, Some(term)) => {
                 self.since_start = self.since_start.max(Position { term, index: *matched });
@@ -40,12 +40,12 @@ impl Acknowledged {
 
     /// The index in a message that proves a forgotten acknowledgement. A heartbeat's commit index
     /// is at most what its receiver has acknowledged in that term.
-    pub(crate) fn exceeded_by(&self, message: &Message) -> Option<Index> {
+    pub(crate) fn forgotten_ack(&self, message: &Message) -> Option<Index> {
         let (Body::Heartbeat { commit, .. }, Some(term)) = (&message.body, message.term) else {
             return None;
         };
-        let most = self.before_start.max(self.since_start);
-        (*commit > Index(0) && Position { term, index: *commit } > most).then_some(*commit)
+        let watermark = self.before_start.max(self.since_start);
+        (*commit > Index(0) && Position { term, index: *commit } > watermark).then_some(*commit)
     }
 }
 
@@ -60,36 +60,43 @@ mod tests {
         Message { from: NodeId(1), to: NodeId(2), term: Some(Term(term)), body }
     }
 
-    fn is_proof(known: &Acknowledged, term: u64, commit: u64) -> bool {
+    fn proves_data_loss(watermark: &AckWatermark, term: u64, commit: u64) -> bool {
         let heartbeat = Body::Heartbeat { commit: Index(commit), context: Bytes::new() };
-        known.exceeded_by(&message(term, heartbeat)).is_some()
+        watermark.forgotten_ack(&message(term, heartbeat)).is_some()
     }
 
     /// A member that has started in term 3 with ten entries.
-    fn started() -> Acknowledged {
+    fn watermark_after_restart() -> AckWatermark {
         let before_start = Position { term: Term(3), index: Index(10) };
-        Acknowledged { before_start, since_start: Position::default() }
+        AckWatermark { before_start, since_start: Position::default() }
     }
 
     #[test]
     fn a_heartbeat_may_commit_only_what_was_acknowledged_in_its_term() {
-        let mut known = started();
-        assert!(!is_proof(&known, 2, 20) && !is_proof(&known, 3, 10) && !is_proof(&known, 4, 0));
-        assert!(is_proof(&known, 3, 11));
-        assert!(is_proof(&known, 4, 5), "the log is long enough, but may have other entries");
-        known.sent(&message(4, Body::AppendAccepted { matched: Index(5) }));
-        assert!(!is_proof(&known, 4, 5) && is_proof(&known, 4, 6));
+        let mut watermark = watermark_after_restart();
+        assert!(
+            !proves_data_loss(&watermark, 2, 20)
+                && !proves_data_loss(&watermark, 3, 10)
+                && !proves_data_loss(&watermark, 4, 0)
+        );
+        assert!(proves_data_loss(&watermark, 3, 11));
+        assert!(
+            proves_data_loss(&watermark, 4, 5),
+            "the log is long enough, but may have other entries"
+        );
+        watermark.record_sent(&message(4, Body::AppendAccepted { matched: Index(5) }));
+        assert!(!proves_data_loss(&watermark, 4, 5) && proves_data_loss(&watermark, 4, 6));
     }
 
     #[test]
     fn an_entry_that_differs_from_the_leaders_was_not_acknowledged() {
-        let mut known = started();
+        let mut watermark = watermark_after_restart();
         let rejection = Body::AppendRejected { refused: Index(8), hint: Position::default() };
-        known.sent(&message(2, rejection.clone()));
-        assert!(!is_proof(&known, 3, 10), "an earlier leader has another log");
-        known.sent(&message(3, rejection));
-        assert!(!is_proof(&known, 3, 7) && is_proof(&known, 3, 8));
-        known.sent(&message(3, Body::AppendAccepted { matched: Index(9) }));
-        assert!(!is_proof(&known, 3, 9) && is_proof(&known, 3, 10));
+        watermark.record_sent(&message(2, rejection.clone()));
+        assert!(!proves_data_loss(&watermark, 3, 10), "an earlier leader has another log");
+        watermark.record_sent(&message(3, rejection));
+        assert!(!proves_data_loss(&watermark, 3, 7) && proves_data_loss(&watermark, 3, 8));
+        watermark.record_sent(&message(3, Body::AppendAccepted { matched: Index(9) }));
+        assert!(!proves_data_loss(&watermark, 3, 9) && proves_data_loss(&watermark, 3, 10));
     }
 }

@@ -17,18 +17,18 @@ use consensus::FailoverTiming;
 use units::{Entry, NodeId, Term, Time, planted};
 
 use crate::Ticket;
-use crate::proposals::Proposal;
+use crate::proposals::QueuedProposal;
 
 /// The most proposals that are kept; further ones are sent but never repeated. A busy member
 /// receives fewer until a frozen leader is replaced.
-const KEPT_MAX: usize = 65_536;
+const TRACKED_MAX: usize = 65_536;
 
 /// The most bytes of proposals that are kept: as many as may wait for a leader.
-const KEPT_BYTES_MAX: usize = 64 << 20;
+const TRACKED_BYTES_MAX: usize = 64 << 20;
 
 /// Heartbeat intervals for which an unbound proposal may follow the first entry of a later term.
 /// A former leader passes proposals on when it learns of the new one, which takes one interval.
-const UNBOUND_HEARTBEATS: u32 = 3;
+const UNBOUND_GRACE_HEARTBEATS: u32 = 3;
 
 /// The bytes at each end of a command that its fingerprint covers. The ID of a command is near one
 /// of its ends.
@@ -36,9 +36,9 @@ const EDGE_BYTES: usize = 64;
 
 /// The way by which proposals reach the leader's log.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Route {
+pub(crate) enum ProposalRoute {
     /// This member leads the term and appends them.
-    Own { term: Term },
+    Local { term: Term },
     /// The node forwards them, and the leader appends them only in this term.
     Bound { leader: NodeId, term: Term },
     /// Consensus forwards them in this term. They may be appended in any later term too.
@@ -54,9 +54,9 @@ pub(crate) enum Route {
 /// - `fingerprints` has one element for each of `forwarded`.
 /// - `bytes` counts the data of `own` and `forwarded`.
 #[derive(Debug)]
-pub(crate) struct Attempts {
-    own: VecDeque<Attempt>,
-    forwarded: BTreeMap<Ticket, (Fate, Attempt)>,
+pub(crate) struct InflightProposals {
+    local: VecDeque<ProposalAttempt>,
+    forwarded: BTreeMap<Ticket, (LossPolicy, ProposalAttempt)>,
     fingerprints: BTreeSet<(u64, Ticket)>,
     bytes: usize,
     /// The number of attempts so far.
@@ -64,14 +64,14 @@ pub(crate) struct Attempts {
     /// The newest term of an entry that was handed out while proposals were kept.
     term: Term,
     /// How long an unbound proposal is awaited after its term has ended.
-    patience: Duration,
+    grace_period: Duration,
     /// No unbound proposal is given up before this time.
     deadline: Option<Time>,
 }
 
 #[derive(Debug)]
-struct Attempt {
-    proposal: Proposal,
+struct ProposalAttempt {
+    proposal: QueuedProposal,
     term: Term,
     /// Its place among all attempts.
     order: u64,
@@ -79,103 +79,109 @@ struct Attempt {
 
 /// What happens to a forwarded proposal if its term ends without its entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
-    Repeated,
+enum LossPolicy {
+    Retry,
     /// It is given up, at a time that is set when its term ends.
-    GivenUp(Option<Time>),
+    Fail(Option<Time>),
 }
 
-impl Attempts {
+impl InflightProposals {
     pub(crate) fn new(timing: FailoverTiming) -> Self {
         Self {
-            own: VecDeque::new(),
+            local: VecDeque::new(),
             forwarded: BTreeMap::new(),
             fingerprints: BTreeSet::new(),
             bytes: 0,
             count: 0,
             term: Term(0),
-            patience: timing.heartbeat.saturating_mul(UNBOUND_HEARTBEATS),
+            grace_period: timing.heartbeat.saturating_mul(UNBOUND_GRACE_HEARTBEATS),
             deadline: None,
         }
     }
 
     /// Records the next proposal that took the route.
-    pub(crate) fn keep(&mut self, route: Route, proposal: Proposal) {
+    pub(crate) fn track(&mut self, route: ProposalRoute, proposal: QueuedProposal) {
         let bytes = self.bytes + proposal.payload.data().len();
-        if self.own.len() + self.forwarded.len() >= KEPT_MAX || bytes > KEPT_BYTES_MAX {
+        if self.local.len() + self.forwarded.len() >= TRACKED_MAX || bytes > TRACKED_BYTES_MAX {
             return;
         }
         self.count += 1;
         let order = self.count;
-        let (fate, term) = match route {
-            Route::Own { term } => {
+        let (policy, term) = match route {
+            ProposalRoute::Local { term } => {
                 self.bytes = bytes;
-                return self.own.push_back(Attempt { proposal, term, order });
+                return self.local.push_back(ProposalAttempt { proposal, term, order });
             }
-            Route::Bound { term, .. } => (Fate::Repeated, term),
-            Route::Unbound { term } if planted!(UnboundReproposed) => (Fate::Repeated, term),
-            Route::Unbound { term } => (Fate::GivenUp(None), term),
-            Route::Untracked => return,
+            ProposalRoute::Bound { term, .. } => (LossPolicy::Retry, term),
+            ProposalRoute::Unbound { term } if planted!(UnboundReproposed) => {
+                (LossPolicy::Retry, term)
+            }
+            ProposalRoute::Unbound { term } => (LossPolicy::Fail(None), term),
+            ProposalRoute::Untracked => return,
         };
         let ticket = proposal.ticket;
         self.bytes = bytes;
         // The counts stay correct even if the node's owner uses a ticket twice.
         self.remove_forwarded(ticket);
         self.fingerprints.insert((fingerprint(proposal.payload.data()), ticket));
-        self.forwarded.insert(ticket, (fate, Attempt { proposal, term, order }));
+        self.forwarded.insert(ticket, (policy, ProposalAttempt { proposal, term, order }));
     }
 
     /// Handles entries that are handed out. Returns the proposals that can never be committed, in
     /// the order of their attempts.
-    pub(crate) fn handed_out(&mut self, now: Time, entries: &[Entry]) -> Vec<Proposal> {
+    pub(crate) fn observe_committed(
+        &mut self,
+        now: Time,
+        entries: &[Entry],
+    ) -> Vec<QueuedProposal> {
         let mut lost = Vec::new();
         for entry in entries {
-            if self.own.is_empty() && self.forwarded.is_empty() {
+            if self.local.is_empty() && self.forwarded.is_empty() {
                 break;
             }
             self.forget_forwarded(&entry.data);
             if entry.term > self.term {
                 self.term = entry.term;
                 lost.append(&mut self.remove_bound(|term| term < entry.term));
-                self.doubt_unbound(now);
+                self.start_grace_period(now);
             }
-            if let Some(attempt) = self.own.pop_front_if(|own| own.may_be(entry)) {
+            if let Some(attempt) = self.local.pop_front_if(|own| own.may_match(entry)) {
                 self.bytes -= attempt.proposal.payload.data().len();
             }
         }
         debug_assert!(
-            self.bytes == 0 || self.own.len() + self.forwarded.len() > 0,
+            self.bytes == 0 || self.local.len() + self.forwarded.len() > 0,
             "{} bytes are counted, but no proposal is tracked",
             self.bytes
         );
-        in_order(lost)
+        into_sorted_proposals(lost)
     }
 
     /// Handles a snapshot that ends in this term. Returns the proposals that it may contain.
-    pub(crate) fn hidden_by_snapshot(&mut self, last: Term) -> Vec<Proposal> {
+    pub(crate) fn take_covered_by_snapshot(&mut self, last: Term) -> Vec<QueuedProposal> {
         let mut hidden = self.remove_bound(|term| term <= last);
-        hidden.append(&mut self.remove_forwarded_if(|fate, _| fate != Fate::Repeated));
-        in_order(hidden)
+        hidden.append(&mut self.remove_forwarded_if(|policy, _| policy != LossPolicy::Retry));
+        into_sorted_proposals(hidden)
     }
 
     /// Removes the proposals that are bound to earlier terms, although they may be committed. Only
     /// a planted bug does this.
-    pub(crate) fn bound_before(&mut self, current: Term) -> Vec<Proposal> {
-        in_order(self.remove_bound(|term| term < current))
+    pub(crate) fn take_bound_before(&mut self, current: Term) -> Vec<QueuedProposal> {
+        into_sorted_proposals(self.remove_bound(|term| term < current))
     }
 
     /// Returns the unbound proposals that have been awaited for long enough.
-    pub(crate) fn overdue(&mut self, now: Time) -> Vec<Proposal> {
+    pub(crate) fn take_overdue(&mut self, now: Time) -> Vec<QueuedProposal> {
         if self.deadline.is_none_or(|deadline| deadline > now) {
             return Vec::new();
         }
         let overdue =
-            self.remove_forwarded_if(|fate, _| fate.deadline().is_some_and(|at| at <= now));
-        self.deadline = self.forwarded.values().filter_map(|(fate, _)| fate.deadline()).min();
-        in_order(overdue)
+            self.remove_forwarded_if(|policy, _| policy.deadline().is_some_and(|at| at <= now));
+        self.deadline = self.forwarded.values().filter_map(|(policy, _)| policy.deadline()).min();
+        into_sorted_proposals(overdue)
     }
 
-    /// When [`overdue`](Self::overdue) must be called.
+    /// When [`take_overdue`](Self::take_overdue) must be called.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.deadline
     }
@@ -183,8 +189,8 @@ impl Attempts {
     /// Forgets a proposal. Old proposals are withdrawn first, so a leader's is near the front.
     pub(crate) fn withdraw(&mut self, ticket: Ticket) {
         if self.remove_forwarded(ticket).is_none()
-            && let Some(place) = self.own.iter().position(|own| own.proposal.ticket == ticket)
-            && let Some(attempt) = self.own.remove(place)
+            && let Some(position) = self.local.iter().position(|own| own.proposal.ticket == ticket)
+            && let Some(attempt) = self.local.remove(position)
         {
             self.bytes -= attempt.proposal.payload.data().len();
         }
@@ -209,34 +215,40 @@ impl Attempts {
     }
 
     /// Starts the wait for the unbound proposals of terms that have ended.
-    fn doubt_unbound(&mut self, now: Time) {
-        let at = now + self.patience;
-        for (fate, attempt) in self.forwarded.values_mut() {
-            if *fate == Fate::GivenUp(None) && attempt.term < self.term {
-                *fate = Fate::GivenUp(Some(at));
+    fn start_grace_period(&mut self, now: Time) {
+        let at = now + self.grace_period;
+        for (policy, attempt) in self.forwarded.values_mut() {
+            if *policy == LossPolicy::Fail(None) && attempt.term < self.term {
+                *policy = LossPolicy::Fail(Some(at));
                 self.deadline = self.deadline.or(Some(at));
             }
         }
     }
 
     /// Removes the attempts that are bound to old terms. `is_old` holds up to some term.
-    fn remove_bound(&mut self, is_old: impl Fn(Term) -> bool) -> Vec<Attempt> {
+    fn remove_bound(&mut self, is_old: impl Fn(Term) -> bool) -> Vec<ProposalAttempt> {
         let mut removed =
-            self.remove_forwarded_if(|fate, term| fate == Fate::Repeated && is_old(term));
-        while let Some(attempt) = self.own.pop_front_if(|own| is_old(own.term)) {
+            self.remove_forwarded_if(|policy, term| policy == LossPolicy::Retry && is_old(term));
+        while let Some(attempt) = self.local.pop_front_if(|own| is_old(own.term)) {
             self.bytes -= attempt.proposal.payload.data().len();
             removed.push(attempt);
         }
         removed
     }
 
-    fn remove_forwarded_if(&mut self, leaves: impl Fn(Fate, Term) -> bool) -> Vec<Attempt> {
-        let leaving = self.forwarded.values().filter(|(fate, attempt)| leaves(*fate, attempt.term));
-        let tickets: Vec<_> = leaving.map(|(_, attempt)| attempt.proposal.ticket).collect();
+    fn remove_forwarded_if(
+        &mut self,
+        should_remove: impl Fn(LossPolicy, Term) -> bool,
+    ) -> Vec<ProposalAttempt> {
+        let matching = self
+            .forwarded
+            .values()
+            .filter(|(policy, attempt)| should_remove(*policy, attempt.term));
+        let tickets: Vec<_> = matching.map(|(_, attempt)| attempt.proposal.ticket).collect();
         tickets.into_iter().filter_map(|ticket| self.remove_forwarded(ticket)).collect()
     }
 
-    fn remove_forwarded(&mut self, ticket: Ticket) -> Option<Attempt> {
+    fn remove_forwarded(&mut self, ticket: Ticket) -> Option<ProposalAttempt> {
         debug_assert_eq!(
             self.fingerprints.len(),
             self.forwarded.len(),
@@ -250,10 +262,10 @@ impl Attempts {
     }
 }
 
-impl Attempt {
+impl ProposalAttempt {
     /// Whether the entry may stem from this attempt of a leader. A configuration change may have
     /// become an empty entry.
-    fn may_be(&self, entry: &Entry) -> bool {
+    fn may_match(&self, entry: &Entry) -> bool {
         let payload = &self.proposal.payload;
         let (proposed, committed) = (payload.data(), &*entry.data);
         // An entry usually shares the memory of its proposal, so its bytes need not be read.
@@ -264,16 +276,16 @@ impl Attempt {
     }
 }
 
-impl Fate {
+impl LossPolicy {
     fn deadline(self) -> Option<Time> {
         match self {
-            Self::Repeated => None,
-            Self::GivenUp(at) => at,
+            Self::Retry => None,
+            Self::Fail(at) => at,
         }
     }
 }
 
-fn in_order(mut attempts: Vec<Attempt>) -> Vec<Proposal> {
+fn into_sorted_proposals(mut attempts: Vec<ProposalAttempt>) -> Vec<QueuedProposal> {
     attempts.sort_unstable_by_key(|attempt| attempt.order);
     attempts.into_iter().map(|attempt| attempt.proposal).collect()
 }
@@ -300,25 +312,29 @@ mod tests {
     use units::{EntryKind, Index};
 
     use super::*;
-    use crate::Urgency;
-    use crate::proposals::Payload;
+    use crate::ProposalPriority;
+    use crate::proposals::ProposalPayload;
 
-    const BOUND: Route = Route::Bound { leader: NodeId(2), term: Term(2) };
-    const OWN: Route = Route::Own { term: Term(2) };
+    const BOUND: ProposalRoute = ProposalRoute::Bound { leader: NodeId(2), term: Term(2) };
+    const LOCAL: ProposalRoute = ProposalRoute::Local { term: Term(2) };
 
-    fn keeping(route: Route, commands: impl IntoIterator<Item = Bytes>) -> Attempts {
+    fn tracking(
+        route: ProposalRoute,
+        commands: impl IntoIterator<Item = Bytes>,
+    ) -> InflightProposals {
         let timing = FailoverTiming::new(Duration::from_millis(100), Duration::from_secs(1));
-        let mut attempts = Attempts::new(timing);
+        let mut attempts = InflightProposals::new(timing);
         for (ticket, command) in (0..).map(Ticket).zip(commands) {
-            let (payload, urgency) = (Payload::Command(command), Urgency::Ordinary);
-            attempts.keep(route, Proposal { ticket, payload, urgency, term: None });
+            let (payload, urgency) = (ProposalPayload::Command(command), ProposalPriority::Normal);
+            attempts
+                .track(route, QueuedProposal { ticket, payload, priority: urgency, term: None });
         }
         attempts
     }
 
-    fn lost_after(attempts: &mut Attempts, term: u64, data: Bytes) -> Vec<u64> {
+    fn lost_after(attempts: &mut InflightProposals, term: u64, data: Bytes) -> Vec<u64> {
         let entry = Entry { kind: EntryKind::Normal, term: Term(term), index: Index(1), data };
-        let lost = attempts.handed_out(Time::ZERO, &[entry]);
+        let lost = attempts.observe_committed(Time::ZERO, &[entry]);
         lost.iter().map(|proposal| proposal.ticket.0).collect()
     }
 
@@ -326,18 +342,18 @@ mod tests {
     fn commands_with_equal_ends_are_compared_completely() {
         let command = |middle: u8| Bytes::from([&[0; 100][..], &[middle], &[0; 100]].concat());
         assert_eq!(fingerprint(&command(1)), fingerprint(&command(2)));
-        let mut attempts = keeping(BOUND, [1_u8, 2, 3, 2].map(command));
+        let mut attempts = tracking(BOUND, [1_u8, 2, 3, 2].map(command));
         assert!(lost_after(&mut attempts, 2, command(2)).is_empty());
         assert_eq!(lost_after(&mut attempts, 3, Bytes::new()), [0, 2]);
     }
 
     #[test]
-    fn proposals_beyond_the_limits_are_not_kept() {
-        for route in [BOUND, OWN] {
-            for (bytes, kept) in [(1, KEPT_MAX), (1 << 20, KEPT_BYTES_MAX >> 20)] {
+    fn proposals_beyond_the_limits_are_not_tracked() {
+        for route in [BOUND, LOCAL] {
+            for (bytes, tracked) in [(1, TRACKED_MAX), (1 << 20, TRACKED_BYTES_MAX >> 20)] {
                 let command = Bytes::from(vec![0; bytes]);
-                let mut attempts = keeping(route, vec![command; kept + 1]);
-                assert_eq!(lost_after(&mut attempts, 3, Bytes::new()).len(), kept);
+                let mut attempts = tracking(route, vec![command; tracked + 1]);
+                assert_eq!(lost_after(&mut attempts, 3, Bytes::new()).len(), tracked);
                 assert_eq!((attempts.bytes, attempts.fingerprints.len()), (0, 0));
             }
         }

@@ -111,7 +111,7 @@ pub enum Effect {
         /// The ticket of the proposal, read or transfer.
         ticket: Ticket,
         /// The reason.
-        why: Refusal,
+        why: NodeRejection,
     },
     /// This member is no longer part of the configuration. Send the messages that wait, then stop.
     Removed,
@@ -150,7 +150,7 @@ pub enum Effect {
 /// Why a request was refused. A refused proposal is never applied, except after
 /// [`OutcomeUnknown`](Self::OutcomeUnknown).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum NodeRejection {
     /// The member that should become leader is not a voter.
     #[error("the member cannot become leader")]
     BadTransferee,
@@ -185,7 +185,7 @@ pub enum Refusal {
     Transferring,
 }
 
-impl From<consensus::Refused> for Refusal {
+impl From<consensus::Refused> for NodeRejection {
     fn from(refused: consensus::Refused) -> Self {
         match refused {
             consensus::Refused::BadTransferee => Self::BadTransferee,

@@ -55,7 +55,7 @@ pub enum Event {
     /// Peers must not be sent the entries up to this applied position. A peer that lacks one of
     /// them receives a snapshot, although the log still contains them. The owner reports the floor
     /// again after each start. A floor at or below the log's beginning has no effect.
-    Floor {
+    ReplicationFloor {
         /// The last entry that is not sent.
         position: Position,
     },
@@ -97,10 +97,10 @@ pub enum Event {
         /// The encoded command.
         command: Bytes,
         /// How many unapplied entries are acceptable.
-        urgency: Urgency,
+        priority: ProposalPriority,
         /// If given, the command is refused unless this member is the leader of this term. It is
         /// for commands that a leader bases on its own state, such as the end of a lease.
-        by_leader_of: Option<Term>,
+        required_term: Option<Term>,
     },
     /// Proposes a configuration change, like [`Propose`](Self::Propose). If another change may
     /// still be unapplied, the change is lost and there is no answer.
@@ -110,7 +110,7 @@ pub enum Event {
         /// The change.
         change: ConfChange,
         /// If given, the change is refused unless this member is the leader of this term.
-        by_leader_of: Option<Term>,
+        required_term: Option<Term>,
     },
     /// Requests a linearizable read. The answer is [`Effect::ReadDone`](crate::Effect::ReadDone) or
     /// [`Effect::Refused`](crate::Effect::Refused).
@@ -203,9 +203,9 @@ pub enum Verdict {
 
 /// How many unapplied entries are acceptable when a proposal arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Urgency {
+pub enum ProposalPriority {
     /// [`LAG_MAX`](crate::LAG_MAX) entries.
-    Ordinary,
+    Normal,
     /// Twice as many. Commands that free space or end leases must not be blocked by the load of
     /// clients.
     Urgent,

@@ -3,74 +3,76 @@
 use consensus::{Consensus, FailoverTiming, Message, ReadTicket, Role, Status};
 use units::{ConfState, NodeId, Time};
 
-use crate::attempts::{Attempts, Route};
-use crate::binding::{Acceptor, Forwarder};
-use crate::policy::Policy;
-use crate::stall::StallWatch;
-use crate::succession::{Step, Succession};
+use crate::attempts::{InflightProposals, ProposalRoute};
+use crate::binding::{BoundProposalReceiver, BoundProposalSender};
+use crate::early_election::{EarlyElection, EarlyElectionStep};
+use crate::policy::ConsensusProperties;
+use crate::stall::DiskStallDetector;
 use crate::{Effect, Intake};
 
 /// The state for a lost leader. A node has it only if its consensus machine reports a
 /// [`FailoverTiming`].
-pub(crate) struct Failover {
-    pub(crate) attempts: Attempts,
-    pub(crate) forwarder: Forwarder,
-    pub(crate) acceptor: Acceptor,
-    pub(crate) succession: Succession,
-    stall: StallWatch,
-    policy: Policy,
+pub(crate) struct FailoverState {
+    pub(crate) inflight: InflightProposals,
+    pub(crate) sender: BoundProposalSender,
+    pub(crate) receiver: BoundProposalReceiver,
+    pub(crate) early_election: EarlyElection,
+    stall: DiskStallDetector,
+    policy: ConsensusProperties,
 }
 
-impl Failover {
+impl FailoverState {
     pub(crate) fn new(
         id: NodeId,
         first_read: ReadTicket,
         timing: FailoverTiming,
-        policy: Policy,
+        policy: ConsensusProperties,
         consensus: &dyn Consensus,
     ) -> Self {
-        let mut succession = Succession::new(id, timing);
-        succession.changed(Time::ZERO, consensus.leadership());
+        let mut early_election = EarlyElection::new(id, timing);
+        early_election.observe_leadership(Time::ZERO, consensus.leadership());
         Self {
-            attempts: Attempts::new(timing),
-            forwarder: Forwarder::new(id, first_read),
-            acceptor: Acceptor::default(),
-            succession,
-            stall: StallWatch::new(timing),
+            inflight: InflightProposals::new(timing),
+            sender: BoundProposalSender::new(id, first_read),
+            receiver: BoundProposalReceiver::default(),
+            early_election,
+            stall: DiskStallDetector::new(timing),
             policy,
         }
     }
 
     /// The route of the proposals that are made next. The status must be current, because
     /// consensus appends in its current term.
-    pub(crate) fn route(&self, status: &Status) -> Route {
+    pub(crate) fn route(&self, status: &Status) -> ProposalRoute {
         let term = status.term;
         match (status.role, status.leader) {
             (Role::Leader, _) if status.peers.is_empty() && self.policy.logs_are_durable => {
-                Route::Untracked
+                ProposalRoute::Untracked
             }
-            (Role::Leader, _) => Route::Own { term },
-            (_, Some(leader)) if self.forwarder.may_bind(term) => Route::Bound { leader, term },
-            _ => Route::Unbound { term },
+            (Role::Leader, _) => ProposalRoute::Local { term },
+            (_, Some(leader)) if self.sender.may_bind(term) => {
+                ProposalRoute::Bound { leader, term }
+            }
+            _ => ProposalRoute::Unbound { term },
         }
     }
 
     /// Observes a received message, before consensus gets it.
-    pub(crate) fn received(&mut self, now: Time, message: &Message) {
-        self.succession.received(now, message);
-        self.stall.received(now, message);
+    pub(crate) fn observe_received(&mut self, now: Time, message: &Message) {
+        self.early_election.observe_received(now, message);
+        self.stall.observe_received(now, message);
     }
 
     /// Follows each expired timer of consensus. Returns [`Effect::HandingOver`] if this member has
     /// started a transfer because its disk stalls.
-    pub(crate) fn after_timer(
+    pub(crate) fn after_consensus_timeout(
         &mut self,
         now: Time,
         consensus: &mut dyn Consensus,
         intake: Intake,
     ) -> Option<Effect> {
         // Consensus may have given up a transfer of leadership.
-        self.acceptor.release(now, consensus, intake);
+        self.receiver.append_pending(now, consensus, intake);
         if !self.policy.logs_are_durable || consensus.leadership().role != Role::Leader {
             return None;
         }
@@ -80,22 +82,29 @@ impl Failover {
     }
 
     /// Whether a step of an early election is due.
-    pub(crate) fn is_step_due(&self, now: Time) -> bool {
-        self.succession.deadline().is_some_and(|deadline| deadline <= now)
+    pub(crate) fn is_election_step_due(&self, now: Time) -> bool {
+        self.early_election.deadline().is_some_and(|deadline| deadline <= now)
     }
 
     /// Carries out the steps of an early election that are due.
-    pub(crate) fn elect(&mut self, now: Time, consensus: &mut dyn Consensus, conf: &ConfState) {
-        while let Some(step) = self.succession.next(now, conf) {
+    pub(crate) fn run_election_steps(
+        &mut self,
+        now: Time,
+        consensus: &mut dyn Consensus,
+        conf: &ConfState,
+    ) {
+        while let Some(step) = self.early_election.next_step(now, conf) {
             match step {
-                Step::ForgetLeader => self.succession.forgot(now, consensus.forget_leader(now)),
-                Step::Campaign => consensus.campaign_early(now),
+                EarlyElectionStep::ForgetLeader => {
+                    self.early_election.finish_forgetting(now, consensus.forget_leader(now))
+                }
+                EarlyElectionStep::Campaign => consensus.campaign_early(now),
             }
         }
     }
 
     /// When the node must handle a timeout for these machines.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.attempts.deadline().into_iter().chain(self.succession.deadline()).min()
+        self.inflight.deadline().into_iter().chain(self.early_election.deadline()).min()
     }
 }

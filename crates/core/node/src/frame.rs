@@ -10,7 +10,7 @@
 //! reads that field in these messages. Likewise, a leader that takes bound proposals sets
 //! `reject_hint` to 1.
 //!
-//! Version 2 exists only for forwarded proposals with a [`Binding`], and is sent only to a leader
+//! Version 2 exists only for forwarded proposals with a [`TermBinding`], and is sent only to a leader
 //! that takes them. A program that does not know bindings rejects this version. So a delayed frame
 //! is harmless even if another program has replaced its receiver.
 
@@ -33,7 +33,7 @@ const VERSION: u8 = 1;
 const VERSION_BOUND: u8 = 2;
 
 /// The `reject_hint` by which a leader offers to take bound proposals.
-const OFFER: u64 = 1;
+const BINDING_OFFER: u64 = 1;
 
 /// The context by which etcd marks a campaign that the leader requested.
 const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
@@ -58,27 +58,27 @@ const RESPONSES_FIELD: u32 = 14;
 /// Ties forwarded proposals to one term, and identifies their frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Binding {
+pub struct TermBinding {
     /// The only term in which the proposals may be appended. It is sent as `log_term`.
     pub term: Term,
     /// Differs for each start of the sender. It is sent as `context`.
-    pub life: u64,
+    pub incarnation: u64,
     /// Ascends with each frame of this life. It is sent as `index`.
-    pub number: u64,
+    pub sequence: u64,
 }
 
-impl Binding {
+impl TermBinding {
     /// The binding of the frame with this number.
     #[must_use]
-    pub const fn new(term: Term, life: u64, number: u64) -> Self {
-        Self { term, life, number }
+    pub const fn new(term: Term, incarnation: u64, sequence: u64) -> Self {
+        Self { term, incarnation, sequence }
     }
 }
 
 /// Everything that a frame contains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Decoded {
+pub struct DecodedFrame {
     /// The message for consensus.
     pub message: Message,
     /// Whether the sender accepts commands. It is given only for messages of a leader.
@@ -86,7 +86,7 @@ pub struct Decoded {
     /// Whether the sender leads and takes bound proposals.
     pub offers_binding: bool,
     /// The binding, if the message contains bound proposals.
-    pub binding: Option<Binding>,
+    pub binding: Option<TermBinding>,
 }
 
 /// Why a frame was rejected.
@@ -94,13 +94,13 @@ pub struct Decoded {
 pub enum FrameError {
     /// The frame is for another member, which may have had this address before.
     #[error("the message is for member {to:x}")]
-    ForAnother {
+    WrongRecipient {
         /// The receiver in the frame.
         to: u64,
     },
     /// The sender in the frame is not the member that sent it.
     #[error("the message claims to be from member {from:x}")]
-    FromAnother {
+    WrongSender {
         /// The sender in the frame.
         from: u64,
     },
@@ -109,7 +109,7 @@ pub enum FrameError {
     Malformed,
     /// The frame contains a message that no member sends.
     #[error("no member sends this: {what}")]
-    Nonsense {
+    Invalid {
         /// What is wrong with the message.
         what: &'static str,
     },
@@ -141,8 +141,8 @@ pub fn encode_with_offer(message: &Message, intake: Intake) -> Bytes {
 
 pub(crate) fn encode_tagged_offer(message: &Message, intake: Intake, tag: &[u8]) -> Bytes {
     let mut wire = with_intake(message, intake);
-    if is_a_leaders(&message.body) {
-        wire.reject_hint = Some(OFFER);
+    if is_leader_message(&message.body) {
+        wire.reject_hint = Some(BINDING_OFFER);
     }
     to_frame(VERSION, &wire, tag)
 }
@@ -152,7 +152,7 @@ pub(crate) fn encode_tagged_offer(message: &Message, intake: Intake, tag: &[u8])
 pub fn encode_bound(
     from: NodeId,
     to: NodeId,
-    binding: Binding,
+    binding: TermBinding,
     entries: Vec<(EntryKind, Bytes)>,
 ) -> Bytes {
     encode_tagged_bound(from, to, binding, entries, &[])
@@ -161,13 +161,13 @@ pub fn encode_bound(
 pub(crate) fn encode_tagged_bound(
     from: NodeId,
     to: NodeId,
-    binding: Binding,
+    binding: TermBinding,
     entries: Vec<(EntryKind, Bytes)>,
     tag: &[u8],
 ) -> Bytes {
     let mut wire = to_wire(&Message { from, to, term: None, body: Body::Propose { entries } });
-    set_position(&mut wire, Position { term: binding.term, index: Index(binding.number) });
-    wire.context = Some(Bytes::copy_from_slice(&binding.life.to_be_bytes()));
+    set_position(&mut wire, Position { term: binding.term, index: Index(binding.sequence) });
+    wire.context = Some(Bytes::copy_from_slice(&binding.incarnation.to_be_bytes()));
     to_frame(VERSION_BOUND, &wire, tag)
 }
 
@@ -190,7 +190,7 @@ pub fn decode(
 /// # Errors
 ///
 /// If the frame is invalid. Consensus must not receive its message.
-pub fn decode_all(from: NodeId, to: NodeId, frame: &Bytes) -> Result<Decoded, FrameError> {
+pub fn decode_all(from: NodeId, to: NodeId, frame: &Bytes) -> Result<DecodedFrame, FrameError> {
     let has_binding = is_bound(frame);
     if !has_binding && frame.first() != Some(&VERSION) {
         return Err(FrameError::UnknownVersion { version: frame.first().copied() });
@@ -200,13 +200,13 @@ pub fn decode_all(from: NodeId, to: NodeId, frame: &Bytes) -> Result<Decoded, Fr
     let wire = raftpb::Message::decode(frame).map_err(|_| FrameError::Malformed)?;
     let binding = has_binding.then(|| binding_from_wire(&wire)).transpose()?;
     let intake = if wire.reject() { Intake::Closed } else { Intake::Open };
-    let has_offer = wire.reject_hint() == OFFER;
+    let has_offer = wire.reject_hint() == BINDING_OFFER;
     let message = from_wire(from, to, wire)?;
-    let leads = is_a_leaders(&message.body);
-    Ok(Decoded {
+    let is_from_leader = is_leader_message(&message.body);
+    Ok(DecodedFrame {
         message,
-        intake: leads.then_some(intake),
-        offers_binding: leads && has_offer,
+        intake: is_from_leader.then_some(intake),
+        offers_binding: is_from_leader && has_offer,
         binding,
     })
 }
@@ -231,18 +231,18 @@ pub(crate) fn decode_checkpoint(id: NodeId, header: &Bytes) -> Result<Message, F
 }
 
 /// Whether only a leader sends such a message, to a follower.
-fn is_a_leaders(body: &Body) -> bool {
+fn is_leader_message(body: &Body) -> bool {
     matches!(body, Body::Append { .. } | Body::Heartbeat { .. })
 }
 
 /// Whether a valid frame contains forwarded proposals. This function reads only the first bytes,
 /// because it is called for every frame of every peer.
 #[must_use]
-pub fn proposes(frame: &Bytes) -> bool {
+pub fn is_proposal(frame: &Bytes) -> bool {
     frame.starts_with(&[VERSION, KIND_KEY, MessageType::MsgProp as u8]) || is_bound(frame)
 }
 
-/// Whether a valid frame contains proposals with a [`Binding`]. A leader appends them at most once,
+/// Whether a valid frame contains proposals with a [`TermBinding`]. A leader appends them at most once,
 /// however often the frame arrives.
 #[must_use]
 pub fn is_bound(frame: &Bytes) -> bool {
@@ -252,7 +252,7 @@ pub fn is_bound(frame: &Bytes) -> bool {
 fn with_intake(message: &Message, intake: Intake) -> raftpb::Message {
     let mut wire = to_wire(message);
     // etcd does not read `reject` in these messages, so the field is free.
-    if is_a_leaders(&message.body) && intake == Intake::Closed {
+    if is_leader_message(&message.body) && intake == Intake::Closed {
         wire.reject = Some(true);
     }
     wire
@@ -266,21 +266,21 @@ fn to_frame(version: u8, wire: &raftpb::Message, tag: &[u8]) -> Bytes {
     frame.into()
 }
 
-fn binding_from_wire(wire: &raftpb::Message) -> Result<Binding, FrameError> {
-    let Ok(life) = <[u8; 8]>::try_from(wire.context.as_deref().unwrap_or_default()) else {
-        return nonsense("a binding whose life does not have eight bytes");
+fn binding_from_wire(wire: &raftpb::Message) -> Result<TermBinding, FrameError> {
+    let Ok(incarnation) = <[u8; 8]>::try_from(wire.context.as_deref().unwrap_or_default()) else {
+        return invalid("a binding whose life does not have eight bytes");
     };
     if wire.log_term() == 0 || wire.term() != 0 {
-        return nonsense("a binding without a term, or in a message with its own term");
+        return invalid("a binding without a term, or in a message with its own term");
     }
-    Ok(Binding::new(Term(wire.log_term()), u64::from_be_bytes(life), wire.index()))
+    Ok(TermBinding::new(Term(wire.log_term()), u64::from_be_bytes(incarnation), wire.index()))
 }
 
 /// Checks the fields before they are decoded, because nested messages can take far more memory than
 /// their encoding.
 fn check_before_decoding(frame: &Bytes) -> Result<(), FrameError> {
     let [KIND_KEY, (..=KIND_MAX), rest @ ..] = &**frame else {
-        return nonsense("a message that does not begin with its kind");
+        return invalid("a message that does not begin with its kind");
     };
     let mut rest: &[u8] = rest;
     while rest.has_remaining() {
@@ -295,17 +295,17 @@ fn check_before_decoding(frame: &Bytes) -> Result<(), FrameError> {
             WireType::LengthDelimited => {
                 let length = decode_varint(&mut rest).map_err(|_| FrameError::Malformed)?;
                 if field == ENTRIES_FIELD && length < ENTRY_BYTES_MIN {
-                    return nonsense("an empty entry");
+                    return invalid("an empty entry");
                 }
                 length
             }
             WireType::StartGroup | WireType::EndGroup => return Err(FrameError::Malformed),
         };
         if field == KIND_FIELD {
-            return nonsense("a message with two kinds");
+            return invalid("a message with two kinds");
         }
         if field == RESPONSES_FIELD {
-            return nonsense("responses, which a node sends only to itself");
+            return invalid("responses, which a node sends only to itself");
         }
         match usize::try_from(skipped) {
             Ok(skipped) if skipped <= rest.remaining() => rest.advance(skipped),
@@ -315,8 +315,8 @@ fn check_before_decoding(frame: &Bytes) -> Result<(), FrameError> {
     Ok(())
 }
 
-fn nonsense<T>(what: &'static str) -> Result<T, FrameError> {
-    Err(FrameError::Nonsense { what })
+fn invalid<T>(what: &'static str) -> Result<T, FrameError> {
+    Err(FrameError::Invalid { what })
 }
 
 fn to_wire(message: &Message) -> raftpb::Message {
@@ -352,15 +352,15 @@ fn set_body(wire: &mut raftpb::Message, body: &Body) -> MessageType {
         }
         Body::Heartbeat { commit, context } => {
             wire.commit = Some(commit.0);
-            wire.context = some_bytes(context);
+            wire.context = non_empty(context);
             MessageType::MsgHeartbeat
         }
         Body::HeartbeatAnswer { context } => {
-            wire.context = some_bytes(context);
+            wire.context = non_empty(context);
             MessageType::MsgHeartbeatResp
         }
         Body::PreVote { last, transfer, committed } => {
-            set_campaign(wire, (*last, *committed), *transfer);
+            set_vote_request(wire, (*last, *committed), *transfer);
             MessageType::MsgPreVote
         }
         Body::PreVoteAnswer { granted, committed } => {
@@ -373,11 +373,11 @@ fn set_body(wire: &mut raftpb::Message, body: &Body) -> MessageType {
             MessageType::MsgProp
         }
         Body::ReadIndex { ticket } => {
-            wire.entries = [question_to_wire(*ticket)].to_vec();
+            wire.entries = [read_ticket_to_wire(*ticket)].to_vec();
             MessageType::MsgReadIndex
         }
         Body::ReadIndexAnswer { ticket, index } => {
-            wire.entries = [question_to_wire(*ticket)].to_vec();
+            wire.entries = [read_ticket_to_wire(*ticket)].to_vec();
             wire.index = Some(index.0);
             MessageType::MsgReadIndexResp
         }
@@ -392,7 +392,7 @@ fn set_body(wire: &mut raftpb::Message, body: &Body) -> MessageType {
             MessageType::MsgTransferLeader
         }
         Body::Vote { last, transfer, committed } => {
-            set_campaign(wire, (*last, *committed), *transfer);
+            set_vote_request(wire, (*last, *committed), *transfer);
             MessageType::MsgVote
         }
         Body::VoteAnswer { granted, committed } => {
@@ -407,14 +407,14 @@ fn from_wire(from: NodeId, to: NodeId, wire: raftpb::Message) -> Result<Message,
     let kind = wire.r#type.map_or(Ok(MessageType::MsgHup), MessageType::try_from);
     let kind = kind.map_err(|_| FrameError::Malformed)?;
     if wire.to() != to.0 {
-        return Err(FrameError::ForAnother { to: wire.to() });
+        return Err(FrameError::WrongRecipient { to: wire.to() });
     }
     if wire.from() != from.0 && kind != MessageType::MsgTransferLeader {
-        return Err(FrameError::FromAnother { from: wire.from() });
+        return Err(FrameError::WrongSender { from: wire.from() });
     }
     let numbers = [wire.term(), wire.log_term(), wire.index(), wire.commit(), wire.reject_hint()];
     if numbers.iter().any(|number| *number > NUMBER_MAX) {
-        return nonsense("a term or index above the limit");
+        return invalid("a term or index above the limit");
     }
     let term = (wire.term() != 0).then(|| Term(wire.term()));
     let last = Position { term: Term(wire.log_term()), index: Index(wire.index()) };
@@ -425,7 +425,7 @@ fn from_wire(from: NodeId, to: NodeId, wire: raftpb::Message) -> Result<Message,
     let committed = Position { term: Term(wire.reject_hint()), index: commit };
     let carries_term = !matches!(kind, MessageType::MsgProp | MessageType::MsgReadIndex);
     if carries_term && term.is_none() && kind != MessageType::MsgTransferLeader {
-        return nonsense("a message without a term");
+        return invalid("a message without a term");
     }
     let body = match kind {
         MessageType::MsgApp => {
@@ -442,14 +442,14 @@ fn from_wire(from: NodeId, to: NodeId, wire: raftpb::Message) -> Result<Message,
         MessageType::MsgPreVote => Body::PreVote { last, transfer, committed },
         MessageType::MsgPreVoteResp => Body::PreVoteAnswer { granted, committed: last },
         MessageType::MsgProp => Body::Propose { entries: proposals_from_wire(wire.entries)? },
-        MessageType::MsgReadIndex => Body::ReadIndex { ticket: question_from_wire(&wire)? },
+        MessageType::MsgReadIndex => Body::ReadIndex { ticket: ticket_from_wire(&wire)? },
         MessageType::MsgReadIndexResp => {
-            Body::ReadIndexAnswer { ticket: question_from_wire(&wire)?, index: last.index }
+            Body::ReadIndexAnswer { ticket: ticket_from_wire(&wire)?, index: last.index }
         }
         MessageType::MsgSnap => Body::Snapshot { marker: snapshot_from_wire(wire.snapshot)? },
         MessageType::MsgTimeoutNow => Body::TimeoutNow,
         MessageType::MsgTransferLeader => match wire.from() {
-            0 => return nonsense("a transfer of leadership to member 0"),
+            0 => return invalid("a transfer of leadership to member 0"),
             transferee => Body::TransferLeader { transferee: NodeId(transferee) },
         },
         MessageType::MsgVote => Body::Vote { last, transfer, committed },
@@ -464,18 +464,18 @@ fn from_wire(from: NodeId, to: NodeId, wire: raftpb::Message) -> Result<Message,
         | MessageType::MsgStorageApply
         | MessageType::MsgStorageApplyResp
         | MessageType::MsgForgetLeader => {
-            return nonsense("a message that a node sends only to itself");
+            return invalid("a message that a node sends only to itself");
         }
     };
     Ok(Message { from, to, term, body })
 }
 
-fn some_bytes(bytes: &Bytes) -> Option<Bytes> {
+fn non_empty(bytes: &Bytes) -> Option<Bytes> {
     (!bytes.is_empty()).then(|| bytes.clone())
 }
 
 /// The committed position is stored in two fields that etcd leaves empty in vote requests.
-fn set_campaign(
+fn set_vote_request(
     wire: &mut raftpb::Message,
     (last, committed): (Position, Position),
     transfer: bool,
@@ -496,7 +496,7 @@ fn entry_to_wire(entry: &Entry) -> raftpb::Entry {
         term: Some(entry.term.0),
         index: Some(entry.index.0),
         r#type: (entry.kind != EntryKind::Normal).then_some(i32::from(entry.kind as u8)),
-        data: some_bytes(&entry.data),
+        data: non_empty(&entry.data),
     }
 }
 
@@ -513,10 +513,10 @@ fn entries_from_wire(
         let kind = kind_from_wire(&entry)?;
         let position = Position { term: Term(entry.term()), index: Index(entry.index()) };
         if position.index != last.index.next() {
-            return nonsense("entries that are not contiguous");
+            return invalid("entries that are not contiguous");
         }
         if position.term < last.term || position.term > term || position.term == Term(0) {
-            return nonsense("an entry with an impossible term");
+            return invalid("an entry with an impossible term");
         }
         let data = entry.data.unwrap_or_default();
         entries.push(Entry { kind, term: position.term, index: position.index, data });
@@ -530,7 +530,7 @@ fn kind_from_wire(entry: &raftpb::Entry) -> Result<EntryKind, FrameError> {
         Ok(raftpb::EntryType::EntryNormal) => Ok(EntryKind::Normal),
         Ok(raftpb::EntryType::EntryConfChange) => Ok(EntryKind::ConfChange),
         Ok(raftpb::EntryType::EntryConfChangeV2) => Ok(EntryKind::ConfChangeV2),
-        Err(_) => nonsense("an entry of an unknown kind"),
+        Err(_) => invalid("an entry of an unknown kind"),
     }
 }
 
@@ -538,20 +538,20 @@ fn kind_from_wire(entry: &raftpb::Entry) -> Result<EntryKind, FrameError> {
 fn proposal_to_wire((kind, data): &(EntryKind, Bytes)) -> raftpb::Entry {
     raftpb::Entry {
         r#type: (*kind != EntryKind::Normal).then_some(i32::from(*kind as u8)),
-        data: some_bytes(data),
+        data: non_empty(data),
         ..raftpb::Entry::default()
     }
 }
 
 fn proposals_from_wire(wire: Vec<raftpb::Entry>) -> Result<Vec<(EntryKind, Bytes)>, FrameError> {
     if wire.is_empty() {
-        return nonsense("a forwarded message without proposals");
+        return invalid("a forwarded message without proposals");
     }
     let proposal = |entry: raftpb::Entry| {
         let (kind, data) = (kind_from_wire(&entry)?, entry.data.unwrap_or_default());
         match kind {
             // Only leaders append empty entries, and they do not propose them.
-            EntryKind::Normal if data.is_empty() => nonsense("an empty command"),
+            EntryKind::Normal if data.is_empty() => invalid("an empty command"),
             _ => Ok((kind, data)),
         }
     };
@@ -559,18 +559,18 @@ fn proposals_from_wire(wire: Vec<raftpb::Entry>) -> Result<Vec<(EntryKind, Bytes
 }
 
 /// Encodes a read request as etcd does: an entry with eight bytes of data.
-fn question_to_wire(ticket: ReadTicket) -> raftpb::Entry {
+fn read_ticket_to_wire(ticket: ReadTicket) -> raftpb::Entry {
     let data = Bytes::copy_from_slice(&ticket.0.to_be_bytes());
     raftpb::Entry { data: Some(data), ..raftpb::Entry::default() }
 }
 
-fn question_from_wire(wire: &raftpb::Message) -> Result<ReadTicket, FrameError> {
+fn ticket_from_wire(wire: &raftpb::Message) -> Result<ReadTicket, FrameError> {
     let [entry] = &*wire.entries else {
-        return nonsense("a read request that does not have one entry");
+        return invalid("a read request that does not have one entry");
     };
     match <[u8; 8]>::try_from(entry.data()) {
         Ok(ticket) => Ok(ReadTicket(u64::from_be_bytes(ticket))),
-        Err(_) => nonsense("a read request whose ticket does not have eight bytes"),
+        Err(_) => invalid("a read request whose ticket does not have eight bytes"),
     }
 }
 
@@ -595,18 +595,18 @@ fn snapshot_from_wire(wire: Option<raftpb::Snapshot>) -> Result<Marker, FrameErr
     let marker = marker_from_wire(wire)?;
     let Position { term, index } = marker.position;
     if index == Index(0) || term == Term(0) || marker.conf_state.voters.is_empty() {
-        return nonsense("a snapshot without a position or without voters");
+        return invalid("a snapshot without a position or without voters");
     }
     Ok(marker)
 }
 
 fn marker_from_wire(wire: Option<raftpb::Snapshot>) -> Result<Marker, FrameError> {
     let Some(metadata) = wire.and_then(|snapshot| snapshot.metadata) else {
-        return nonsense("a snapshot without metadata");
+        return invalid("a snapshot without metadata");
     };
     let position = Position { term: Term(metadata.term()), index: Index(metadata.index()) };
     if position.index.0 > NUMBER_MAX || position.term.0 > NUMBER_MAX {
-        return nonsense("a term or index above the limit");
+        return invalid("a term or index above the limit");
     }
     let conf_state = metadata.conf_state.unwrap_or_default();
     let conf_state = ConfState {
@@ -623,7 +623,7 @@ fn nodes_from_wire(mut wire: Vec<u64>) -> Result<Vec<NodeId>, FrameError> {
     wire.sort_unstable();
     wire.dedup();
     if wire.first() == Some(&0) {
-        return nonsense("a member with ID 0");
+        return invalid("a member with ID 0");
     }
     Ok(wire.into_iter().map(NodeId).collect())
 }

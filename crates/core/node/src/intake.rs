@@ -6,12 +6,12 @@ use bytes::Bytes;
 use consensus::{Body, Message};
 use units::{Entry, EntryKind, Term};
 
-use crate::allowance::Allowance;
+use crate::disk_budget::LogDiskBudget;
 
 /// Bytes of commands from earlier terms that a closed member still accepts. Other members accepted
 /// these commands before they were closed too. The limit is a fraction of the space that is left on
 /// a disk that counts as full.
-const FORMER_BYTES_MAX: usize = 16 << 20;
+const OLD_TERM_BYTES_MAX: usize = 16 << 20;
 
 /// Whether commands may enter this member's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,25 +28,25 @@ pub enum Intake {
 
 /// While the [`Intake`] is closed, removes commands from peers' messages, or drops the messages.
 #[derive(Debug)]
-pub(crate) struct Admission {
+pub(crate) struct LogAdmission {
     /// The intake that the node's owner has set.
     intake: Intake,
     /// The intake is also closed while this is used up.
-    pub(crate) allowance: Allowance,
+    pub(crate) budget: LogDiskBudget,
     /// Whether entries of the leader's last message with entries were dropped.
-    has_dropped: bool,
+    has_dropped_entries: bool,
     /// Bytes of commands from earlier terms that may still enter while commands may not.
-    former_bytes: usize,
+    old_term_bytes_left: usize,
 }
 
-impl Admission {
+impl LogAdmission {
     pub(crate) fn open() -> Self {
-        let (intake, allowance) = (Intake::Open, Allowance::unlimited());
-        Self { intake, allowance, has_dropped: false, former_bytes: FORMER_BYTES_MAX }
+        let (intake, budget) = (Intake::Open, LogDiskBudget::unlimited());
+        Self { intake, budget, has_dropped_entries: false, old_term_bytes_left: OLD_TERM_BYTES_MAX }
     }
 
     pub(crate) fn intake(&self) -> Intake {
-        if self.allowance.is_used_up() { Intake::Closed } else { self.intake }
+        if self.budget.is_exhausted() { Intake::Closed } else { self.intake }
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -55,13 +55,13 @@ impl Admission {
 
     /// Whether this member falls behind its leader until the intake opens.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.has_dropped && self.is_closed()
+        self.has_dropped_entries && self.is_closed()
     }
 
-    pub(crate) fn set(&mut self, intake: Intake) {
+    pub(crate) fn set_intake(&mut self, intake: Intake) {
         self.intake = intake;
         if intake == Intake::Open {
-            self.former_bytes = FORMER_BYTES_MAX;
+            self.old_term_bytes_left = OLD_TERM_BYTES_MAX;
         }
     }
 
@@ -73,11 +73,11 @@ impl Admission {
         }
         match &message.body {
             Body::Append { entries, .. } => {
-                self.has_dropped &= entries.is_empty();
-                entries.iter().for_each(|entry| self.allowance.spend(&entry.data));
+                self.has_dropped_entries &= entries.is_empty();
+                entries.iter().for_each(|entry| self.budget.spend(&entry.data));
             }
             Body::Propose { entries } => {
-                entries.iter().for_each(|(_, data)| self.allowance.spend(data));
+                entries.iter().for_each(|(_, data)| self.budget.spend(data));
             }
             _ => {}
         }
@@ -86,19 +86,19 @@ impl Admission {
 
     /// Removes from entries of a journal those that must not enter the log, and all later ones.
     /// `term` is that of the leader. Without a leader, all entries belong to earlier terms.
-    pub(crate) fn admit_read(&mut self, entries: &mut Vec<Entry>, term: Option<Term>) {
+    pub(crate) fn admit_journal_entries(&mut self, entries: &mut Vec<Entry>, term: Option<Term>) {
         if entries.is_empty() {
             return;
         }
         let term = term.or(Some(Term(u64::MAX)));
-        let mut first_refused = None;
+        let mut first_rejected = None;
         if self.is_closed() {
-            first_refused = entries.iter().position(|entry| !self.admits(entry, term));
+            first_rejected = entries.iter().position(|entry| !self.try_admit_entry(entry, term));
         } else {
-            entries.iter().for_each(|entry| self.allowance.spend(&entry.data));
+            entries.iter().for_each(|entry| self.budget.spend(&entry.data));
         }
-        self.has_dropped = first_refused.is_some();
-        entries.truncate(first_refused.unwrap_or(entries.len()));
+        self.has_dropped_entries = first_rejected.is_some();
+        entries.truncate(first_rejected.unwrap_or(entries.len()));
     }
 
     fn restrict(&mut self, mut message: Message) -> Option<Message> {
@@ -106,12 +106,13 @@ impl Admission {
         match &mut message.body {
             Body::Append { entries, .. } => {
                 let sent = entries.len();
-                let first_refused = entries.iter().position(|entry| !self.admits(entry, term));
+                let first_rejected =
+                    entries.iter().position(|entry| !self.try_admit_entry(entry, term));
                 // The leader could have sent a shorter message too. But an empty one would be
                 // acknowledged, and the leader would send the same entries again at once.
-                entries.truncate(first_refused.unwrap_or(sent));
+                entries.truncate(first_rejected.unwrap_or(sent));
                 if sent > 0 {
-                    self.has_dropped = first_refused.is_some();
+                    self.has_dropped_entries = first_rejected.is_some();
                 }
                 if sent > 0 && entries.is_empty() {
                     return None;
@@ -128,14 +129,14 @@ impl Admission {
     /// Whether an entry from the leader of this term may enter. Commands of earlier terms may, up
     /// to a limit, because they precede the empty entry that opens the leader's term, and no read
     /// is answered before that entry is committed.
-    fn admits(&mut self, entry: &Entry, term: Option<Term>) -> bool {
+    fn try_admit_entry(&mut self, entry: &Entry, term: Option<Term>) -> bool {
         if entry.kind != EntryKind::Normal || entry.data.is_empty() {
             return true;
         }
-        let left = self.former_bytes.checked_sub(entry.data.len());
+        let left = self.old_term_bytes_left.checked_sub(entry.data.len());
         match left.filter(|_| Some(entry.term) < term) {
             Some(left) => {
-                self.former_bytes = left;
+                self.old_term_bytes_left = left;
                 true
             }
             None => false,

@@ -56,9 +56,10 @@
 extern crate alloc;
 
 mod acknowledged;
-mod allowance;
 mod attempts;
 mod binding;
+mod disk_budget;
+mod early_election;
 mod effect;
 mod event;
 mod failover;
@@ -72,15 +73,14 @@ mod proposals;
 mod reads;
 mod snapshots;
 mod stall;
-mod succession;
 mod trim;
 
-pub use effect::{Effect, Lane, Refusal};
-pub use event::{Event, SpoolTicket, Ticket, Urgency, Verdict};
+pub use effect::{Effect, Lane, NodeRejection};
+pub use event::{Event, ProposalPriority, SpoolTicket, Ticket, Verdict};
 pub use frame::checkpoint_header;
 pub use intake::Intake;
 pub use membership::{MalformedChange, decode_change, encode_change};
-pub use node::{Config, LAG_MAX, Node, Start, Status};
+pub use node::{Config, LAG_MAX, Node, StartPositions, Status};
 pub use proposals::{PROPOSALS_WAITING_BYTES_MAX, PROPOSALS_WAITING_MAX};
 pub use reads::{READ_RETRY, READS_MAX};
 pub use snapshots::SNAPSHOTS_SENDING_MAX;
@@ -90,3 +90,7 @@ pub use trim::TrimPolicy;
 pub use consensus::{
     JournalEffect, JournalEvent, Leadership, Marker, ReadTicket, Role, WriteTicket,
 };
+
+// A released name, which programs may still use.
+#[cfg_attr(not(semver_check), doc(hidden))]
+pub use self::NodeRejection as Refusal;

@@ -93,25 +93,25 @@ pub(crate) fn is_quorum(conf: &ConfState, counts: impl Fn(NodeId) -> bool) -> bo
 /// The configuration as of the applied index, and the changes that the state machine has not
 /// applied yet.
 #[derive(Debug)]
-pub(crate) struct Membership {
+pub(crate) struct MembershipTracker {
     id: NodeId,
     conf_state: ConfState,
     /// The changes handed to the state machine. Their number is limited, because the unapplied
     /// entries are.
-    handed_out: VecDeque<(Index, Result<Change, MalformedChange>)>,
+    pending_changes: VecDeque<(Index, Result<Change, MalformedChange>)>,
     /// The first term in which this member was elected as the only voter, if it still is that.
-    alone_since: Option<Term>,
+    sole_voter_since: Option<Term>,
 }
 
-impl Membership {
+impl MembershipTracker {
     pub(crate) fn new(id: NodeId, conf_state: ConfState) -> Self {
-        Self { id, conf_state, handed_out: VecDeque::new(), alone_since: None }
+        Self { id, conf_state, pending_changes: VecDeque::new(), sole_voter_since: None }
     }
 
     /// Records the entry if it contains a configuration change. It is handed to the state machine.
-    pub(crate) fn hand_out(&mut self, entry: &Entry) {
+    pub(crate) fn track_entry(&mut self, entry: &Entry) {
         if entry.kind != EntryKind::Normal {
-            self.handed_out.push_back((entry.index, decode_change(entry.kind, &entry.data)));
+            self.pending_changes.push_back((entry.index, decode_change(entry.kind, &entry.data)));
         }
     }
 
@@ -121,17 +121,17 @@ impl Membership {
     /// # Panics
     ///
     /// If the state machine did not report a verdict on the change.
-    pub(crate) fn settle(
+    pub(crate) fn pop_applied_change(
         &mut self,
         applied: Index,
         verdicts: &mut impl Iterator<Item = (Index, Verdict)>,
     ) -> Option<Change> {
-        let (index, change) = self.handed_out.pop_front_if(|(index, _)| *index <= applied)?;
-        let Some((named, verdict)) = verdicts.next() else {
+        let (index, change) = self.pending_changes.pop_front_if(|(index, _)| *index <= applied)?;
+        let Some((verdict_index, verdict)) = verdicts.next() else {
             panic!("the state machine reported no verdict on the configuration change at {index}");
         };
         assert_eq!(
-            named, index,
+            verdict_index, index,
             "the verdict is on another entry than the next configuration change"
         );
         Some(match (change, verdict) {
@@ -147,7 +147,7 @@ impl Membership {
     pub(crate) fn update(&mut self, conf_state: ConfState) -> bool {
         let was_member = self.conf_state.contains(self.id);
         self.conf_state = conf_state;
-        self.alone_since = self.alone_since.filter(|_| self.is_sole_voter());
+        self.sole_voter_since = self.sole_voter_since.filter(|_| self.is_sole_voter());
         was_member && !self.conf_state.contains(self.id)
     }
 
@@ -156,15 +156,15 @@ impl Membership {
     }
 
     /// Records that this member has won an election.
-    pub(crate) fn elected(&mut self, term: Term) {
+    pub(crate) fn record_election(&mut self, term: Term) {
         if self.is_sole_voter() {
-            self.alone_since.get_or_insert(term);
+            self.sole_voter_since.get_or_insert(term);
         }
     }
 
     /// Whether this member has been the only voter since an election in this term or before.
-    pub(crate) fn was_alone_in(&self, term: Term) -> bool {
-        self.alone_since.is_some_and(|since| since <= term)
+    pub(crate) fn was_sole_voter_in(&self, term: Term) -> bool {
+        self.sole_voter_since.is_some_and(|since| since <= term)
     }
 
     /// The configuration as of the applied index.

@@ -13,19 +13,21 @@ use consensus::{
 use recovery::TimelineGate;
 use units::{ConfState, Entry, EntryKind, Index, NodeId, Position, Term, Time, planted};
 
-use crate::acknowledged::Acknowledged;
-use crate::attempts::Route;
-use crate::failover::Failover;
-use crate::history::{Trust, contradiction};
-use crate::intake::{Admission, Intake};
-use crate::membership::{Membership, decode_change, encode_change};
-use crate::policy::Policy;
-use crate::proposals::Forwarded;
-use crate::proposals::{Group, Payload, Proposal, Proposals};
-use crate::reads::Reads;
-use crate::snapshots::Snapshots;
-use crate::trim::{Trim, TrimPolicy};
-use crate::{Effect, Event, Lane, Refusal, SpoolTicket, Ticket, Urgency, Verdict, frame};
+use crate::acknowledged::AckWatermark;
+use crate::attempts::ProposalRoute;
+use crate::failover::FailoverState;
+use crate::history::{TrustedPeers, find_conflict};
+use crate::intake::{Intake, LogAdmission};
+use crate::membership::{MembershipTracker, decode_change, encode_change};
+use crate::policy::ConsensusProperties;
+use crate::proposals::ForwardedQueue;
+use crate::proposals::{ProposalBatch, ProposalPayload, ProposalQueue, QueuedProposal};
+use crate::reads::ReadBatcher;
+use crate::snapshots::SnapshotTracker;
+use crate::trim::{LogTrimmer, TrimPolicy};
+use crate::{
+    Effect, Event, Lane, NodeRejection, ProposalPriority, SpoolTicket, Ticket, Verdict, frame,
+};
 
 /// Ordinary proposals are refused if the state machine is more than this many committed entries
 /// behind (etcd's number). Urgent ones are refused beyond twice this number.
@@ -45,7 +47,7 @@ pub struct Config {
 
 /// The state with which a node starts. Its consensus machine must have started with the same.
 #[derive(Clone, Debug, Default)]
-pub struct Start {
+pub struct StartPositions {
     /// The last applied position and the configuration there.
     pub applied: Marker,
     /// The position before the log's first entry.
@@ -64,40 +66,40 @@ pub struct Node {
     now: Time,
     consensus: Box<dyn Consensus>,
     leadership: Leadership,
-    admission: Admission,
-    policy: Policy,
+    admission: LogAdmission,
+    policy: ConsensusProperties,
     /// `None` after an effect that stops the member because of its history.
-    acknowledged: Option<Acknowledged>,
+    ack_watermark: Option<AckWatermark>,
     /// `None` if all peers are trusted.
-    trust: Option<Trust>,
-    gate: TimelineGate,
+    trusted_peers: Option<TrustedPeers>,
+    timeline_gate: TimelineGate,
     /// The last position that was handed to the state machine.
     committed: Position,
     /// The newest term whose leader accepts no commands.
-    closed_term: Option<Term>,
-    proposals: Proposals,
-    forwarded: Forwarded,
+    no_space_term: Option<Term>,
+    proposals: ProposalQueue,
+    forwarded: ForwardedQueue,
     /// `None` if the rules for a lost leader do not apply.
-    failover: Option<Failover>,
-    reads: Reads,
-    membership: Membership,
-    snapshots: Snapshots,
-    trim: Trim,
+    failover: Option<FailoverState>,
+    reads: ReadBatcher,
+    membership: MembershipTracker,
+    snapshots: SnapshotTracker,
+    trim: LogTrimmer,
     /// The index after which the log begins for consensus: the last trim, or a floor above it.
-    hidden: Index,
-    applied: Index,
+    log_floor: Index,
+    handle_applied: Index,
     /// The end and the bytes of each group of entries that is being applied.
     applying: VecDeque<(Position, u64)>,
     /// The first entry of the newest term that was handed to the state machine.
-    opening: Position,
+    term_start: Position,
     /// The received snapshot, while consensus decides whether to install it.
-    offered: Option<SpoolTicket>,
+    incoming_snapshot: Option<SpoolTicket>,
     /// The peer of a taken snapshot, while consensus decides whether to send it.
-    taken: Option<NodeId>,
+    outgoing_snapshot: Option<NodeId>,
     frames_refused: u64,
     /// Writes to the log that must wait until a snapshot is installed. There are few, because a
     /// leader sends little to a peer that does not answer.
-    held: VecDeque<Effect>,
+    deferred_writes: VecDeque<Effect>,
     effects: VecDeque<Effect>,
 }
 
@@ -119,7 +121,7 @@ pub struct Status {
 impl Node {
     /// Creates a node with a consensus machine that has just started.
     #[must_use]
-    pub fn new(config: Config, start: Start, consensus: Box<dyn Consensus>) -> Self {
+    pub fn new(config: Config, start: StartPositions, consensus: Box<dyn Consensus>) -> Self {
         let status = consensus.status();
         assert_eq!(status.id, config.id, "the consensus machine belongs to another member");
         assert_eq!(
@@ -127,37 +129,37 @@ impl Node {
             "the consensus machine starts at another index"
         );
         let leadership = Leadership { term: status.term, leader: status.leader, role: status.role };
-        let policy = Policy::of(&*consensus);
-        let failover = consensus
-            .failover_timing()
-            .map(|timing| Failover::new(config.id, config.first_read, timing, policy, &*consensus));
+        let policy = ConsensusProperties::of(&*consensus);
+        let failover = consensus.failover_timing().map(|timing| {
+            FailoverState::new(config.id, config.first_read, timing, policy, &*consensus)
+        });
         Self {
             id: config.id,
             now: Time::ZERO,
             leadership,
             consensus,
-            admission: Admission::open(),
+            admission: LogAdmission::open(),
             policy,
-            acknowledged: Some(Acknowledged::before(&status)),
-            trust: None,
-            gate: TimelineGate::default(),
+            ack_watermark: Some(AckWatermark::at_startup(&status)),
+            trusted_peers: None,
+            timeline_gate: TimelineGate::default(),
             committed: start.applied.position,
-            closed_term: None,
-            proposals: Proposals::default(),
-            forwarded: Forwarded::default(),
+            no_space_term: None,
+            proposals: ProposalQueue::default(),
+            forwarded: ForwardedQueue::default(),
             failover,
-            reads: Reads::new(config.first_read),
-            membership: Membership::new(config.id, start.applied.conf_state.clone()),
-            snapshots: Snapshots::default(),
-            applied: start.applied.position.index,
-            hidden: start.log.index,
-            trim: Trim::new(config.trim, start.applied, start.log),
+            reads: ReadBatcher::new(config.first_read),
+            membership: MembershipTracker::new(config.id, start.applied.conf_state.clone()),
+            snapshots: SnapshotTracker::default(),
+            handle_applied: start.applied.position.index,
+            log_floor: start.log.index,
+            trim: LogTrimmer::new(config.trim, start.applied, start.log),
             applying: VecDeque::new(),
-            opening: Position::default(),
-            offered: None,
-            taken: None,
+            term_start: Position::default(),
+            incoming_snapshot: None,
+            outgoing_snapshot: None,
             frames_refused: 0,
-            held: VecDeque::new(),
+            deferred_writes: VecDeque::new(),
             effects: VecDeque::new(),
         }
     }
@@ -174,13 +176,13 @@ impl Node {
     /// [`Event::Trust`] names it.
     #[must_use]
     pub fn distrusting(self) -> Self {
-        Self { trust: Some(Trust::default()), ..self }
+        Self { trusted_peers: Some(TrustedPeers::default()), ..self }
     }
 
     /// Tells a new node how much disk space its log takes.
     #[must_use]
     pub fn with_log_bytes(mut self, bytes: u64) -> Self {
-        self.trim.inherit(bytes);
+        self.trim.set_initial_size(bytes);
         self
     }
 
@@ -188,35 +190,35 @@ impl Node {
     pub fn handle(&mut self, now: Time, event: Event) {
         self.now = self.now.max(now);
         match event {
-            Event::Applied { index, changes } => self.applied(index, changes),
+            Event::Applied { index, changes } => self.handle_applied(index, changes),
             Event::CatchUpLimit { bytes } => self.trim.set_catch_up_limit(bytes),
             Event::Durable { index } => {
-                self.admission.allowance.stored(index);
+                self.admission.budget.record_flush(index);
                 self.trim.durable(index);
                 self.trim();
             }
             Event::EntriesRead { first, entries } => {
                 self.consensus.entries_read(self.now, first, entries);
             }
-            Event::Floor { position } => self.set_floor(position),
+            Event::ReplicationFloor { position } => self.set_floor(position),
             Event::FreeSpace { bytes, spare_bytes } => self.set_free_space(bytes, spare_bytes),
             Event::HastenElection { by } => self.consensus.hasten_election(self.now, by),
             Event::Intake(intake) => self.set_intake(intake),
             Event::PeerDown { peer } => self.peer_down(peer),
             Event::Persisted { ticket } => self.consensus.persisted(self.now, ticket),
-            Event::Propose { ticket, command, urgency, by_leader_of: term } => {
-                let payload = Payload::Command(command);
-                self.enqueue(Proposal { ticket, payload, urgency, term });
+            Event::Propose { ticket, command, priority, required_term: term } => {
+                let payload = ProposalPayload::Command(command);
+                self.enqueue(QueuedProposal { ticket, payload, priority, term });
             }
-            Event::ProposeChange { ticket, mut change, by_leader_of: term } => {
+            Event::ProposeChange { ticket, mut change, required_term: term } => {
                 change.id = ticket.0;
-                let payload = Payload::Change(encode_change(&change));
-                let urgency = Urgency::Ordinary;
-                self.enqueue(Proposal { ticket, payload, urgency, term });
+                let payload = ProposalPayload::Change(encode_change(&change));
+                let priority = ProposalPriority::Normal;
+                self.enqueue(QueuedProposal { ticket, payload, priority, term });
             }
             Event::Read { ticket } => {
                 if !self.reads.push(ticket) {
-                    self.refuse([ticket], Refusal::TooManyRequests);
+                    self.reject([ticket], NodeRejection::TooManyRequests);
                 }
             }
             Event::Receive { from, frame } => self.receive(from, &frame),
@@ -228,16 +230,18 @@ impl Node {
             Event::SnapshotTaken { to, marker } => self.snapshot_taken(to, &marker),
             Event::Transfer { ticket, to } => {
                 if let Err(why) = self.consensus.transfer(self.now, to) {
-                    self.refuse([ticket], why.into());
+                    self.reject([ticket], why.into());
                 }
             }
             Event::Trimmed { marker } => {
                 self.trim.trimmed(&marker);
-                self.hide(&marker);
+                self.hide_log_up_to(&marker);
             }
-            Event::Timeline(timeline) => self.gate = TimelineGate::new(&timeline),
-            Event::Trust { peer: Some(peer) } => self.trust.iter_mut().for_each(|it| it.add(peer)),
-            Event::Trust { peer: None } => self.trust = None,
+            Event::Timeline(timeline) => self.timeline_gate = TimelineGate::new(&timeline),
+            Event::Trust { peer: Some(peer) } => {
+                self.trusted_peers.iter_mut().for_each(|it| it.add(peer))
+            }
+            Event::Trust { peer: None } => self.trusted_peers = None,
             Event::Unreachable { peer } => self.consensus.unreachable(peer),
             Event::Withdraw { ticket } => self.withdraw(ticket),
         }
@@ -250,27 +254,35 @@ impl Node {
             self.consensus.handle_timeout(self.now);
             // Consensus may have given up a transfer of leadership, so proposals may be accepted
             // again.
-            self.proposals.release();
+            self.proposals.resume();
             if let Some(failover) = &mut self.failover {
                 let intake = self.admission.intake();
-                self.effects.extend(failover.after_timer(self.now, &mut *self.consensus, intake));
+                self.effects.extend(failover.after_consensus_timeout(
+                    self.now,
+                    &mut *self.consensus,
+                    intake,
+                ));
             }
         }
-        if self.failover.as_ref().is_some_and(|failover| failover.is_step_due(self.now)) {
+        if self.failover.as_ref().is_some_and(|failover| failover.is_election_step_due(self.now)) {
             // A leader that consensus has not reported yet ends an early election.
-            self.drain();
+            self.drain_consensus();
         }
         if let Some(failover) = &mut self.failover {
-            failover.elect(self.now, &mut *self.consensus, self.membership.conf_state());
-            let overdue = failover.attempts.overdue(self.now);
-            self.give_up(&overdue);
+            failover.run_election_steps(
+                self.now,
+                &mut *self.consensus,
+                self.membership.conf_state(),
+            );
+            let overdue = failover.inflight.take_overdue(self.now);
+            self.fail_as_unknown(&overdue);
         }
     }
 
     /// When to call [`handle_timeout`](Self::handle_timeout) next.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
-        let failover = self.failover.as_ref().and_then(Failover::deadline);
+        let failover = self.failover.as_ref().and_then(FailoverState::deadline);
         let deadlines = [self.consensus.deadline(), self.reads.deadline(), failover];
         deadlines.into_iter().flatten().min()
     }
@@ -281,9 +293,10 @@ impl Node {
     pub fn poll(&mut self) -> Option<Effect> {
         while self.effects.is_empty() {
             // `|` and not `||`, because all three must run.
-            let asked = self.propose() | self.propose_forwarded() | self.ask();
-            let drained = self.drain();
-            if !asked && !drained {
+            let has_submitted =
+                self.propose_queued() | self.propose_forwarded() | self.request_read_index();
+            let drained = self.drain_consensus();
+            if !has_submitted && !drained {
                 return None;
             }
         }
@@ -301,7 +314,7 @@ impl Node {
         self.now = self.now.max(now);
         if let Some(entries) = event.entries_mut() {
             let Leadership { term, leader, .. } = self.leadership;
-            self.admission.admit_read(entries, leader.map(|_| term));
+            self.admission.admit_journal_entries(entries, leader.map(|_| term));
         }
         self.consensus.handle_journal(self.now, event);
     }
@@ -310,7 +323,7 @@ impl Node {
     /// entries that the engine lacks from the journal. The call has no effect on other nodes.
     pub fn trim_applied(&mut self) {
         if !self.policy.logs_are_durable {
-            self.trim.durable(self.applied);
+            self.trim.durable(self.handle_applied);
             self.trim();
         }
     }
@@ -340,21 +353,21 @@ impl Node {
     }
 
     fn set_intake(&mut self, intake: Intake) {
-        self.admission.set(intake);
+        self.admission.set_intake(intake);
         if self.admission.is_closed() {
-            self.refuse_commands();
+            self.reject_queued_commands();
         }
     }
 
     /// Refuses the waiting commands, because a disk has no room for them.
-    fn refuse_commands(&mut self) {
-        let turned_away = self.proposals.shed(|one| !one.payload.is_command());
-        self.refuse(turned_away, Refusal::NoSpace);
+    fn reject_queued_commands(&mut self) {
+        let rejected = self.proposals.reject_unless(|proposal| !proposal.payload.is_command());
+        self.reject(rejected, NodeRejection::NoSpace);
     }
 
     fn peer_down(&mut self, peer: NodeId) {
         // The report may be about a leader that consensus has not reported yet.
-        self.drain();
+        self.drain_consensus();
         if !self.policy.peers_elect {
             self.consensus.unreachable(peer);
             self.consensus.peer_is_down(peer);
@@ -362,7 +375,7 @@ impl Node {
                 self.consensus.forget_leader(self.now);
             }
         } else if let Some(failover) = &mut self.failover {
-            failover.succession.peer_down(self.now, peer);
+            failover.early_election.peer_down(self.now, peer);
         }
     }
 
@@ -371,100 +384,102 @@ impl Node {
             && !self.proposals.withdraw(ticket)
             && let Some(failover) = &mut self.failover
         {
-            failover.attempts.withdraw(ticket);
+            failover.inflight.withdraw(ticket);
         }
     }
 
     /// Queues proposals again that can never be committed.
-    fn repeat(&mut self, lost: Vec<Proposal>) {
+    fn retry(&mut self, lost: Vec<QueuedProposal>) {
         if lost.is_empty() {
             return;
         }
-        self.proposals.repeat(lost);
+        self.proposals.requeue(lost);
         if self.admission.is_closed() {
-            self.refuse_commands();
+            self.reject_queued_commands();
         }
     }
 
     /// Refuses proposals that may have been committed.
-    fn give_up(&mut self, unknown: &[Proposal]) {
-        self.refuse(unknown.iter().map(|proposal| proposal.ticket), Refusal::OutcomeUnknown);
+    fn fail_as_unknown(&mut self, unknown: &[QueuedProposal]) {
+        self.reject(unknown.iter().map(|proposal| proposal.ticket), NodeRejection::OutcomeUnknown);
     }
 
-    fn enqueue(&mut self, proposal: Proposal) {
+    fn enqueue(&mut self, proposal: QueuedProposal) {
         let ticket = proposal.ticket;
         if self.admission.is_closed() && proposal.payload.is_command() {
-            return self.refuse([ticket], Refusal::NoSpace);
+            return self.reject([ticket], NodeRejection::NoSpace);
         }
-        if let Payload::Command(command) = &proposal.payload {
-            self.admission.allowance.spend(command);
+        if let ProposalPayload::Command(command) = &proposal.payload {
+            self.admission.budget.spend(command);
         }
         if !self.proposals.push(proposal) {
-            self.refuse([ticket], Refusal::TooManyRequests);
+            self.reject([ticket], NodeRejection::TooManyRequests);
         }
     }
 
     /// Whether another member leads and accepts no commands. It would drop forwarded commands, and
     /// their clients would wait in vain.
-    fn is_leader_closed(&self) -> bool {
+    fn is_leader_out_of_space(&self) -> bool {
         let leader = self.leadership.leader;
         leader.is_some_and(|leader| leader != self.id)
-            && self.closed_term == Some(self.leadership.term)
+            && self.no_space_term == Some(self.leadership.term)
     }
 
     /// Offers the waiting proposals to consensus. Returns whether there were any.
-    fn propose(&mut self) -> bool {
+    fn propose_queued(&mut self) -> bool {
         if !self.proposals.is_ready() {
             return false;
         }
-        if self.is_leader_closed() {
-            self.refuse_commands();
+        if self.is_leader_out_of_space() {
+            self.reject_queued_commands();
         }
         let status = self.consensus.status();
         // A proposal for the leader of one term is refused if this member does not lead that term,
         // even if it leads a later one.
-        let led = (status.role == Role::Leader).then_some(status.term);
-        let outlived = self.proposals.shed(|one| one.term.is_none() || one.term == led);
-        self.refuse(outlived, Refusal::NotLeader);
+        let led_term = (status.role == Role::Leader).then_some(status.term);
+        let wrong_term =
+            self.proposals.reject_unless(|one| one.term.is_none() || one.term == led_term);
+        self.reject(wrong_term, NodeRejection::NotLeader);
         let lag = status.commit.0.saturating_sub(status.applied.0);
-        let too_many = self.proposals.shed(|one| match one.urgency {
-            Urgency::Ordinary => lag <= LAG_MAX,
-            Urgency::Urgent => lag <= 2 * LAG_MAX,
+        let too_many = self.proposals.reject_unless(|one| match one.priority {
+            ProposalPriority::Normal => lag <= LAG_MAX,
+            ProposalPriority::Urgent => lag <= 2 * LAG_MAX,
         });
-        self.refuse(too_many, Refusal::TooManyRequests);
-        let route = self.failover.as_ref().map_or(Route::Untracked, |one| one.route(&status));
-        while let Some(group) = self.proposals.group() {
-            self.propose_group(route, group);
+        self.reject(too_many, NodeRejection::TooManyRequests);
+        let route =
+            self.failover.as_ref().map_or(ProposalRoute::Untracked, |one| one.route(&status));
+        while let Some(batch) = self.proposals.next_batch() {
+            self.propose_batch(route, batch);
         }
         true
     }
 
     /// Appends or forwards the front of the queue, and keeps the proposals that were accepted.
-    fn propose_group(&mut self, route: Route, group: Group) {
+    fn propose_batch(&mut self, route: ProposalRoute, batch: ProposalBatch) {
         let consensus = &*self.consensus;
-        if self.failover.as_ref().is_some_and(|one| one.acceptor.is_early(consensus, &group)) {
-            return self.proposals.hold();
+        if self.failover.as_ref().is_some_and(|one| one.receiver.must_defer(consensus, &batch)) {
+            return self.proposals.pause();
         }
-        let count = group.count();
+        let count = batch.count();
         let result = match (&mut self.failover, route) {
-            (Some(failover), Route::Bound { leader, term }) => {
-                self.effects.push_back(failover.forwarder.forward(
+            (Some(failover), ProposalRoute::Bound { leader, term }) => {
+                self.effects.push_back(failover.sender.forward(
                     leader,
                     term,
-                    group,
-                    self.gate.tag(),
+                    batch,
+                    self.timeline_gate.tag(),
                 ));
                 Ok(())
             }
-            _ => group.propose(self.now, &mut *self.consensus),
+            _ => batch.propose(self.now, &mut *self.consensus),
         };
-        let refused = self.proposals.settle(count, result, |proposal| {
+        let refused = self.proposals.finish_batch(count, result, |proposal| {
             if let Some(failover) = &mut self.failover {
-                failover.attempts.keep(route, proposal);
+                failover.inflight.track(route, proposal);
             }
         });
         if let Err(why) = result {
-            self.refuse(refused, why.into());
+            self.reject(refused, why.into());
         }
     }
 
@@ -491,38 +506,38 @@ impl Node {
 
     /// Requests the read index for the waiting reads. Returns whether there was anything to
     /// request.
-    fn ask(&mut self) -> bool {
-        let Some(question) = self.reads.question(self.now) else { return false };
-        let result = self.consensus.read_index(self.now, question);
-        let lost = self.reads.asked(self.now, result);
+    fn request_read_index(&mut self) -> bool {
+        let Some(request) = self.reads.next_request(self.now) else { return false };
+        let result = self.consensus.read_index(self.now, request);
+        let lost = self.reads.record_request(self.now, result);
         if let Err(why) = result {
-            self.refuse(lost, why.into());
+            self.reject(lost, why.into());
         }
         true
     }
 
     fn receive(&mut self, from: NodeId, data: &Bytes) {
-        let is_valid = |decoded: &frame::Decoded| {
-            is_sound(&decoded.message.body)
+        let is_valid = |decoded: &frame::DecodedFrame| {
+            is_valid_body(&decoded.message.body)
                 && (decoded.binding.is_none() || self.failover.is_some())
         };
         let Some(decoded) = frame::decode_all(from, self.id, data).ok().filter(is_valid) else {
             self.frames_refused += 1;
             return;
         };
-        if !self.shares_history(&decoded.message, data) {
+        if !self.check_history(&decoded.message, data) {
             return;
         }
         let term = decoded.message.term;
         match decoded.intake {
             // A delayed message of an earlier leader must not change what is known of a newer one.
-            Some(Intake::Closed) => self.closed_term = self.closed_term.max(term),
-            Some(Intake::Open) if self.closed_term == term => self.closed_term = None,
+            Some(Intake::Closed) => self.no_space_term = self.no_space_term.max(term),
+            Some(Intake::Open) if self.no_space_term == term => self.no_space_term = None,
             _ => {}
         }
         if let Some(failover) = &mut self.failover {
-            failover.forwarder.note_offer(&decoded);
-            failover.received(self.now, &decoded.message);
+            failover.sender.note_offer(&decoded);
+            failover.observe_received(self.now, &decoded.message);
         }
         let Some(message) = self.admission.admit(decoded.message) else { return };
         match (message, decoded.binding) {
@@ -540,27 +555,27 @@ impl Node {
 
     /// Whether consensus may get a peer's message. Stops the member if the message shows that it
     /// has lost entries, or that the leader has.
-    fn shares_history(&mut self, message: &Message, frame: &[u8]) -> bool {
-        let Some(acknowledged) = &self.acknowledged else { return false };
-        if self.trust.as_ref().is_some_and(|trust| !trust.admits(message)) {
+    fn check_history(&mut self, message: &Message, frame: &[u8]) -> bool {
+        let Some(acknowledged) = &self.ack_watermark else { return false };
+        if self.trusted_peers.as_ref().is_some_and(|trust| !trust.admits(message)) {
             return false;
         }
         let (leader, committed) = (message.from, self.committed);
         let is_current = self.policy.peers_elect && message.term >= Some(self.leadership.term);
-        let stop = if !self.gate.admits(frame) {
+        let stop = if !self.timeline_gate.admits(frame) {
             // The first member of a cluster bootstraps it again if its disk is emptied.
-            let is_emptied = self.membership.is_sole_voter()
+            let was_wiped = self.membership.is_sole_voter()
                 && matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. })
-                && self.gate.is_other_bootstrap(frame);
-            if !is_emptied {
+                && self.timeline_gate.is_other_bootstrap(frame);
+            if !was_wiped {
                 return false;
             }
             Effect::RivalLeader { leader }
         } else if self.policy.peers_elect && self.is_from_rival(message) {
             Effect::RivalLeader { leader }
-        } else if let Some(index) = acknowledged.exceeded_by(message) {
+        } else if let Some(index) = acknowledged.forgotten_ack(message) {
             Effect::Outdated { leader, index }
-        } else if let Some(seen) = contradiction(committed, message)
+        } else if let Some(seen) = find_conflict(committed, message)
             && is_current
             && self.membership.conf_state().contains(leader)
         {
@@ -568,7 +583,7 @@ impl Node {
         } else {
             return true;
         };
-        self.acknowledged = None;
+        self.ack_watermark = None;
         self.effects.push_back(stop);
         false
     }
@@ -583,7 +598,7 @@ impl Node {
             // A learner has entries that this leader has lost.
             Body::AppendAccepted { matched, .. } => {
                 term == self.leadership.term
-                    && self.membership.was_alone_in(term)
+                    && self.membership.was_sole_voter_in(term)
                     && matched > self.committed.index
                     && matched > self.consensus.status().last.index
             }
@@ -591,9 +606,10 @@ impl Node {
             Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } => {
                 let status = self.consensus.status();
                 let disagrees = status.role != Role::Follower
-                    || contradiction(self.committed, message).is_some();
+                    || find_conflict(self.committed, message).is_some();
                 term >= status.term && disagrees
-                    || self.membership.was_alone_in(term) && status.commit <= self.applied
+                    || self.membership.was_sole_voter_in(term)
+                        && status.commit <= self.handle_applied
             }
             _ => false,
         }
@@ -602,23 +618,23 @@ impl Node {
     fn receive_bound(
         &mut self,
         from: NodeId,
-        binding: frame::Binding,
+        binding: frame::TermBinding,
         entries: Vec<(EntryKind, Bytes)>,
     ) {
-        match (&mut self.failover, Group::from_entries(entries)) {
-            (Some(failover), Some(group)) => {
-                failover.acceptor.receive(self.now, &mut *self.consensus, (from, binding), group);
+        match (&mut self.failover, ProposalBatch::from_entries(entries)) {
+            (Some(failover), Some(batch)) => {
+                failover.receiver.receive(self.now, &mut *self.consensus, (from, binding), batch);
             }
             _ => self.frames_refused += 1,
         }
     }
 
-    fn applied(&mut self, index: Index, changes: Vec<(Index, Verdict)>) {
+    fn handle_applied(&mut self, index: Index, changes: Vec<(Index, Verdict)>) {
         let (mut removed, has_changes) = (false, !changes.is_empty());
         let mut changes = changes.into_iter();
         // Changes take effect before consensus learns of the applied index, because it may then
         // campaign or leave a joint configuration.
-        while let Some(change) = self.membership.settle(index, &mut changes) {
+        while let Some(change) = self.membership.pop_applied_change(index, &mut changes) {
             let conf_state = self.consensus.apply_change(self.now, &change);
             removed |= self.membership.update(conf_state);
         }
@@ -637,18 +653,18 @@ impl Node {
             "applied index {index} is not the end of a group that was handed out"
         );
         assert!(index <= self.committed.index, "applied {index}, committed {:?}", self.committed);
-        let was_open = self.is_open();
-        self.applied = index;
+        let was_ready = self.is_ready_leader();
+        self.handle_applied = index;
         self.consensus.applied(self.now, index);
-        if !was_open && self.is_open() {
-            self.open_term();
+        if !was_ready && self.is_ready_leader() {
+            self.report_leader_ready();
         }
         if has_changes {
             // The removal of a successor ends the transfer of leadership to it. No timeout follows
             // if it was the last peer.
             self.resume_proposals();
         }
-        self.trim.applied(end, bytes, self.membership.conf_state());
+        self.trim.record_applied(end, bytes, self.membership.conf_state());
         if planted!(TrimAheadOfEngine) {
             self.trim.durable(index);
             self.trim();
@@ -660,48 +676,52 @@ impl Node {
     }
 
     /// Whether this member leads and has applied an entry of its own term.
-    fn is_open(&self) -> bool {
+    fn is_ready_leader(&self) -> bool {
         self.leadership.leader == Some(self.id)
-            && self.opening.term == self.leadership.term
-            && self.opening.index <= self.applied
+            && self.term_start.term == self.leadership.term
+            && self.term_start.index <= self.handle_applied
     }
 
     /// Reports that this leader is ready, and resumes the proposals that have waited for that.
-    fn open_term(&mut self) {
+    fn report_leader_ready(&mut self) {
         let term = self.leadership.term;
         self.effects.push_back(Effect::LeaderReady { term });
         let Some(failover) = &mut self.failover else { return };
-        failover.acceptor.open(term);
+        failover.receiver.mark_ready(term);
         self.resume_proposals();
     }
 
     /// Lets consensus try the held proposals again, those of peers and this member's own.
     fn resume_proposals(&mut self) {
         if let Some(failover) = &mut self.failover {
-            failover.acceptor.release(self.now, &mut *self.consensus, self.admission.intake());
+            failover.receiver.append_pending(
+                self.now,
+                &mut *self.consensus,
+                self.admission.intake(),
+            );
         }
-        self.proposals.release();
+        self.proposals.resume();
     }
 
     fn read_ready(&mut self, ticket: ReadTicket, index: Index) {
         // The reads would wait until they time out. Their clients can ask another member instead.
         if self.admission.is_stalled() && index > self.consensus.status().last.index {
-            let refused = self.reads.give_up(ticket);
-            return self.refuse(refused, Refusal::Behind);
+            let refused = self.reads.fail_round(ticket);
+            return self.reject(refused, NodeRejection::Behind);
         }
         self.reads.confirm(ticket, index);
         self.finish_reads();
     }
 
     fn finish_reads(&mut self) {
-        let done = self.reads.applied(self.applied);
+        let done = self.reads.take_ready(self.handle_applied);
         self.effects.extend(done.into_iter().map(|ticket| Effect::ReadDone { ticket }));
     }
 
     fn set_free_space(&mut self, bytes: u64, spare_bytes: u64) {
         // The entries that consensus has accepted must be counted first.
-        self.drain();
-        self.admission.allowance.renew(bytes);
+        self.drain_consensus();
+        self.admission.budget.renew(bytes);
         self.trim.free_bytes = spare_bytes;
         // Without writes, no other event retries a trim that waits for a peer.
         self.trim();
@@ -712,34 +732,37 @@ impl Node {
             return;
         }
         let status = self.consensus.status();
-        self.snapshots.settle(self.now, self.applied, &status.peers);
+        self.snapshots.update_catch_up(self.now, self.handle_applied, &status.peers);
         // The entries of a cache are applied before it has synced them, and no peer needs them.
         let synced = (!self.policy.logs_are_durable).then_some(status.persisted);
-        let after_snapshot = self.snapshots.lowest(self.trim.oldest_affordable());
+        let after_snapshot = self.snapshots.lowest_needed(self.trim.oldest_affordable());
         let needed = after_snapshot.into_iter().chain(self.trim.needed_by(&status.peers)).min();
-        if let Some(marker) = self.trim.due(synced.or(needed)) {
+        if let Some(marker) = self.trim.start_trim(synced.or(needed)) {
             self.effects.push_back(Effect::Trim { marker });
         }
     }
 
     fn set_floor(&mut self, position: Position) {
         // A higher floor belongs to the snapshot that is being installed, which replaces the log.
-        if position.index <= self.applied {
-            self.hide(&Marker { position, conf_state: self.membership.conf_state().clone() });
+        if position.index <= self.handle_applied {
+            self.hide_log_up_to(&Marker {
+                position,
+                conf_state: self.membership.conf_state().clone(),
+            });
         }
     }
 
     /// Tells consensus that the log begins after the marker, unless it begins later already.
-    fn hide(&mut self, marker: &Marker) {
-        if marker.position.index > self.hidden {
-            self.hidden = marker.position.index;
+    fn hide_log_up_to(&mut self, marker: &Marker) {
+        if marker.position.index > self.log_floor {
+            self.log_floor = marker.position.index;
             self.consensus.trimmed(marker);
         }
     }
 
     fn snapshot_received(&mut self, from: NodeId, header: &Bytes, spool: SpoolTicket) {
         debug_assert_eq!(
-            self.offered, None,
+            self.incoming_snapshot, None,
             "a received snapshot was neither installed nor discarded"
         );
         let decoded = if self.policy.fetches_snapshots && from == self.id {
@@ -751,16 +774,16 @@ impl Node {
             Ok(message)
                 if matches!(message.body, Body::Snapshot { .. })
                     && !self.snapshots.is_installing()
-                    && self.shares_history(&message, header) =>
+                    && self.check_history(&message, header) =>
             {
                 // If consensus needs the snapshot, `drain` takes it from `offered`.
-                self.offered = Some(spool);
+                self.incoming_snapshot = Some(spool);
                 if let Some(failover) = &mut self.failover {
-                    failover.received(self.now, &message);
+                    failover.observe_received(self.now, &message);
                 }
                 self.consensus.step(self.now, message);
-                self.drain();
-                if let Some(spool) = self.offered.take() {
+                self.drain_consensus();
+                if let Some(spool) = self.incoming_snapshot.take() {
                     self.effects.push_back(Effect::DiscardSnapshot { spool });
                 }
             }
@@ -778,12 +801,12 @@ impl Node {
             "a snapshot was installed before all entries were applied"
         );
         assert!(
-            marker.position.index > self.applied,
+            marker.position.index > self.handle_applied,
             "the installed snapshot is not newer than the applied index"
         );
-        self.snapshots.installed();
-        self.applied = marker.position.index;
-        (self.hidden, self.committed) = (marker.position.index, marker.position);
+        self.snapshots.finish_install();
+        self.handle_applied = marker.position.index;
+        (self.log_floor, self.committed) = (marker.position.index, marker.position);
         self.trim.installed(marker);
         let removed = self.membership.update(marker.conf_state.clone());
         // A leader sends snapshots only to members, but a checkpoint can contain a removal.
@@ -792,7 +815,7 @@ impl Node {
             "the installed snapshot's configuration lacks this member"
         );
         // The held writes precede those that consensus requests from here on.
-        self.effects.append(&mut self.held);
+        self.effects.append(&mut self.deferred_writes);
         self.consensus.snapshot_installed(self.now, marker);
         self.finish_reads();
         if removed {
@@ -801,101 +824,107 @@ impl Node {
     }
 
     fn snapshot_taken(&mut self, to: NodeId, marker: &Marker) {
-        debug_assert_eq!(self.taken, None, "an earlier snapshot was neither sent nor dropped");
-        self.snapshots.taken(self.now, to, marker.position.index);
+        debug_assert_eq!(
+            self.outgoing_snapshot, None,
+            "an earlier snapshot was neither sent nor dropped"
+        );
+        self.snapshots.record_taken(self.now, to, marker.position.index);
         // If the peer still needs the snapshot, `drain` sends it and clears `taken`.
-        self.taken = Some(to);
+        self.outgoing_snapshot = Some(to);
         self.consensus.snapshot_started(to, marker);
-        self.drain();
-        if self.taken.take().is_some() {
+        self.drain_consensus();
+        if self.outgoing_snapshot.take().is_some() {
             self.effects.push_back(Effect::ForgoSnapshot { to });
             self.snapshot_sent(to, false);
         }
     }
 
     fn snapshot_sent(&mut self, to: NodeId, arrived: bool) {
-        if self.snapshots.ended(self.now, to, arrived) {
+        if self.snapshots.finish_transfer(self.now, to, arrived) {
             self.consensus.snapshot_ended(self.now, to, arrived);
             self.start_snapshots();
         }
     }
 
     fn start_snapshots(&mut self) {
-        while let Some(to) = self.snapshots.start() {
+        while let Some(to) = self.snapshots.start_next() {
             self.effects.push_back(Effect::SnapshotWanted { to });
         }
     }
 
     /// Converts the effects of consensus. Returns whether there were any.
-    fn drain(&mut self) -> bool {
-        let mut any = false;
+    fn drain_consensus(&mut self) -> bool {
+        let mut has_effects = false;
         while let Some(effect) = self.consensus.poll() {
-            any = true;
+            has_effects = true;
             match effect {
                 consensus::Effect::Append { ticket, entries, hard_state, sync } => {
                     debug_assert!(
-                        self.held.is_empty() || self.snapshots.is_installing(),
+                        self.deferred_writes.is_empty() || self.snapshots.is_installing(),
                         "{} log writes are deferred, but no snapshot is being installed",
-                        self.held.len()
+                        self.deferred_writes.len()
                     );
-                    self.admission.allowance.appended(&entries);
+                    self.admission.budget.record_append(&entries);
                     // Entries must wait until the log continues after the snapshot. Later writes
                     // wait behind them to keep their order.
-                    let held = !self.held.is_empty()
+                    let must_defer = !self.deferred_writes.is_empty()
                         || self.snapshots.is_installing() && !entries.is_empty();
-                    let effects = if held { &mut self.held } else { &mut self.effects };
+                    let effects =
+                        if must_defer { &mut self.deferred_writes } else { &mut self.effects };
                     effects.push_back(Effect::Append { ticket, entries, hard_state, sync });
                 }
-                consensus::Effect::Apply { entries } => self.hand_out(entries),
-                consensus::Effect::Changed(leadership) => self.lead(leadership),
-                consensus::Effect::InstallSnapshot { marker } => self.install(marker),
+                consensus::Effect::Apply { entries } => self.deliver_committed(entries),
+                consensus::Effect::Changed(leadership) => self.update_leadership(leadership),
+                consensus::Effect::InstallSnapshot { marker } => self.begin_install(marker),
                 consensus::Effect::ReadLog { first, last, bytes_max } => {
                     self.effects.push_back(Effect::ReadLog { first, last, bytes_max });
                 }
                 consensus::Effect::ReadReady { ticket, index } => self.read_ready(ticket, index),
-                consensus::Effect::ReadLost { ticket } => self.reads.lost(self.now, ticket),
+                consensus::Effect::ReadLost { ticket } => self.reads.request_lost(self.now, ticket),
                 consensus::Effect::Send(message) => self.send(&message),
                 consensus::Effect::SnapshotWanted { to } => {
-                    self.snapshots.want(to);
+                    self.snapshots.enqueue(to);
                     self.start_snapshots();
                 }
             }
         }
-        any
+        has_effects
     }
 
-    fn install(&mut self, marker: Marker) {
-        let spool =
-            self.offered.take().expect("consensus installs only a snapshot that was offered");
+    fn begin_install(&mut self, marker: Marker) {
+        let spool = self
+            .incoming_snapshot
+            .take()
+            .expect("consensus installs only a snapshot that was offered");
         let term = marker.position.term;
-        self.snapshots.install(spool);
+        self.snapshots.begin_install(spool);
         self.effects.push_back(Effect::InstallSnapshot { spool, marker });
         let Some(failover) = &mut self.failover else { return };
-        let hidden = failover.attempts.hidden_by_snapshot(term);
+        let uncertain = failover.inflight.take_covered_by_snapshot(term);
         if planted!(ReproposedAfterSnapshot) {
-            self.repeat(hidden);
+            self.retry(uncertain);
         } else {
-            self.give_up(&hidden);
+            self.fail_as_unknown(&uncertain);
         }
     }
 
     fn send(&mut self, message: &Message) {
-        if let Some(acknowledged) = &mut self.acknowledged {
-            acknowledged.sent(message);
+        if let Some(acknowledged) = &mut self.ack_watermark {
+            acknowledged.record_sent(message);
         }
         if let Some(failover) = &mut self.failover {
-            failover.succession.sent(self.now, message);
+            failover.early_election.observe_sent(self.now, message);
         }
         let (to, intake) = (message.to, self.admission.intake());
         let frame = match &self.failover {
-            Some(failover) if failover.acceptor.offers(message.term) => {
-                frame::encode_tagged_offer(message, intake, self.gate.tag())
+            Some(failover) if failover.receiver.can_offer(message.term) => {
+                frame::encode_tagged_offer(message, intake, self.timeline_gate.tag())
             }
-            _ => frame::encode_tagged(message, intake, self.gate.tag()),
+            _ => frame::encode_tagged(message, intake, self.timeline_gate.tag()),
         };
         self.effects.push_back(if matches!(message.body, Body::Snapshot { .. }) {
             assert_eq!(
-                self.taken.take(),
+                self.outgoing_snapshot.take(),
                 Some(to),
                 "a snapshot was sent to {to} that was not taken"
             );
@@ -905,36 +934,39 @@ impl Node {
         });
     }
 
-    fn hand_out(&mut self, entries: Vec<Entry>) {
+    fn deliver_committed(&mut self, entries: Vec<Entry>) {
         let (first, last) = match &*entries {
             [first, .., last] => (first, last),
             [only] => (only, only),
             [] => panic!("consensus handed out no entries"),
         };
-        let before = self.applying.back().map_or(self.applied, |(end, _)| end.index);
+        let before = self.applying.back().map_or(self.handle_applied, |(end, _)| end.index);
         assert_eq!(first.index, before.next(), "consensus handed out entries with a gap");
         assert_eq!(before, self.committed.index, "the last batch must end at the committed index");
         let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
         self.committed = Position { term: last.term, index: last.index };
         self.applying.push_back((self.committed, bytes));
         for entry in &entries {
-            if entry.term > self.opening.term {
-                self.opening = Position { term: entry.term, index: entry.index };
+            if entry.term > self.term_start.term {
+                self.term_start = Position { term: entry.term, index: entry.index };
             }
-            self.membership.hand_out(entry);
+            self.membership.track_entry(entry);
         }
-        let lost = self.failover.as_mut().map(|one| one.attempts.handed_out(self.now, &entries));
+        let lost = self
+            .failover
+            .as_mut()
+            .map(|failover| failover.inflight.observe_committed(self.now, &entries));
         self.effects.push_back(Effect::Apply { entries });
-        self.repeat(lost.unwrap_or_default());
+        self.retry(lost.unwrap_or_default());
     }
 
-    fn lead(&mut self, leadership: Leadership) {
+    fn update_leadership(&mut self, leadership: Leadership) {
         let before = mem::replace(&mut self.leadership, leadership);
         assert!(before.term <= leadership.term, "the term decreased");
         let changed = (before.term, before.leader) != (leadership.term, leadership.leader);
         if leadership.leader == Some(self.id) {
-            self.membership.elected(leadership.term);
-            self.trim.elected();
+            self.membership.record_election(leadership.term);
+            self.trim.record_election();
         } else {
             // Consensus requests no other snapshot for a peer before the last one has ended, even
             // if this member leads again.
@@ -946,17 +978,17 @@ impl Node {
         if changed && leadership.leader.is_some() {
             self.reads.leader_elected(self.now);
         }
-        self.proposals.release();
+        self.proposals.resume();
         let Some(failover) = &mut self.failover else { return };
-        failover.succession.changed(self.now, leadership);
-        failover.acceptor.release(self.now, &mut *self.consensus, self.admission.intake());
+        failover.early_election.observe_leadership(self.now, leadership);
+        failover.receiver.append_pending(self.now, &mut *self.consensus, self.admission.intake());
         if planted!(ReproposedEarly) && leadership.leader.is_some() {
-            let early = failover.attempts.bound_before(leadership.term);
-            self.repeat(early);
+            let early = failover.inflight.take_bound_before(leadership.term);
+            self.retry(early);
         }
     }
 
-    fn refuse(&mut self, tickets: impl IntoIterator<Item = Ticket>, why: Refusal) {
+    fn reject(&mut self, tickets: impl IntoIterator<Item = Ticket>, why: NodeRejection) {
         let refusals = tickets.into_iter().map(|ticket| Effect::Refused { ticket, why });
         self.effects.extend(refusals);
     }
@@ -964,7 +996,7 @@ impl Node {
 
 /// Whether a peer may send this body in a frame. A snapshot needs a separate stream for its
 /// content. A configuration change must be valid, because members cannot apply an invalid one.
-fn is_sound(body: &Body) -> bool {
+fn is_valid_body(body: &Body) -> bool {
     match body {
         Body::Propose { entries } => {
             let mut changes = entries.iter().filter(|(kind, _)| *kind != EntryKind::Normal);

@@ -5,7 +5,7 @@ use consensus::Consensus;
 
 /// The properties of a consensus machine on which the node's work depends.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Policy {
+pub(crate) struct ConsensusProperties {
     /// Whether entries are durable in the logs of the members. Otherwise a log is only a cache: it
     /// can be trimmed up to the applied index, a stalled disk delays no commit, and a leader
     /// without peers can still lose a batch.
@@ -17,7 +17,7 @@ pub(crate) struct Policy {
     pub(crate) fetches_snapshots: bool,
 }
 
-impl Policy {
+impl ConsensusProperties {
     pub(crate) fn of(consensus: &dyn Consensus) -> Self {
         let has_quorum = !consensus.has_journal();
         Self {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use consensus::{Consensus, Refused};
 use units::{EntryKind, Term, Time};
 
-use crate::{Ticket, Urgency};
+use crate::{ProposalPriority, Ticket};
 
 /// The most proposals that may wait. A busy member receives fewer in a second without a leader, and
 /// all of them can be answered quickly when a leader is elected.
@@ -23,11 +23,11 @@ pub const PROPOSALS_WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// The most bytes that are proposed in one call, unless a single command is larger. A follower
 /// forwards each call as one message, and this is etcd's limit for one message.
-const GROUP_BYTES_MAX: usize = 1 << 20;
+const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// The content of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Payload {
+pub(crate) enum ProposalPayload {
     /// An encoded command.
     Command(Bytes),
     /// An encoded configuration change.
@@ -36,110 +36,110 @@ pub(crate) enum Payload {
 
 /// A proposal that consensus has not accepted yet.
 #[derive(Debug)]
-pub(crate) struct Proposal {
+pub(crate) struct QueuedProposal {
     pub(crate) ticket: Ticket,
-    pub(crate) payload: Payload,
-    pub(crate) urgency: Urgency,
+    pub(crate) payload: ProposalPayload,
+    pub(crate) priority: ProposalPriority,
     /// If given, only the leader of this term may propose it.
     pub(crate) term: Option<Term>,
 }
 
 /// The proposals for one call of consensus.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Group {
+pub(crate) enum ProposalBatch {
     Commands(Vec<Bytes>),
     Change(Bytes),
 }
 
-/// The queue of this member's proposals. [`group`](Self::group) returns its front for consensus,
-/// and [`settle`](Self::settle) receives the result.
+/// The queue of this member's proposals. [`next_batch`](Self::next_batch) returns its front for consensus,
+/// and [`finish_batch`](Self::finish_batch) receives the result.
 ///
 /// Invariants:
 /// - Proposals leave the queue in their order of arrival.
 /// - The queue exceeds its two limits only by proposals that are repeated.
 #[derive(Debug, Default)]
-pub(crate) struct Proposals {
-    queue: VecDeque<Proposal>,
+pub(crate) struct ProposalQueue {
+    queue: VecDeque<QueuedProposal>,
     bytes: usize,
     /// The lowest ticket since the queue was empty. A search for a lower one, which is usually an
     /// older one, can end at once.
-    lowest: Option<Ticket>,
-    /// Consensus accepts no proposals at present. [`release`](Self::release) ends this.
-    held: bool,
+    lowest_ticket: Option<Ticket>,
+    /// Consensus accepts no proposals at present. [`resume`](Self::resume) ends this.
+    is_paused: bool,
     /// Consensus has refused a group because of its size. Proposals are offered one by one until
     /// the queue is empty.
     one_by_one: bool,
 }
 
-impl Proposals {
+impl ProposalQueue {
     /// Adds a proposal. Returns `false` if the queue is full.
-    pub(crate) fn push(&mut self, proposal: Proposal) -> bool {
+    pub(crate) fn push(&mut self, proposal: QueuedProposal) -> bool {
         let bytes = proposal.payload.len();
         if self.queue.len() >= PROPOSALS_WAITING_MAX
             || self.bytes.saturating_add(bytes) > PROPOSALS_WAITING_BYTES_MAX
         {
             return false;
         }
-        self.count_in(&proposal);
+        self.account_for(&proposal);
         self.queue.push_back(proposal);
         true
     }
 
     /// Puts lost proposals before all others, in the given order.
-    pub(crate) fn repeat(&mut self, lost: Vec<Proposal>) {
+    pub(crate) fn requeue(&mut self, lost: Vec<QueuedProposal>) {
         for proposal in lost.into_iter().rev() {
-            self.count_in(&proposal);
+            self.account_for(&proposal);
             self.queue.push_front(proposal);
         }
     }
 
-    /// Offers no proposals until [`release`](Self::release).
-    pub(crate) fn hold(&mut self) {
-        self.held = true;
+    /// Offers no proposals until [`resume`](Self::resume).
+    pub(crate) fn pause(&mut self) {
+        self.is_paused = true;
     }
 
     /// Allows new attempts, because the leadership has changed or a timeout has expired.
-    pub(crate) fn release(&mut self) {
-        self.held = false;
+    pub(crate) fn resume(&mut self) {
+        self.is_paused = false;
     }
 
     /// Whether there is a proposal to offer.
     pub(crate) fn is_ready(&self) -> bool {
-        !self.held && !self.queue.is_empty()
+        !self.is_paused && !self.queue.is_empty()
     }
 
     /// As many proposals from the front as fit into one call.
-    pub(crate) fn group(&self) -> Option<Group> {
-        if self.held {
+    pub(crate) fn next_batch(&self) -> Option<ProposalBatch> {
+        if self.is_paused {
             return None;
         }
         let mut commands = Vec::new();
         let mut bytes = 0;
         for proposal in &self.queue {
             match &proposal.payload {
-                Payload::Change(change) if commands.is_empty() => {
-                    return Some(Group::Change(change.clone()));
+                ProposalPayload::Change(change) if commands.is_empty() => {
+                    return Some(ProposalBatch::Change(change.clone()));
                 }
-                Payload::Command(command)
+                ProposalPayload::Command(command)
                     if commands.is_empty()
-                        || !self.one_by_one && bytes + command.len() <= GROUP_BYTES_MAX =>
+                        || !self.one_by_one && bytes + command.len() <= BATCH_BYTES_MAX =>
                 {
                     bytes += command.len();
                     commands.push(command.clone());
                 }
-                Payload::Change(_) | Payload::Command(_) => break,
+                ProposalPayload::Change(_) | ProposalPayload::Command(_) => break,
             }
         }
-        (!commands.is_empty()).then_some(Group::Commands(commands))
+        (!commands.is_empty()).then_some(ProposalBatch::Commands(commands))
     }
 
     /// Handles the result of proposing the first `count` proposals. Passes those that were
     /// accepted to `accepted`, and returns the tickets of those that are refused.
-    pub(crate) fn settle(
+    pub(crate) fn finish_batch(
         &mut self,
         count: usize,
         result: Result<(), Refused>,
-        accepted: impl FnMut(Proposal),
+        accepted: impl FnMut(QueuedProposal),
     ) -> Vec<Ticket> {
         assert!(count <= self.queue.len(), "{count} settled of {}", self.queue.len());
         match result {
@@ -150,7 +150,7 @@ impl Proposals {
                 Vec::new()
             }
             Err(Refused::NoLeader | Refused::Transferring) => {
-                self.held = true;
+                self.is_paused = true;
                 Vec::new()
             }
             Err(Refused::TooMuchUncommitted) if count > 1 => {
@@ -165,31 +165,32 @@ impl Proposals {
         }
     }
 
-    /// Removes the proposals for which `stays` returns false, and returns their tickets.
-    pub(crate) fn shed(&mut self, stays: impl Fn(&Proposal) -> bool) -> Vec<Ticket> {
-        let mut shed = Vec::new();
+    /// Removes the proposals for which `keep` returns false, and returns their tickets.
+    pub(crate) fn reject_unless(&mut self, keep: impl Fn(&QueuedProposal) -> bool) -> Vec<Ticket> {
+        let mut rejected = Vec::new();
         let bytes = &mut self.bytes;
         self.queue.retain(|proposal| {
-            let stays = stays(proposal);
-            if !stays {
+            let keep = keep(proposal);
+            if !keep {
                 *bytes -= proposal.payload.len();
-                shed.push(proposal.ticket);
+                rejected.push(proposal.ticket);
             }
-            stays
+            keep
         });
-        shed
+        rejected
     }
 
     /// Removes a proposal if it still waits. Old proposals are withdrawn first, so it is near the
     /// front.
     pub(crate) fn withdraw(&mut self, ticket: Ticket) -> bool {
-        if self.lowest.is_none_or(|lowest| ticket < lowest) {
+        if self.lowest_ticket.is_none_or(|lowest| ticket < lowest) {
             return false;
         }
-        let Some(place) = self.queue.iter().position(|proposal| proposal.ticket == ticket) else {
+        let Some(position) = self.queue.iter().position(|proposal| proposal.ticket == ticket)
+        else {
             return false;
         };
-        if let Some(proposal) = self.queue.remove(place) {
+        if let Some(proposal) = self.queue.remove(position) {
             self.bytes -= proposal.payload.len();
         }
         true
@@ -201,24 +202,25 @@ impl Proposals {
     }
 
     /// Counts a proposal that is about to enter the queue.
-    fn count_in(&mut self, proposal: &Proposal) {
+    fn account_for(&mut self, proposal: &QueuedProposal) {
         debug_assert!(
             self.bytes == 0 || !self.queue.is_empty(),
             "an empty queue has {} bytes",
             self.bytes
         );
         self.bytes += proposal.payload.len();
-        let lowest = self.lowest.filter(|_| !self.queue.is_empty());
-        self.lowest = Some(lowest.map_or(proposal.ticket, |lowest| lowest.min(proposal.ticket)));
+        let lowest = self.lowest_ticket.filter(|_| !self.queue.is_empty());
+        self.lowest_ticket =
+            Some(lowest.map_or(proposal.ticket, |lowest| lowest.min(proposal.ticket)));
     }
 
-    fn take(&mut self, count: usize) -> impl Iterator<Item = Proposal> + '_ {
+    fn take(&mut self, count: usize) -> impl Iterator<Item = QueuedProposal> + '_ {
         let bytes = &mut self.bytes;
         self.queue.drain(..count).inspect(move |proposal| *bytes -= proposal.payload.len())
     }
 }
 
-impl Payload {
+impl ProposalPayload {
     pub(crate) fn is_command(&self) -> bool {
         matches!(self, Self::Command(_))
     }
@@ -234,7 +236,7 @@ impl Payload {
     }
 }
 
-impl Group {
+impl ProposalBatch {
     /// The group with these entries. `None` unless they are all commands, or are one change.
     pub(crate) fn from_entries(entries: Vec<(EntryKind, Bytes)>) -> Option<Self> {
         if let [(EntryKind::ConfChange, change)] = &*entries {
@@ -291,12 +293,12 @@ pub(crate) const FORWARDED_BYTES_MAX: usize = 16 << 20;
 /// Proposals that peers have forwarded while no leader is known, in order of arrival. Proposals
 /// that do not fit are lost, as if the network had lost them.
 #[derive(Debug, Default)]
-pub(crate) struct Forwarded {
+pub(crate) struct ForwardedQueue {
     queue: VecDeque<(EntryKind, Bytes)>,
     bytes: usize,
 }
 
-impl Forwarded {
+impl ForwardedQueue {
     /// Adds proposals. Copies their bytes, because they share the memory of frames that may be much
     /// larger.
     pub(crate) fn push(&mut self, entries: Vec<(EntryKind, Bytes)>) {

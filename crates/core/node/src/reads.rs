@@ -34,61 +34,61 @@ pub const READ_RETRY: Duration = Duration::from_millis(500);
 /// - `held` counts the tickets in these three, including withdrawn ones, so that their number is
 ///   limited too.
 #[derive(Debug)]
-pub(crate) struct Reads {
+pub(crate) struct ReadBatcher {
     /// The ticket of the next read request.
-    next: ReadTicket,
+    next_ticket: ReadTicket,
     waiting: Vec<Ticket>,
-    round: Option<Round>,
+    round: Option<ReadIndexRound>,
     /// The reads that wait until the index is applied, in the order of their rounds.
     confirmed: VecDeque<(Index, Vec<Ticket>)>,
-    held: usize,
-    wanted: BTreeSet<Ticket>,
+    ticket_count: usize,
+    active: BTreeSet<Ticket>,
 }
 
 /// The reads that share a read request. The answer to any request of this round is valid for all of
 /// them.
 #[derive(Debug)]
-struct Round {
+struct ReadIndexRound {
     tickets: Vec<Ticket>,
     /// The first request of this round. Later ones are repetitions.
     first: ReadTicket,
-    ask_at: Time,
+    send_at: Time,
 }
 
-impl Reads {
+impl ReadBatcher {
     /// No reads. `first` is the ticket of the first read request.
     pub(crate) fn new(first: ReadTicket) -> Self {
         Self {
-            next: first,
+            next_ticket: first,
             waiting: Vec::new(),
             round: None,
             confirmed: VecDeque::new(),
-            held: 0,
-            wanted: BTreeSet::new(),
+            ticket_count: 0,
+            active: BTreeSet::new(),
         }
     }
 
     /// Adds a read. Returns `false` if there are too many.
     pub(crate) fn push(&mut self, ticket: Ticket) -> bool {
         debug_assert!(
-            self.wanted.len() <= self.held,
+            self.active.len() <= self.ticket_count,
             "{} active reads, but only {} tickets",
-            self.wanted.len(),
-            self.held
+            self.active.len(),
+            self.ticket_count
         );
-        if self.held >= READS_MAX {
+        if self.ticket_count >= READS_MAX {
             return false;
         }
-        self.held += 1;
+        self.ticket_count += 1;
         self.waiting.push(ticket);
-        self.wanted.insert(ticket);
+        self.active.insert(ticket);
         true
     }
 
     /// The read request to send now, if any, for a new round or as a repetition.
-    /// [`asked`](Self::asked) receives consensus's result.
-    pub(crate) fn question(&mut self, now: Time) -> Option<ReadTicket> {
-        if let Some(mut round) = self.round.take_if(|round| round.ask_at <= now) {
+    /// [`record_request`](Self::record_request) receives consensus's result.
+    pub(crate) fn next_request(&mut self, now: Time) -> Option<ReadTicket> {
+        if let Some(mut round) = self.round.take_if(|round| round.send_at <= now) {
             self.forget_withdrawn(&mut round.tickets);
             self.round = (!round.tickets.is_empty()).then_some(round);
         }
@@ -97,20 +97,20 @@ impl Reads {
         if self.round.is_none() {
             let mut tickets = mem::take(&mut self.waiting);
             self.forget_withdrawn(&mut tickets);
-            let round = Round { tickets, first: self.next, ask_at: now };
+            let round = ReadIndexRound { tickets, first: self.next_ticket, send_at: now };
             self.round = (!round.tickets.is_empty()).then_some(round);
         }
-        self.round.as_ref().filter(|round| round.ask_at <= now)?;
-        let question = self.next;
-        self.next = ReadTicket(question.0.wrapping_add(1));
-        Some(question)
+        self.round.as_ref().filter(|round| round.send_at <= now)?;
+        let request = self.next_ticket;
+        self.next_ticket = ReadTicket(request.0.wrapping_add(1));
+        Some(request)
     }
 
     /// Handles the result of a read request. Returns the round's reads if they can never be
     /// answered.
-    pub(crate) fn asked(&mut self, now: Time, result: Result<(), Refused>) -> Vec<Ticket> {
+    pub(crate) fn record_request(&mut self, now: Time, result: Result<(), Refused>) -> Vec<Ticket> {
         let Some(round) = &mut self.round else { return Vec::new() };
-        round.ask_at = now + READ_RETRY;
+        round.send_at = now + READ_RETRY;
         match result {
             Ok(()) => {}
             // These reasons are temporary, so the request is repeated.
@@ -124,23 +124,23 @@ impl Reads {
 
     /// Handles an answer: any state that has applied the index may be read. Answers to requests of
     /// earlier rounds are ignored, because their index is too old.
-    pub(crate) fn confirm(&mut self, answer: ReadTicket, index: Index) {
-        if let Some(round) = self.answered(answer) {
+    pub(crate) fn confirm(&mut self, response: ReadTicket, index: Index) {
+        if let Some(round) = self.take_round(response) {
             self.confirmed.push_back((index, round.tickets));
         }
     }
 
     /// Handles an answer whose index this member cannot reach. Returns the reads that need it.
-    pub(crate) fn give_up(&mut self, answer: ReadTicket) -> Vec<Ticket> {
-        self.answered(answer).map(|round| self.release(round.tickets)).unwrap_or_default()
+    pub(crate) fn fail_round(&mut self, response: ReadTicket) -> Vec<Ticket> {
+        self.take_round(response).map(|round| self.release(round.tickets)).unwrap_or_default()
     }
 
     /// Handles a lost read request. It is repeated at once.
-    pub(crate) fn lost(&mut self, now: Time, question: ReadTicket) {
+    pub(crate) fn request_lost(&mut self, now: Time, request: ReadTicket) {
         if let Some(round) = &mut self.round
-            && round.first <= question
+            && round.first <= request
         {
-            round.ask_at = now;
+            round.send_at = now;
         }
     }
 
@@ -148,15 +148,16 @@ impl Reads {
     /// leader is valid for reads that began before the request.
     pub(crate) fn leader_elected(&mut self, now: Time) {
         if let Some(round) = &mut self.round {
-            round.ask_at = now;
+            round.send_at = now;
         }
     }
 
     /// Handles a new applied index. Returns the reads that are done.
-    pub(crate) fn applied(&mut self, index: Index) -> Vec<Ticket> {
+    pub(crate) fn take_ready(&mut self, index: Index) -> Vec<Ticket> {
         let mut done = Vec::new();
-        let may_read = |wanted: Index| wanted <= index || planted!(ReadBeforeApplied);
-        while let Some((_, tickets)) = self.confirmed.pop_front_if(|(wanted, _)| may_read(*wanted))
+        let may_read = |read_index: Index| read_index <= index || planted!(ReadBeforeApplied);
+        while let Some((_, tickets)) =
+            self.confirmed.pop_front_if(|(read_index, _)| may_read(*read_index))
         {
             done.append(&mut self.release(tickets));
         }
@@ -165,22 +166,22 @@ impl Reads {
 
     /// Removes a read. Returns whether the ticket belongs to an unfinished read.
     pub(crate) fn withdraw(&mut self, ticket: Ticket) -> bool {
-        self.wanted.remove(&ticket)
+        self.active.remove(&ticket)
     }
 
-    /// When [`question`](Self::question) must be called without another event.
+    /// When [`question`](Self::next_request) must be called without another event.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.round.as_ref().map(|round| round.ask_at)
+        self.round.as_ref().map(|round| round.send_at)
     }
 
     /// The number of unfinished reads.
     pub(crate) fn len(&self) -> usize {
-        self.wanted.len()
+        self.active.len()
     }
 
     /// Ends the round if the answer belongs to it.
-    fn answered(&mut self, answer: ReadTicket) -> Option<Round> {
-        self.round.take_if(|round| round.first <= answer && answer < self.next)
+    fn take_round(&mut self, response: ReadTicket) -> Option<ReadIndexRound> {
+        self.round.take_if(|round| round.first <= response && response < self.next_ticket)
     }
 
     fn abandon(&mut self) -> Vec<Ticket> {
@@ -190,14 +191,14 @@ impl Reads {
 
     fn forget_withdrawn(&mut self, tickets: &mut Vec<Ticket>) {
         let before = tickets.len();
-        tickets.retain(|ticket| self.wanted.contains(ticket));
-        self.held -= before - tickets.len();
+        tickets.retain(|ticket| self.active.contains(ticket));
+        self.ticket_count -= before - tickets.len();
     }
 
     /// Removes tickets from the count, and returns those that were not withdrawn.
     fn release(&mut self, mut tickets: Vec<Ticket>) -> Vec<Ticket> {
-        self.held -= tickets.len();
-        tickets.retain(|ticket| self.wanted.remove(ticket));
+        self.ticket_count -= tickets.len();
+        tickets.retain(|ticket| self.active.remove(ticket));
         tickets
     }
 }

@@ -15,60 +15,60 @@ pub const SNAPSHOTS_SENDING_MAX: usize = 4;
 
 /// How long the log is kept at least for a peer that has received a snapshot and has not confirmed
 /// its installation (etcd's number).
-const INSTALLING_MIN: Duration = Duration::from_secs(30);
+const INSTALL_GRACE_MIN: Duration = Duration::from_secs(30);
 
 /// How long the log is kept after the installation for a peer whose lag does not shrink. A peer
 /// that is slower than the writes must not fill the leader's disk.
-const STAGNATION_MAX: Duration = Duration::from_secs(30);
+const NO_PROGRESS_MAX: Duration = Duration::from_secs(30);
 
 /// The state of all snapshots.
 #[derive(Debug, Default)]
-pub(crate) struct Snapshots {
+pub(crate) struct SnapshotTracker {
     /// The peers that need a snapshot and must wait, each once.
-    wanted: VecDeque<NodeId>,
+    queued: VecDeque<NodeId>,
     /// The peers for which a snapshot is being taken or sent.
-    sending: BTreeMap<NodeId, Option<Taken>>,
+    sending: BTreeMap<NodeId, Option<SnapshotInFlight>>,
     /// The peers that have received a snapshot, and must install it and catch up.
-    arrived: BTreeMap<NodeId, Arrived>,
+    catching_up: BTreeMap<NodeId, PeerCatchUp>,
     installing: Option<SpoolTicket>,
 }
 
 /// A snapshot that is being sent.
 #[derive(Clone, Copy, Debug)]
-struct Taken {
-    at: Index,
-    when: Time,
+struct SnapshotInFlight {
+    index: Index,
+    taken_at: Time,
 }
 
 /// A snapshot that a peer has received.
 #[derive(Clone, Copy, Debug)]
-struct Arrived {
+struct PeerCatchUp {
     /// The peer needs the entries after this index.
-    at: Index,
+    index: Index,
     /// The fewest entries that the peer has lacked since it installed the snapshot.
     lag_min: u64,
     /// Until when the log is kept for the peer. Installing a snapshot takes about as long as
     /// sending it, so the peer has that much time. With a fixed time, a peer could never catch up
     /// with a large state under load.
-    until: Time,
+    retain_until: Time,
 }
 
-impl Snapshots {
+impl SnapshotTracker {
     /// Records that the peer needs a snapshot.
-    pub(crate) fn want(&mut self, to: NodeId) {
-        if !self.wanted.contains(&to) && !self.sending.contains_key(&to) {
-            self.wanted.push_back(to);
+    pub(crate) fn enqueue(&mut self, to: NodeId) {
+        if !self.queued.contains(&to) && !self.sending.contains_key(&to) {
+            self.queued.push_back(to);
         }
     }
 
     /// The next peer for which to take a snapshot, if fewer than the maximum are being sent.
-    pub(crate) fn start(&mut self) -> Option<NodeId> {
+    pub(crate) fn start_next(&mut self) -> Option<NodeId> {
         if self.sending.len() >= SNAPSHOTS_SENDING_MAX {
             return None;
         }
-        let to = self.wanted.pop_front()?;
+        let to = self.queued.pop_front()?;
         // An earlier snapshot was not enough for this peer.
-        self.arrived.remove(&to);
+        self.catching_up.remove(&to);
         debug_assert!(!self.sending.contains_key(&to), "a snapshot is already being sent to {to}");
         self.sending.insert(to, None);
         Some(to)
@@ -79,17 +79,18 @@ impl Snapshots {
     /// # Panics
     ///
     /// If no snapshot was requested for the peer.
-    pub(crate) fn taken(&mut self, now: Time, to: NodeId, at: Index) {
-        let place = self.sending.get_mut(&to);
-        *place.expect("a snapshot is taken only on request") = Some(Taken { at, when: now });
+    pub(crate) fn record_taken(&mut self, now: Time, to: NodeId, index: Index) {
+        let transfer = self.sending.get_mut(&to);
+        *transfer.expect("a snapshot is taken only on request") =
+            Some(SnapshotInFlight { index, taken_at: now });
     }
 
     /// Records the end of a transfer. Returns whether this node has started it.
-    pub(crate) fn ended(&mut self, now: Time, to: NodeId, arrived: bool) -> bool {
-        let Some(place) = self.sending.remove(&to) else { return false };
-        if let Some(Taken { at, when }) = place.filter(|_| arrived) {
-            let until = now + INSTALLING_MIN.max(now.0.saturating_sub(when.0));
-            self.arrived.insert(to, Arrived { at, lag_min: u64::MAX, until });
+    pub(crate) fn finish_transfer(&mut self, now: Time, to: NodeId, arrived: bool) -> bool {
+        let Some(transfer) = self.sending.remove(&to) else { return false };
+        if let Some(SnapshotInFlight { index, taken_at }) = transfer.filter(|_| arrived) {
+            let retain_until = now + INSTALL_GRACE_MIN.max(now.0.saturating_sub(taken_at.0));
+            self.catching_up.insert(to, PeerCatchUp { index, lag_min: u64::MAX, retain_until });
         }
         true
     }
@@ -98,37 +99,37 @@ impl Snapshots {
     /// install one no longer depend on this member's log.
     pub(crate) fn leadership_lost(&mut self) -> VecDeque<NodeId> {
         // `sending` stays, because the end of each transfer is still reported.
-        self.arrived.clear();
-        mem::take(&mut self.wanted)
+        self.catching_up.clear();
+        mem::take(&mut self.queued)
     }
 
     /// Stops keeping the log for peers that have run out of time or were removed. A peer that has
     /// installed its snapshot still lacks all writes since, so it gets more time while it gains on
     /// the `applied` index.
-    pub(crate) fn settle(&mut self, now: Time, applied: Index, peers: &[PeerStatus]) {
-        self.arrived.retain(|to, arrived| {
+    pub(crate) fn update_catch_up(&mut self, now: Time, applied: Index, peers: &[PeerStatus]) {
+        self.catching_up.retain(|to, catch_up| {
             let Some(peer) = peers.iter().find(|peer| peer.id == *to) else { return false };
             let lag = applied.0.saturating_sub(peer.matched.0);
-            if peer.matched >= arrived.at && lag < arrived.lag_min {
-                (arrived.lag_min, arrived.until) = (lag, now + STAGNATION_MAX);
+            if peer.matched >= catch_up.index && lag < catch_up.lag_min {
+                (catch_up.lag_min, catch_up.retain_until) = (lag, now + NO_PROGRESS_MAX);
             }
-            arrived.at = arrived.at.max(peer.matched);
-            now < arrived.until
+            catch_up.index = catch_up.index.max(peer.matched);
+            now < catch_up.retain_until
         });
     }
 
     /// The index after which the log must be kept for the receivers of snapshots, or they would
     /// need another snapshot at once. Those that are behind `oldest` do not count.
-    pub(crate) fn lowest(&self, oldest: Index) -> Option<Index> {
-        let sending = self.sending.values().flatten().map(|taken| taken.at);
+    pub(crate) fn lowest_needed(&self, oldest: Index) -> Option<Index> {
+        let sending = self.sending.values().flatten().map(|taken| taken.index);
         sending
-            .chain(self.arrived.values().map(|arrived| arrived.at))
-            .filter(|at| *at >= oldest)
+            .chain(self.catching_up.values().map(|catch_up| catch_up.index))
+            .filter(|index| *index >= oldest)
             .min()
     }
 
     /// Records that a received snapshot is being installed.
-    pub(crate) fn install(&mut self, spool: SpoolTicket) {
+    pub(crate) fn begin_install(&mut self, spool: SpoolTicket) {
         assert!(self.installing.is_none(), "two snapshots cannot be installed at once");
         self.installing = Some(spool);
     }
@@ -139,13 +140,13 @@ impl Snapshots {
     }
 
     /// Records that the snapshot is installed.
-    pub(crate) fn installed(&mut self) {
+    pub(crate) fn finish_install(&mut self) {
         assert!(self.installing.is_some(), "a snapshot was installed without a request");
         self.installing = None;
     }
 
     /// The number of snapshots that are being sent or wait to be sent.
     pub(crate) fn len(&self) -> usize {
-        self.sending.len() + self.wanted.len()
+        self.sending.len() + self.queued.len()
     }
 }

@@ -40,10 +40,10 @@ const SILENT_HEARTBEATS_MAX: u32 = 2;
 
 /// After a hand-over, a member distrusts short stalls for this many election timeouts. If it leads
 /// again so soon, the hand-over has probably not helped.
-const CAUTION_TIMEOUTS: u32 = 30;
+const COOLDOWN_TIMEOUTS: u32 = 30;
 
 /// The lag that a hand-over needs during that time, in election timeouts.
-const CAUTIOUS_LAG_TIMEOUTS: u32 = 3;
+const COOLDOWN_LAG_TIMEOUTS: u32 = 3;
 
 /// The pause after a failed transfer, in election timeouts. A transfer blocks proposals for up to
 /// one, so most of the time remains for them.
@@ -51,24 +51,24 @@ const RETRY_TIMEOUTS: u32 = 3;
 
 /// Decides when a leader transfers its leadership because its log stalls.
 #[derive(Clone, Debug)]
-pub(crate) struct StallWatch {
+pub(crate) struct DiskStallDetector {
     timing: FailoverTiming,
     /// The term of the samples and of the attempt.
     term: Term,
     /// Oldest first.
-    samples: VecDeque<Sample>,
+    samples: VecDeque<LagSample>,
     /// When [`sample`](Self::sample) was last called.
     sampled_at: Time,
     /// When each peer of the latest status last answered a heartbeat. A lag is not enough, because
     /// a peer that fails after the last write has none.
-    answered_at: BTreeMap<NodeId, Option<Time>>,
-    attempt: Option<Attempt>,
-    /// Until then a hand-over needs a lag of [`CAUTIOUS_LAG_TIMEOUTS`].
-    cautious_until: Time,
+    heartbeat_ack_at: BTreeMap<NodeId, Option<Time>>,
+    attempt: Option<TransferAttempt>,
+    /// Until then a hand-over needs a lag of [`COOLDOWN_LAG_TIMEOUTS`].
+    cooldown_until: Time,
 }
 
 #[derive(Clone, Debug)]
-struct Sample {
+struct LagSample {
     at: Time,
     /// The end of the leader's log.
     last: Index,
@@ -78,12 +78,12 @@ struct Sample {
 
 /// The latest transfer that the watch has requested.
 #[derive(Clone, Copy, Debug)]
-enum Attempt {
-    Begun { to: NodeId, at: Time },
+enum TransferAttempt {
+    Started { to: NodeId, at: Time },
     Failed { to: NodeId, retry_at: Time },
 }
 
-impl StallWatch {
+impl DiskStallDetector {
     /// A watch without samples.
     pub(crate) fn new(timing: FailoverTiming) -> Self {
         Self {
@@ -91,16 +91,16 @@ impl StallWatch {
             term: Term(0),
             samples: VecDeque::new(),
             sampled_at: Time::ZERO,
-            answered_at: BTreeMap::new(),
+            heartbeat_ack_at: BTreeMap::new(),
             attempt: None,
-            cautious_until: Time::ZERO,
+            cooldown_until: Time::ZERO,
         }
     }
 
     /// Observes a received message.
-    pub(crate) fn received(&mut self, now: Time, message: &Message) {
+    pub(crate) fn observe_received(&mut self, now: Time, message: &Message) {
         if matches!(message.body, Body::HeartbeatAnswer { .. })
-            && let Some(at) = self.answered_at.get_mut(&message.from)
+            && let Some(at) = self.heartbeat_ack_at.get_mut(&message.from)
         {
             *at = Some(now);
         }
@@ -112,21 +112,21 @@ impl StallWatch {
         if status.role != Role::Leader {
             return None;
         }
-        self.settle_attempt(now, status);
+        self.update_attempt(now, status);
         self.record(now, status);
         let failed = match self.attempt {
-            Some(Attempt::Failed { retry_at, .. }) if now < retry_at => return None,
-            Some(Attempt::Failed { to, .. }) => Some(to),
+            Some(TransferAttempt::Failed { retry_at, .. }) if now < retry_at => return None,
+            Some(TransferAttempt::Failed { to, .. }) => Some(to),
             _ => None,
         };
         let lag = self.lag(now, status.persisted);
-        if status.transferee.is_some() || lag < self.lag_min(now) {
+        if status.transferee.is_some() || lag < self.lag_threshold(now) {
             return None;
         }
         let healthy: Vec<(&PeerStatus, Duration)> = status
             .peers
             .iter()
-            .filter(|peer| self.is_in_contact(now, peer))
+            .filter(|peer| self.is_responsive(now, peer))
             .map(|peer| (peer, self.worst_lag(now, peer)))
             .filter(|(_, worst)| worst.saturating_mul(LAG_RATIO_MIN) <= lag)
             .collect();
@@ -139,32 +139,32 @@ impl StallWatch {
             .into_iter()
             .filter(|(peer, _)| conf.voters.contains(&peer.id))
             .min_by_key(|(peer, worst)| (Some(peer.id) == failed, *worst, Reverse(peer.matched)))?;
-        self.attempt = Some(Attempt::Begun { to: successor.id, at: now });
+        self.attempt = Some(TransferAttempt::Started { to: successor.id, at: now });
         Some((successor.id, lag))
     }
 
     /// Whether the peer receives entries and answers heartbeats.
-    fn is_in_contact(&self, now: Time, peer: &PeerStatus) -> bool {
+    fn is_responsive(&self, now: Time, peer: &PeerStatus) -> bool {
         let silence_max = self.timing.heartbeat.saturating_mul(SILENT_HEARTBEATS_MAX);
         peer.state == PeerState::Replicate
-            && self.last_answer(peer.id).is_some_and(|at| now.since(at) <= silence_max)
+            && self.last_heartbeat_ack(peer.id).is_some_and(|at| now.since(at) <= silence_max)
     }
 
-    fn last_answer(&self, peer: NodeId) -> Option<Time> {
-        self.answered_at.get(&peer).copied().flatten()
+    fn last_heartbeat_ack(&self, peer: NodeId) -> Option<Time> {
+        self.heartbeat_ack_at.get(&peer).copied().flatten()
     }
 
     /// Finds out how the latest transfer has ended. It was a hand-over if its term is over.
-    fn settle_attempt(&mut self, now: Time, status: &Status) {
+    fn update_attempt(&mut self, now: Time, status: &Status) {
         if status.term != self.term {
-            if let Some(Attempt::Begun { at, .. }) = self.attempt.take() {
-                self.cautious_until = at + self.timeouts(CAUTION_TIMEOUTS);
+            if let Some(TransferAttempt::Started { at, .. }) = self.attempt.take() {
+                self.cooldown_until = at + self.timeouts(COOLDOWN_TIMEOUTS);
             }
-        } else if let Some(Attempt::Begun { to, .. }) = self.attempt
+        } else if let Some(TransferAttempt::Started { to, .. }) = self.attempt
             && status.transferee.is_none()
         {
             let retry_at = now + self.timeouts(RETRY_TIMEOUTS);
-            self.attempt = Some(Attempt::Failed { to, retry_at });
+            self.attempt = Some(TransferAttempt::Failed { to, retry_at });
         }
     }
 
@@ -177,10 +177,10 @@ impl StallWatch {
         }
         self.term = status.term;
         self.sampled_at = now;
-        self.answered_at =
-            status.peers.iter().map(|peer| (peer.id, self.last_answer(peer.id))).collect();
-        let distance_min = election_timeout / SAMPLES_PER_TIMEOUT;
-        if self.samples.back().is_some_and(|newest| now.since(newest.at) < distance_min) {
+        self.heartbeat_ack_at =
+            status.peers.iter().map(|peer| (peer.id, self.last_heartbeat_ack(peer.id))).collect();
+        let interval_min = election_timeout / SAMPLES_PER_TIMEOUT;
+        if self.samples.back().is_some_and(|newest| now.since(newest.at) < interval_min) {
             return;
         }
         let lags = status.peers.iter().map(|peer| (peer.id, self.lag(now, peer.matched)));
@@ -188,7 +188,7 @@ impl StallWatch {
         if self.samples.len() == SAMPLES_MAX {
             self.samples.pop_front();
         }
-        self.samples.push_back(Sample { at: now, last: status.last.index, lags });
+        self.samples.push_back(LagSample { at: now, last: status.last.index, lags });
     }
 
     /// The lag of a member whose log is durable up to `durable`.
@@ -205,9 +205,9 @@ impl StallWatch {
     }
 
     /// The leader's lag from which it hands over.
-    fn lag_min(&self, now: Time) -> Duration {
-        if now < self.cautious_until {
-            self.timeouts(CAUTIOUS_LAG_TIMEOUTS)
+    fn lag_threshold(&self, now: Time) -> Duration {
+        if now < self.cooldown_until {
+            self.timeouts(COOLDOWN_LAG_TIMEOUTS)
         } else {
             self.timing.election_timeout / 2
         }

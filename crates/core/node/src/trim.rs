@@ -20,14 +20,14 @@ const POINTS_MAX: usize = 256;
 
 /// The most bytes that a member without peers keeps. A new peer needs the whole log or a snapshot,
 /// so these entries only serve a copy of the running member whose engine is older than its log.
-const ALONE_BYTES_MAX: u64 = 2 << 20;
+const SINGLE_MEMBER_BYTES_MAX: u64 = 2 << 20;
 
 /// The policy may keep so many bytes even if disk space is low. Otherwise a peer that is a moment
 /// behind would need a snapshot, for which its disk may have no room.
 const LOW_SPACE_BYTES_MAX: u64 = 64 << 20;
 
 /// More than the default policy leaves on the disk.
-const INHERITED_BYTES_MIN: u64 = 2 * LOW_SPACE_BYTES_MAX;
+const INITIAL_BYTES_MIN: u64 = 2 * LOW_SPACE_BYTES_MAX;
 
 /// The most entries kept for a peer that lags. The log's index takes 48 MiB of memory for them.
 const CATCH_UP_ENTRIES_MAX: u64 = 4 << 20;
@@ -51,84 +51,89 @@ pub struct TrimPolicy {
 
 /// Decides when and up to where the log is trimmed.
 #[derive(Debug)]
-pub(crate) struct Trim {
+pub(crate) struct LogTrimmer {
     policy: TrimPolicy,
     /// The points at which a trim may end, in ascending order.
-    points: VecDeque<Point>,
+    points: VecDeque<TrimPoint>,
     /// The applied position.
-    head: Point,
+    applied: TrimPoint,
     /// The engine's durable index.
     durable: Index,
     /// The point of the last trim, or the log's beginning.
-    trimmed: Point,
+    trimmed: TrimPoint,
     /// The point of an unfinished trim.
-    running: Option<Point>,
+    in_progress: Option<TrimPoint>,
     /// The free space at the last check of the disk, less the node's margin.
     pub(crate) free_bytes: u64,
     /// The last [`Event::CatchUpLimit`](crate::Event::CatchUpLimit), and the head's bytes then.
     catch_up_limit: Option<(u64, u64)>,
-    /// See [`inherit`](Self::inherit).
-    inherited_bytes: u64,
+    /// See [`set_initial_size`](Self::set_initial_size).
+    initial_bytes: u64,
     /// Where the log began when this member was last elected.
     trimmed_at_election: Index,
 }
 
 /// A position at which a trim may end.
 #[derive(Clone, Debug)]
-struct Point {
+struct TrimPoint {
     position: Position,
     conf_state: Arc<ConfState>,
     /// The bytes of all entries that were applied from the start up to here.
     bytes: u64,
 }
 
-impl Trim {
+impl LogTrimmer {
     /// `applied` is the last applied position at the start, and `log` is the position before the
     /// log's first entry.
     pub(crate) fn new(policy: TrimPolicy, applied: Marker, log: Position) -> Self {
         let conf_state = Arc::new(applied.conf_state);
-        let head = Point { position: applied.position, conf_state, bytes: 0 };
-        let trimmed = Point { position: log, ..head.clone() };
+        let head = TrimPoint { position: applied.position, conf_state, bytes: 0 };
+        let trimmed = TrimPoint { position: log, ..head.clone() };
         let points = VecDeque::from([head.clone()]);
         Self {
             policy,
             points,
-            head,
+            applied: head,
             durable: Index(0),
             trimmed,
-            running: None,
+            in_progress: None,
             free_bytes: u64::MAX,
             catch_up_limit: None,
-            inherited_bytes: 0,
+            initial_bytes: 0,
             trimmed_at_election: log.index,
         }
     }
 
     /// Records the size of the log at the start. Only a log that was kept for a peer is counted,
     /// because the size includes files that are allocated but unused.
-    pub(crate) fn inherit(&mut self, bytes: u64) {
-        if bytes > INHERITED_BYTES_MIN {
-            (self.inherited_bytes, self.head.bytes) = (bytes, bytes);
-            self.points = VecDeque::from([self.head.clone()]);
+    pub(crate) fn set_initial_size(&mut self, bytes: u64) {
+        if bytes > INITIAL_BYTES_MIN {
+            (self.initial_bytes, self.applied.bytes) = (bytes, bytes);
+            self.points = VecDeque::from([self.applied.clone()]);
         }
     }
 
     /// Records that entries with this many bytes were applied, up to the position.
-    pub(crate) fn applied(&mut self, position: Position, bytes: u64, conf_state: &ConfState) {
+    pub(crate) fn record_applied(
+        &mut self,
+        position: Position,
+        bytes: u64,
+        conf_state: &ConfState,
+    ) {
         assert!(
-            position.index > self.head.position.index,
+            position.index > self.applied.position.index,
             "entry {} was applied twice",
             position.index
         );
-        if *self.head.conf_state != *conf_state {
-            self.head.conf_state = Arc::new(conf_state.clone());
+        if *self.applied.conf_state != *conf_state {
+            self.applied.conf_state = Arc::new(conf_state.clone());
         }
-        self.head.position = position;
-        self.head.bytes += bytes;
+        self.applied.position = position;
+        self.applied.bytes += bytes;
         // There are four points in a step, so a trim is late by at most a quarter of a step.
         let last = self.points.back().unwrap_or(&self.trimmed);
-        if self.head.is_beyond(last, self.policy.step_entries / 4, self.policy.step_bytes / 4) {
-            self.points.push_back(self.head.clone());
+        if self.applied.is_beyond(last, self.policy.step_entries / 4, self.policy.step_bytes / 4) {
+            self.points.push_back(self.applied.clone());
         }
         if self.points.len() > POINTS_MAX {
             let mut place = 0_usize;
@@ -146,24 +151,25 @@ impl Trim {
 
     /// Whether a trim is due, if no peer needs the entries.
     pub(crate) fn is_due(&self) -> bool {
-        self.next(self.durable).is_some()
+        self.next_point(self.durable).is_some()
     }
 
     /// The lowest index after which the log may be kept for a peer. Those entries take at most half
     /// as much space as is still free, so that one slow peer does not stop the cluster's writes.
     pub(crate) fn oldest_affordable(&self) -> Index {
-        let fits = |point: &&Point| self.head.bytes - point.bytes <= self.free_bytes / 2;
+        let fits = |point: &&TrimPoint| self.applied.bytes - point.bytes <= self.free_bytes / 2;
         let oldest = iter::once(&self.trimmed).chain(&self.points).find(fits);
-        oldest.unwrap_or(&self.head).position.index
+        oldest.unwrap_or(&self.applied).position.index
     }
 
     pub(crate) fn set_catch_up_limit(&mut self, bytes: u64) {
-        self.catch_up_limit = (bytes > 0).then_some((bytes, self.head.bytes));
+        self.catch_up_limit = (bytes > 0).then_some((bytes, self.applied.bytes));
     }
 
     /// Records that this member has become the leader.
-    pub(crate) fn elected(&mut self) {
-        self.trimmed_at_election = self.running.as_ref().unwrap_or(&self.trimmed).position.index;
+    pub(crate) fn record_election(&mut self) {
+        self.trimmed_at_election =
+            self.in_progress.as_ref().unwrap_or(&self.trimmed).position.index;
     }
 
     /// The index after which a leader keeps the log for the peers that can catch up from it.
@@ -171,10 +177,10 @@ impl Trim {
         // The entries since the last report may have enlarged the store by their own size.
         let (limit, reported_at) = self.catch_up_limit?;
         let bytes_max =
-            limit.saturating_add(self.head.bytes - reported_at).min(self.free_bytes / 2);
-        let fits = |point: &&Point| {
-            let entries = self.head.position.index.0 - point.position.index.0;
-            let bytes = self.head.bytes - point.bytes + entries * ENTRY_OVERHEAD_BYTES;
+            limit.saturating_add(self.applied.bytes - reported_at).min(self.free_bytes / 2);
+        let fits = |point: &&TrimPoint| {
+            let entries = self.applied.position.index.0 - point.position.index.0;
+            let bytes = self.applied.bytes - point.bytes + entries * ENTRY_OVERHEAD_BYTES;
             entries <= CATCH_UP_ENTRIES_MAX && bytes <= bytes_max
         };
         let oldest = iter::once(&self.trimmed).chain(&self.points).find(fits)?.position.index;
@@ -188,9 +194,9 @@ impl Trim {
     }
 
     /// The marker for a trim, if one is due. It is not above `limit`.
-    pub(crate) fn due(&mut self, limit: Option<Index>) -> Option<Marker> {
+    pub(crate) fn start_trim(&mut self, limit: Option<Index>) -> Option<Marker> {
         let limit = limit.map_or(self.durable, |limit| self.durable.min(limit));
-        let point = self.next(limit)?;
+        let point = self.next_point(limit)?;
         assert!(point.position.index <= self.durable, "a trim beyond the engine's durable index");
         debug_assert!(
             point.position.index > self.trimmed.position.index,
@@ -199,30 +205,32 @@ impl Trim {
             self.trimmed.position
         );
         let marker = point.marker();
-        self.running = Some(point.clone());
+        self.in_progress = Some(point.clone());
         Some(marker)
     }
 
     /// The last point that is not above the limit, if a trim to it removes enough.
-    fn next(&self, limit: Index) -> Option<&Point> {
-        if self.running.is_some() {
+    fn next_point(&self, limit: Index) -> Option<&TrimPoint> {
+        if self.in_progress.is_some() {
             return None;
         }
         let (policy, kept_bytes) = (self.policy, self.kept_bytes_max());
         let point = self.points.iter().rev().find(|point| {
             // The inherited log has no points, so a disk that needs its space gets all of it.
-            let is_given_up = point.bytes == self.inherited_bytes && point.bytes > self.free_bytes;
+            let must_reclaim = point.bytes == self.initial_bytes && point.bytes > self.free_bytes;
             point.position.index <= limit
-                && (is_given_up || self.head.is_beyond(point, policy.kept_entries_max, kept_bytes))
+                && (must_reclaim
+                    || self.applied.is_beyond(point, policy.kept_entries_max, kept_bytes))
         })?;
-        let worth_it = point.is_beyond(&self.trimmed, policy.step_entries, policy.step_bytes);
-        worth_it.then_some(point)
+        let is_large_enough =
+            point.is_beyond(&self.trimmed, policy.step_entries, policy.step_bytes);
+        is_large_enough.then_some(point)
     }
 
     fn kept_bytes_max(&self) -> u64 {
-        let members = &self.head.conf_state;
+        let members = &self.applied.conf_state;
         if members.voters.len() == 1 && members.learners.is_empty() && !members.is_joint() {
-            self.policy.kept_bytes_max.min(ALONE_BYTES_MAX)
+            self.policy.kept_bytes_max.min(SINGLE_MEMBER_BYTES_MAX)
         } else {
             self.policy.kept_bytes_max.min(LOW_SPACE_BYTES_MAX.max(self.free_bytes / 2))
         }
@@ -230,7 +238,7 @@ impl Trim {
 
     /// Records that the trim is finished.
     pub(crate) fn trimmed(&mut self, marker: &Marker) {
-        let Some(point) = self.running.take() else {
+        let Some(point) = self.in_progress.take() else {
             panic!("the log was trimmed to {} without a request", marker.position.index);
         };
         assert_eq!(
@@ -250,7 +258,7 @@ impl Trim {
     }
 }
 
-impl Point {
+impl TrimPoint {
     /// Whether this point is at least this many entries or this many bytes after the other one.
     fn is_beyond(&self, other: &Self, entries: u64, bytes: u64) -> bool {
         let gained = self.position.index.0.saturating_sub(other.position.index.0);
@@ -273,7 +281,7 @@ mod tests {
     use super::*;
 
     /// A log with 100 entries of 1 MiB.
-    fn filled(voters: Vec<NodeId>, learners: Vec<NodeId>) -> Trim {
+    fn filled_log(voters: Vec<NodeId>, learners: Vec<NodeId>) -> LogTrimmer {
         let policy = TrimPolicy {
             kept_entries_max: 5000,
             kept_bytes_max: 64 << 20,
@@ -281,16 +289,16 @@ mod tests {
             step_bytes: 1 << 20,
         };
         let members = ConfState { voters, learners, ..ConfState::default() };
-        let mut trim = Trim::new(policy, Marker::default(), Position::default());
+        let mut trim = LogTrimmer::new(policy, Marker::default(), Position::default());
         for index in 1..=100 {
-            trim.applied(Position { term: Term(1), index: Index(index) }, 1 << 20, &members);
+            trim.record_applied(Position { term: Term(1), index: Index(index) }, 1 << 20, &members);
         }
         trim.durable(Index(100));
         trim
     }
 
     fn trimmed_to(voters: Vec<NodeId>, learners: Vec<NodeId>) -> Option<Index> {
-        filled(voters, learners).due(None).map(|marker| marker.position.index)
+        filled_log(voters, learners).start_trim(None).map(|marker| marker.position.index)
     }
 
     fn peer(matched: u64) -> PeerStatus {
@@ -300,7 +308,7 @@ mod tests {
 
     #[test]
     fn the_log_is_kept_for_the_slowest_peer_within_the_limit_and_the_free_space() {
-        let mut trim = filled(vec![NodeId(1), NodeId(2)], vec![]);
+        let mut trim = filled_log(vec![NodeId(1), NodeId(2)], vec![]);
         let mut needed = |limit_mib: u64, free_mib: u64| {
             trim.set_catch_up_limit(limit_mib << 20);
             trim.free_bytes = free_mib << 20;
@@ -311,35 +319,35 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_peer_holds_the_log_once_in_a_term() {
-        let mut trim = filled(vec![NodeId(1), NodeId(2)], vec![]);
+    fn the_log_is_retained_for_a_silent_peer_only_once_per_term() {
+        let mut trim = filled_log(vec![NodeId(1), NodeId(2)], vec![]);
         trim.set_catch_up_limit(u64::MAX);
         assert_eq!(trim.needed_by(&[peer(0)]), Some(Index(0)));
-        let marker = trim.due(None).expect("the log exceeds the policy");
+        let marker = trim.start_trim(None).expect("the log exceeds the policy");
         trim.trimmed(&marker);
         assert_eq!(trim.needed_by(&[peer(0)]), None);
-        trim.elected();
+        trim.record_election();
         assert_eq!(trim.needed_by(&[peer(0)]), Some(Index(36)));
     }
 
     #[test]
-    fn a_long_log_from_before_the_start_is_given_up_without_further_writes() {
-        let before = filled(vec![NodeId(1), NodeId(2)], vec![]);
-        let mut trim = Trim::new(before.policy, before.head.marker(), Position::default());
-        trim.inherit(1 << 30);
+    fn a_large_log_from_before_startup_is_trimmed_without_further_writes() {
+        let before = filled_log(vec![NodeId(1), NodeId(2)], vec![]);
+        let mut trim = LogTrimmer::new(before.policy, before.applied.marker(), Position::default());
+        trim.set_initial_size(1 << 30);
         trim.durable(Index(100));
         assert!(!trim.is_due());
         trim.free_bytes = 1 << 29;
-        assert_eq!(trim.due(None), Some(before.head.marker()));
+        assert_eq!(trim.start_trim(None), Some(before.applied.marker()));
     }
 
     #[test]
-    fn a_policy_without_a_byte_limit_yields_to_a_full_disk() {
-        let mut trim = filled(vec![NodeId(1), NodeId(2)], vec![]);
+    fn a_full_disk_overrides_a_policy_without_a_byte_limit() {
+        let mut trim = filled_log(vec![NodeId(1), NodeId(2)], vec![]);
         trim.policy.kept_bytes_max = u64::MAX;
         assert!(!trim.is_due());
         trim.free_bytes = 0;
-        assert_eq!(trim.due(None).map(|marker| marker.position.index), Some(Index(36)));
+        assert_eq!(trim.start_trim(None).map(|marker| marker.position.index), Some(Index(36)));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use units::{Entry, NodeId, Position, Term, Time};
 
 use crate::environment::Environment;
 use crate::order;
-use crate::queue::{Owner, Queue, take_selected};
+use crate::queue::{Owner, OwnerQueue, take_selected};
 
 /// The orderer's thread applies at most this many bytes of commands itself. That takes a fraction
 /// of a millisecond.
@@ -22,7 +22,7 @@ const GROUP_BYTES_MAX: usize = 512 << 10;
 
 /// During a long entry, an urgent request is compared with at most so many waiting entries. That
 /// takes a fraction of a millisecond.
-const OBSTACLES_MAX: usize = 256;
+const CONFLICT_CHECKS_MAX: usize = 256;
 
 /// Gives committed entries, snapshots and requests to the state machine.
 pub struct Applier<M> {
@@ -34,11 +34,11 @@ pub struct Applier<M> {
 
 /// Work for a state machine whose [requests](StateMachine::Request) have the type `R`.
 #[derive(Debug)]
-pub enum Work<R> {
+pub enum StateWork<R> {
     /// Apply committed entries.
     Entries(Vec<Entry>),
     /// This member is not the leader.
-    Follow,
+    StopLeading,
     /// Replace the state with a received snapshot.
     Install {
         /// The snapshot.
@@ -47,7 +47,7 @@ pub enum Work<R> {
         marker: Marker,
     },
     /// This member leads the term, and has applied all entries of earlier terms.
-    Lead {
+    StartLeading {
         /// The term.
         term: Term,
     },
@@ -60,9 +60,9 @@ pub enum Work<R> {
     },
 }
 
-impl<R> Work<R> {
+impl<R> StateWork<R> {
     /// Whether all this work is short enough for the orderer's thread.
-    pub(crate) fn is_short(all: &[Self]) -> bool {
+    pub(crate) fn can_run_inline(all: &[Self]) -> bool {
         let bytes = all.iter().map(|work| match work {
             Self::Entries(entries) => Some(entries.iter().map(|one| one.data.len()).sum::<usize>()),
             Self::TakeSnapshot { .. } => Some(0),
@@ -94,21 +94,21 @@ impl<M: StateMachine> Applier<M> {
     pub(crate) fn run<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
-        work: impl IntoIterator<Item = Work<M::Request>>,
-    ) -> Result<Vec<order::Work>, E::StopReason> {
+        work: impl IntoIterator<Item = StateWork<M::Request>>,
+    ) -> Result<Vec<order::OrderWork>, E::StopReason> {
         let mut reports = Vec::new();
         let mut work: VecDeque<_> = work.into_iter().collect();
         while let Some(one) = work.pop_front() {
-            reports.extend(self.new_floor());
-            reports.extend(self.take(environment, one, &mut work)?);
+            reports.extend(self.floor_report());
+            reports.extend(self.process(environment, one, &mut work)?);
         }
-        reports.extend(self.new_floor());
+        reports.extend(self.floor_report());
         self.machine.end_batch(environment.machine_context()).map_err(E::machine_failed)?;
         Ok(reports)
     }
 
     /// Handles timers and does one step of the background work.
-    pub(crate) fn rest<E: Environment<Machine = M>>(
+    pub(crate) fn run_background_step<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
     ) -> Result<(), E::StopReason> {
@@ -117,37 +117,37 @@ impl<M: StateMachine> Applier<M> {
 
     /// The report of the machine's floor, if that has changed. It must directly follow the report
     /// of the applied entries, because any other report can make the node send entries.
-    fn new_floor(&mut self) -> Option<order::Work> {
+    fn floor_report(&mut self) -> Option<order::OrderWork> {
         let position = self.machine.floor().filter(|floor| self.floor != Some(*floor))?;
         self.floor = Some(position);
-        Some(order::Work::Event(Event::Floor { position }))
+        Some(order::OrderWork::Event(Event::ReplicationFloor { position }))
     }
 
-    fn take<E: Environment<Machine = M>>(
+    fn process<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
-        work: Work<M::Request>,
-        later: &mut VecDeque<Work<M::Request>>,
-    ) -> Result<Option<order::Work>, E::StopReason> {
+        work: StateWork<M::Request>,
+        pending: &mut VecDeque<StateWork<M::Request>>,
+    ) -> Result<Option<order::OrderWork>, E::StopReason> {
         let context = environment.machine_context();
         let done = match work {
-            Work::Entries(mut entries) => {
-                while let Some(Work::Entries(more)) = later.front_mut() {
+            StateWork::Entries(mut entries) => {
+                while let Some(StateWork::Entries(more)) = pending.front_mut() {
                     entries.append(more);
-                    later.pop_front();
+                    pending.pop_front();
                 }
-                return self.apply(environment, &entries, later);
+                return self.apply(environment, &entries, pending);
             }
-            Work::Follow => self.machine.set_leading(context, None),
-            Work::Install { spool, marker } => {
+            StateWork::StopLeading => self.machine.set_leading(context, None),
+            StateWork::Install { spool, marker } => {
                 return self.install(environment, spool, marker).map(Some);
             }
-            Work::Lead { term } => self.machine.set_leading(context, Some(term)),
-            Work::Request(request) => self.machine.handle(context, request),
-            Work::TakeSnapshot { to } => {
+            StateWork::StartLeading { term } => self.machine.set_leading(context, Some(term)),
+            StateWork::Request(request) => self.machine.handle(context, request),
+            StateWork::TakeSnapshot { to } => {
                 let marker = self.machine.marker();
                 let records = self.machine.snapshot_for(context, to);
-                return Ok(Some(order::Work::SnapshotTaken { to, marker, records }));
+                return Ok(Some(order::OrderWork::SnapshotTaken { to, marker, records }));
             }
         };
         done.map(|()| None).map_err(E::machine_failed)
@@ -159,16 +159,18 @@ impl<M: StateMachine> Applier<M> {
         &mut self,
         environment: &E,
         mut entries: &[Entry],
-        later: &mut VecDeque<Work<M::Request>>,
-    ) -> Result<Option<order::Work>, E::StopReason> {
+        pending: &mut VecDeque<StateWork<M::Request>>,
+    ) -> Result<Option<order::OrderWork>, E::StopReason> {
         let Some(index) = entries.last().map(|last| last.index) else { return Ok(None) };
         let (context, mut changes) = (environment.machine_context(), Verdicts::new());
-        let is_one_group = later.is_empty() && first_group(entries).len() == entries.len();
+        let is_one_group = pending.is_empty() && first_group(entries).len() == entries.len();
         while let Some(first) = entries.first() {
             // A small group is of no use to a request that cannot overtake the next one.
-            let is_cut = !is_one_group && self.handle_urgent(environment, entries, later)?;
-            let offered = if is_cut { first_group(entries) } else { entries };
-            let urgent = &mut || Self::take_urgent(environment, entries, later, OBSTACLES_MAX).0;
+            let should_split =
+                !is_one_group && self.handle_urgent(environment, entries, pending)?;
+            let offered = if should_split { first_group(entries) } else { entries };
+            let urgent =
+                &mut || Self::take_urgent(environment, entries, pending, CONFLICT_CHECKS_MAX).0;
             let group = self.machine.apply_with_urgent(context, offered, &mut changes, urgent);
             let group = group.map_err(E::machine_failed)?;
             self.machine.publish(context, group).map_err(E::machine_failed)?;
@@ -177,62 +179,64 @@ impl<M: StateMachine> Applier<M> {
             entries = &entries[entries.partition_point(|entry| entry.index <= applied)..];
         }
         assert_eq!(self.machine.applied(), index, "the state machine applies everything");
-        Ok(Some(order::Work::Event(Event::Applied { index, changes })))
+        Ok(Some(order::OrderWork::Event(Event::Applied { index, changes })))
     }
 
-    /// Handles the urgent requests that can overtake all work before them: `entries`, then `later`,
+    /// Handles the urgent requests that can overtake all work before them: `entries`, then `pending`,
     /// then the queue. Returns whether the next urgent request could do that, too.
     fn handle_urgent<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
         entries: &[Entry],
-        later: &mut VecDeque<Work<M::Request>>,
+        pending: &mut VecDeque<StateWork<M::Request>>,
     ) -> Result<bool, E::StopReason> {
-        let (urgent, is_clear) = Self::take_urgent(environment, entries, later, 0);
+        let (urgent, is_unblocked) = Self::take_urgent(environment, entries, pending, 0);
         for request in urgent {
             let handled = self.machine.handle(environment.machine_context(), request);
             handled.map_err(E::machine_failed)?;
         }
-        Ok(is_clear)
+        Ok(is_unblocked)
     }
 
-    /// Removes those requests. Each is compared with up to `obstacles_max` entries that not every
+    /// Removes those requests. Each is compared with up to `conflicts_max` entries that not every
     /// urgent request can overtake.
     fn take_urgent<E: Environment<Machine = M>>(
         environment: &E,
         entries: &[Entry],
-        later: &mut VecDeque<Work<M::Request>>,
-        obstacles_max: usize,
+        pending: &mut VecDeque<StateWork<M::Request>>,
+        conflicts_max: usize,
     ) -> (Vec<M::Request>, bool) {
-        let add = |obstacles: &mut Vec<Entry>, entries: &[Entry]| {
-            let mut found = entries.iter().filter(|entry| !M::can_be_overtaken(entry));
-            obstacles.extend(found.by_ref().take(obstacles_max - obstacles.len()).cloned());
-            found.next().is_none()
+        let add = |conflicts: &mut Vec<Entry>, entries: &[Entry]| {
+            let mut blocking = entries.iter().filter(|entry| !M::can_be_overtaken(entry));
+            conflicts.extend(blocking.by_ref().take(conflicts_max - conflicts.len()).cloned());
+            blocking.next().is_none()
         };
-        let mut obstacles = Vec::new();
-        let mut is_clear = add(&mut obstacles, entries);
-        if !is_clear {
+        let mut conflicts = Vec::new();
+        let mut is_unblocked = add(&mut conflicts, entries);
+        if !is_unblocked {
             return (Vec::new(), false);
         }
-        let mut overtakes = |work: &Work<M::Request>| {
+        let mut overtakes = |work: &StateWork<M::Request>| {
             match work {
-                Work::Request(request) => {
+                StateWork::Request(request) => {
                     let passes = |entry: &Entry| M::can_overtake(request, entry);
-                    return is_clear && M::is_urgent(request) && obstacles.iter().all(passes);
+                    return is_unblocked && M::is_urgent(request) && conflicts.iter().all(passes);
                 }
-                Work::Entries(entries) => is_clear &= add(&mut obstacles, entries),
-                Work::Follow | Work::Install { .. } | Work::Lead { .. } => is_clear = false,
-                Work::TakeSnapshot { .. } => {}
+                StateWork::Entries(entries) => is_unblocked &= add(&mut conflicts, entries),
+                StateWork::StopLeading
+                | StateWork::Install { .. }
+                | StateWork::StartLeading { .. } => is_unblocked = false,
+                StateWork::TakeSnapshot { .. } => {}
             }
             false
         };
-        let mut urgent = take_selected(later, &mut overtakes);
+        let mut urgent = take_selected(pending, &mut overtakes);
         urgent.extend(environment.applier().take_selected(&mut overtakes));
         let requests = urgent.into_iter().map(|work| match work {
-            Work::Request(request) => request,
+            StateWork::Request(request) => request,
             _ => unreachable!("only requests overtake"),
         });
-        (requests.collect(), is_clear)
+        (requests.collect(), is_unblocked)
     }
 
     /// Durably replaces the state with a snapshot and continues from there.
@@ -240,22 +244,22 @@ impl<M: StateMachine> Applier<M> {
         &mut self,
         environment: &E,
         spool: SpoolTicket,
-        wanted: Marker,
-    ) -> Result<order::Work, E::StopReason> {
+        expected: Marker,
+    ) -> Result<order::OrderWork, E::StopReason> {
         let context = environment.machine_context();
-        let mut records = environment.open_snapshot(spool, &wanted)?;
+        let mut records = environment.open_snapshot(spool, &expected)?;
         let group = self.machine.install(context, &mut *records).map_err(E::machine_failed)?;
-        if self.machine.marker() != wanted {
+        if self.machine.marker() != expected {
             let what = "its last entry or its members differ from the leader's marker".into();
             return Err(backend::Fault::Corrupt { file: "a received snapshot".into(), what }.into());
         }
         self.machine.publish(context, group).map_err(E::machine_failed)?;
-        Ok(order::Work::Installed { marker: wanted })
+        Ok(order::OrderWork::SnapshotInEngine { marker: expected })
     }
 }
 
 impl<M: StateMachine> Owner for Applier<M> {
-    type Work = Work<M::Request>;
+    type Work = StateWork<M::Request>;
 
     fn deadline(&self) -> Option<Time> {
         self.machine.deadline()

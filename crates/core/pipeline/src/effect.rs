@@ -12,11 +12,11 @@ use units::{Index, NodeId, Term, Time};
 /// them.
 pub enum Effect<'a> {
     /// Send this answer to the request with the ticket, if the request is still waiting.
-    Answer {
+    Respond {
         /// The request.
         ticket: Ticket,
         /// Its answer.
-        answer: Answer,
+        response: NodeResponse,
     },
     /// Delete a received snapshot.
     DiscardSnapshot {
@@ -112,11 +112,11 @@ pub enum Effect<'a> {
 
 /// The node's answer to a request.
 #[derive(Debug)]
-pub enum Answer {
+pub enum NodeResponse {
     /// A linearizable read can use the published state.
     Readable,
     /// The node has rejected the request.
-    Rejected(node::Refusal),
+    Rejected(node::NodeRejection),
     /// The node's state.
     Status(Box<node::Status>),
 }

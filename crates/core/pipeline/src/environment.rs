@@ -5,10 +5,10 @@ use node::{Marker, SpoolTicket, Ticket};
 use units::{Entry, Time};
 
 use crate::apply::Applier;
-use crate::effect::{Answer, Effect};
+use crate::effect::{Effect, NodeResponse};
 use crate::log::LogWriter;
 use crate::order::Orderer;
-use crate::queue::{Owner, Queue};
+use crate::queue::{Owner, OwnerQueue};
 
 /// The environment of one member: its queues, its clock, and the implementation of each [`Effect`].
 pub trait Environment {
@@ -17,7 +17,7 @@ pub trait Environment {
     /// The state machine.
     type Machine: StateMachine;
     /// The queue through which an owner receives work.
-    type Queue<O: Owner>: Queue<O>;
+    type Queue<O: Owner>: OwnerQueue<O>;
 
     /// The queue of the node's owner.
     fn orderer(&self) -> &Self::Queue<Orderer<Self::Machine>>;
@@ -46,14 +46,14 @@ pub trait Environment {
     fn requests_in_flight(&self) -> usize;
 
     /// Whether a client of this member waits for new entries: for an answer, or as a watcher.
-    fn awaits_entries(&self) -> bool {
+    fn has_waiting_clients(&self) -> bool {
         self.requests_in_flight() > 0
     }
 
     /// Whether the state machine applies this entry in microseconds, in any state. In a
     /// cluster with several voters, other entries are never applied inline, because the messages of
     /// peers would wait for them.
-    fn is_brief(&self, _entry: &Entry) -> bool {
+    fn is_quick_to_apply(&self, _entry: &Entry) -> bool {
         true
     }
 
@@ -79,7 +79,7 @@ pub trait Environment {
     /// When the member must stop.
     fn release_reads(&self, tickets: &[Ticket]) -> Result<(), Self::StopReason> {
         for &ticket in tickets {
-            self.perform(Effect::Answer { ticket, answer: Answer::Readable })?;
+            self.perform(Effect::Respond { ticket, response: NodeResponse::Readable })?;
         }
         Ok(())
     }

@@ -39,20 +39,20 @@
 extern crate alloc;
 
 mod apply;
+mod apply_batching;
 mod effect;
 mod environment;
-mod gather;
 mod log;
 mod order;
 mod queue;
 mod run;
 mod start;
 
-pub use apply::{Applier, Work as StateWork};
-pub use effect::{Answer, Effect};
+pub use apply::{Applier, StateWork};
+pub use effect::{Effect, NodeResponse};
 pub use environment::{Environment, Inline};
-pub use log::{LogWriter, Work as LogWork};
-pub use order::{Orderer, Work as OrderWork};
-pub use queue::{Next, Owner, Queue, Rejected, WorkQueue};
+pub use log::{LogWork, LogWriter};
+pub use order::{OrderWork, Orderer};
+pub use queue::{NextAction, Owner, OwnerQueue, RejectedWork, WorkQueue};
 pub use run::{report_journal, report_written, run_applier, run_log_writer, run_orderer, submit};
-pub use start::{bootstrap, fit_log, foreign_history, reconcile};
+pub use start::{bootstrap, find_history_conflict, reconcile, reset_log_to_copy};

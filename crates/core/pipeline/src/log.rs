@@ -16,12 +16,12 @@ pub struct LogWriter {
     /// The newest write that is not synced yet.
     unsynced: Option<WriteTicket>,
     /// Whether the node waits until `unsynced` is durable.
-    is_awaited: bool,
+    is_sync_requested: bool,
 }
 
 /// Work for the log.
 #[derive(Debug)]
-pub enum Work {
+pub enum LogWork {
     /// As [`node::Effect::Append`].
     Append {
         /// Identifies the write.
@@ -47,7 +47,7 @@ pub enum Work {
     },
 }
 
-impl Work {
+impl LogWork {
     /// Whether the node does not need this soon, so that it can be written together with later
     /// work.
     pub(crate) fn can_wait(&self) -> bool {
@@ -59,7 +59,7 @@ impl LogWriter {
     /// The owner of a log that was just opened.
     #[must_use]
     pub fn new(log: Box<dyn RaftLog>) -> Self {
-        Self { log, unsynced: None, is_awaited: false }
+        Self { log, unsynced: None, is_sync_requested: false }
     }
 
     /// Does the work without a final sync, and returns the events for the node in order. Call
@@ -68,11 +68,11 @@ impl LogWriter {
     /// # Errors
     ///
     /// A disk fault. Drop all events, because nothing is known to be durable. The member must stop.
-    pub fn write(&mut self, work: impl IntoIterator<Item = Work>) -> Result<Vec<Event>, Fault> {
+    pub fn write(&mut self, work: impl IntoIterator<Item = LogWork>) -> Result<Vec<Event>, Fault> {
         let mut events = Vec::new();
         for one in work {
             match one {
-                Work::Append { ticket, entries, hard_state, sync } => {
+                LogWork::Append { ticket, entries, hard_state, sync } => {
                     assert!(Some(ticket) > self.unsynced, "write tickets must ascend");
                     self.log.append(&entries, hard_state)?;
                     if planted!(VoteNotSynced) && entries.is_empty() {
@@ -80,19 +80,19 @@ impl LogWriter {
                         continue;
                     }
                     self.unsynced = Some(ticket);
-                    self.is_awaited |= sync;
+                    self.is_sync_requested |= sync;
                 }
-                Work::Finish => self.finish()?,
-                Work::Install { marker } => {
-                    self.finish()?;
-                    events.extend(self.synced());
+                LogWork::Finish => self.sync_pending()?,
+                LogWork::Install { marker } => {
+                    self.sync_pending()?;
+                    events.extend(self.mark_synced());
                     self.log.install(&marker)?;
                     events.push(Event::SnapshotInstalled { marker });
                 }
                 // A trim also syncs everything that was appended before it.
-                Work::Trim { marker } => {
+                LogWork::Trim { marker } => {
                     self.log.trim(&marker)?;
-                    events.extend(self.synced());
+                    events.extend(self.mark_synced());
                     events.push(Event::Trimmed { marker });
                 }
             }
@@ -103,7 +103,7 @@ impl LogWriter {
     /// Whether the node waits for a sync.
     #[must_use]
     pub fn needs_sync(&self) -> bool {
-        self.is_awaited
+        self.is_sync_requested
     }
 
     /// Syncs the written entries if the node waits for them, and returns the event for the node.
@@ -112,26 +112,26 @@ impl LogWriter {
     ///
     /// A fault of the disk, as for [`write`](Self::write).
     pub fn sync(&mut self) -> Result<Option<Event>, Fault> {
-        if !self.is_awaited {
+        if !self.is_sync_requested {
             return Ok(None);
         }
         assert!(self.unsynced.is_some(), "the node waits for a sync, but no write is unsynced");
         self.log.sync()?;
-        Ok(self.synced())
+        Ok(self.mark_synced())
     }
 
-    fn finish(&mut self) -> Result<(), Fault> {
+    fn sync_pending(&mut self) -> Result<(), Fault> {
         if self.unsynced.is_some() { self.log.sync() } else { Ok(()) }
     }
 
-    fn synced(&mut self) -> Option<Event> {
-        self.is_awaited = false;
+    fn mark_synced(&mut self) -> Option<Event> {
+        self.is_sync_requested = false;
         self.unsynced.take().map(|ticket| Event::Persisted { ticket })
     }
 }
 
 impl Owner for LogWriter {
-    type Work = Work;
+    type Work = LogWork;
 
     fn deadline(&self) -> Option<Time> {
         None

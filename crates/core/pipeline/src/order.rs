@@ -9,10 +9,10 @@ use machine::{Snapshot, StateMachine};
 use node::{Effect as NodeEffect, Event, JournalEvent, Marker, Node, Role, Ticket};
 use units::{EntryKind, Index, NodeId, Time, planted};
 
-use crate::effect::{Answer, Effect};
+use crate::apply_batching::ApplyBatcher;
+use crate::effect::{Effect, NodeResponse};
 use crate::environment::{Environment, Inline};
-use crate::gather::Gathering;
-use crate::queue::{Owner, Queue};
+use crate::queue::{Owner, OwnerQueue};
 use crate::{apply, log};
 
 /// Runs the node and distributes its effects to the log, the state machine and the environment.
@@ -20,26 +20,26 @@ pub struct Orderer<M: StateMachine> {
     /// Boxed, because each thread that takes this owner moves it.
     node: Box<Node>,
     /// Work for the log and the state machine, gathered while the node is polled.
-    log_work: Vec<log::Work>,
-    state_work: Vec<apply::Work<M::Request>>,
+    log_work: Vec<log::LogWork>,
+    state_work: Vec<apply::StateWork<M::Request>>,
     /// Reads that are done, gathered in the same way.
-    readable: Vec<Ticket>,
-    gathering: Gathering,
+    ready_reads: Vec<Ticket>,
+    batcher: ApplyBatcher,
     /// Snapshots that are ready but not sent yet. The node limits their number.
     snapshots: BTreeMap<NodeId, Snapshot>,
     /// While a repair needs the log: the newest index that the engine has reported as durable. The
     /// node does not learn it, and so does not trim the log.
-    held: Option<Index>,
+    withheld_durable: Option<Index>,
 }
 
 /// Work for the node.
-pub enum Work {
+pub enum OrderWork {
     /// An event for the node.
     Event(Event),
     /// Do not trim the log until [`ReleaseLog`](Self::ReleaseLog).
     HoldLog,
     /// The engine holds a snapshot durably. The log must install it next.
-    Installed {
+    SnapshotInEngine {
         /// Where the snapshot ends.
         marker: Marker,
     },
@@ -74,18 +74,18 @@ impl<M: StateMachine> Orderer<M> {
             node: Box::new(node),
             log_work,
             state_work,
-            readable: Vec::new(),
-            gathering: Gathering::new(None),
+            ready_reads: Vec::new(),
+            batcher: ApplyBatcher::new(None),
             snapshots: BTreeMap::new(),
-            held: None,
+            withheld_durable: None,
         }
     }
 
     /// Lets a follower apply entries in larger groups, once they have flowed for this time without
-    /// a client that [waits](Environment::awaits_entries) for them.
+    /// a client that [waits](Environment::has_waiting_clients) for them.
     #[must_use]
-    pub fn gathering_after(self, after: Duration) -> Self {
-        Self { gathering: Gathering::new(Some(after)), ..self }
+    pub fn batch_applies_after(self, after: Duration) -> Self {
+        Self { batcher: ApplyBatcher::new(Some(after)), ..self }
     }
 
     /// The node.
@@ -100,11 +100,11 @@ impl<M: StateMachine> Orderer<M> {
     pub(crate) fn run<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
-        work: impl IntoIterator<Item = Work>,
+        work: impl IntoIterator<Item = OrderWork>,
         inline: Inline,
     ) -> Result<(), E::StopReason> {
         for one in work {
-            self.take(environment, one)?;
+            self.process(environment, one)?;
         }
         // Timers come after messages, so that a heartbeat in the queue prevents an election.
         let now = environment.now();
@@ -112,15 +112,15 @@ impl<M: StateMachine> Orderer<M> {
         environment.perform(Effect::TimersHandled(now))?;
         loop {
             while let Some(effect) = self.node.poll() {
-                self.carry_out(environment, effect)?;
+                self.dispatch(environment, effect)?;
             }
             // The journal stores the next batch while the state machine applies the last one.
             while let Some(effect) = self.node.poll_journal() {
                 environment.perform(Effect::Journal(effect))?;
             }
-            if !self.readable.is_empty() {
-                environment.release_reads(&self.readable)?;
-                self.readable.clear();
+            if !self.ready_reads.is_empty() {
+                environment.release_reads(&self.ready_reads)?;
+                self.ready_reads.clear();
             }
             let has_written = self.write_log(environment, inline)?;
             let has_applied = self.apply(environment, inline)?;
@@ -130,37 +130,42 @@ impl<M: StateMachine> Orderer<M> {
         }
     }
 
-    fn take<E: Environment<Machine = M>>(
+    fn process<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
-        work: Work,
+        work: OrderWork,
     ) -> Result<(), E::StopReason> {
         match work {
-            Work::Event(Event::Durable { index }) if self.held.is_some() => self.held = Some(index),
-            Work::Event(event @ Event::Applied { .. }) if self.held.is_none() => {
+            OrderWork::Event(Event::Durable { index }) if self.withheld_durable.is_some() => {
+                self.withheld_durable = Some(index)
+            }
+            OrderWork::Event(event @ Event::Applied { .. }) if self.withheld_durable.is_none() => {
                 self.handle(environment, event)?;
                 self.node.trim_applied();
             }
-            Work::Event(event) => self.handle(environment, event)?,
-            Work::HoldLog => self.held = Some(Index(0)),
-            Work::Journal(event) => self.node.handle_journal(environment.now(), event),
-            Work::ReleaseLog => {
-                if let Some(index) = self.held.take().filter(|index| *index > Index(0)) {
+            OrderWork::Event(event) => self.handle(environment, event)?,
+            OrderWork::HoldLog => self.withheld_durable = Some(Index(0)),
+            OrderWork::Journal(event) => self.node.handle_journal(environment.now(), event),
+            OrderWork::ReleaseLog => {
+                if let Some(index) = self.withheld_durable.take().filter(|index| *index > Index(0))
+                {
                     self.handle(environment, Event::Durable { index })?;
                 }
             }
-            Work::ReportStatus(id) => {
+            OrderWork::ReportStatus(id) => {
                 let status = &self.node.status().consensus;
                 environment.perform(Effect::StatusReported { id, status })?;
             }
-            Work::Installed { marker } => self.log_work.push(log::Work::Install { marker }),
-            Work::SnapshotTaken { to, marker, records } => {
+            OrderWork::SnapshotInEngine { marker } => {
+                self.log_work.push(log::LogWork::Install { marker })
+            }
+            OrderWork::SnapshotTaken { to, marker, records } => {
                 self.snapshots.insert(to, records);
                 self.handle(environment, Event::SnapshotTaken { to, marker })?;
             }
-            Work::Status { ticket } => {
-                let answer = Answer::Status(Box::new(self.node.status()));
-                environment.perform(Effect::Answer { ticket, answer })?;
+            OrderWork::Status { ticket } => {
+                let response = NodeResponse::Status(Box::new(self.node.status()));
+                environment.perform(Effect::Respond { ticket, response })?;
             }
         }
         Ok(())
@@ -178,18 +183,18 @@ impl<M: StateMachine> Orderer<M> {
         Ok(())
     }
 
-    fn carry_out<E: Environment<Machine = M>>(
+    fn dispatch<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
         effect: NodeEffect,
     ) -> Result<(), E::StopReason> {
-        let outside = match effect {
+        let external = match effect {
             NodeEffect::Append { ticket, entries, hard_state, sync } => {
-                self.log_work.push(log::Work::Append { ticket, entries, hard_state, sync });
+                self.log_work.push(log::LogWork::Append { ticket, entries, hard_state, sync });
                 return Ok(());
             }
             NodeEffect::Apply { entries } => {
-                self.state_work.push(apply::Work::Entries(entries));
+                self.state_work.push(apply::StateWork::Entries(entries));
                 return Ok(());
             }
             NodeEffect::ForgoSnapshot { to } => {
@@ -198,28 +203,28 @@ impl<M: StateMachine> Orderer<M> {
             }
             NodeEffect::InstallSnapshot { spool, marker } => {
                 if planted!(LogBeforeEngine) {
-                    self.log_work.push(log::Work::Install { marker: marker.clone() });
+                    self.log_work.push(log::LogWork::Install { marker: marker.clone() });
                 }
-                self.state_work.push(apply::Work::Install { spool, marker });
+                self.state_work.push(apply::StateWork::Install { spool, marker });
                 return Ok(());
             }
             NodeEffect::SnapshotWanted { to } => {
-                self.state_work.push(apply::Work::TakeSnapshot { to });
+                self.state_work.push(apply::StateWork::TakeSnapshot { to });
                 return Ok(());
             }
             NodeEffect::Trim { marker } => {
-                self.log_work.push(log::Work::Trim { marker });
+                self.log_work.push(log::LogWork::Trim { marker });
                 return Ok(());
             }
             NodeEffect::LeaderReady { term } => {
-                self.state_work.push(apply::Work::Lead { term });
+                self.state_work.push(apply::StateWork::StartLeading { term });
                 Effect::LeaderReady { term }
             }
             NodeEffect::Leadership(leadership) => {
                 // A new leader's state machine waits for `LeaderReady`, because it must first apply
                 // the entries of earlier terms.
                 if leadership.role != Role::Leader {
-                    self.state_work.push(apply::Work::Follow);
+                    self.state_work.push(apply::StateWork::StopLeading);
                 }
                 Effect::Leadership(leadership)
             }
@@ -231,14 +236,14 @@ impl<M: StateMachine> Orderer<M> {
             NodeEffect::RivalLeader { leader } => Effect::RivalLeader { leader },
             NodeEffect::Outdated { leader, index } => Effect::Outdated { leader, index },
             NodeEffect::ReadDone { ticket } => {
-                self.readable.push(ticket);
+                self.ready_reads.push(ticket);
                 return Ok(());
             }
             NodeEffect::ReadLog { first, last, bytes_max } => {
                 Effect::ReadLog { first, last, bytes_max }
             }
             NodeEffect::Refused { ticket, why } => {
-                Effect::Answer { ticket, answer: Answer::Rejected(why) }
+                Effect::Respond { ticket, response: NodeResponse::Rejected(why) }
             }
             NodeEffect::Removed => Effect::Removed,
             NodeEffect::Send { to, lane, frame } => Effect::Send { to, lane, frame },
@@ -248,7 +253,7 @@ impl<M: StateMachine> Orderer<M> {
                 Effect::SendSnapshot { to, header, records }
             }
         };
-        environment.perform(outside)
+        environment.perform(external)
     }
 
     /// Writes the log inline if `inline` allows it and the log's owner is idle. Otherwise adds the
@@ -279,37 +284,39 @@ impl<M: StateMachine> Orderer<M> {
         // Another thread may take the writer from here on. Its reports wait in this owner's queue,
         // so they cannot overtake these events.
         environment.log_writer().put_back(writer);
-        let has_learned = !events.is_empty();
+        let has_events = !events.is_empty();
         for event in events {
             self.handle(environment, event)?;
         }
-        Ok(has_learned)
+        Ok(has_events)
     }
 
     /// Whether this member follows, and all work for the state machine consists of short commands.
-    fn may_gather(&self) -> bool {
-        let is_plain = |work: &apply::Work<M::Request>| match work {
-            apply::Work::Entries(entries) => {
+    fn can_delay_apply(&self) -> bool {
+        let is_commands_only = |work: &apply::StateWork<M::Request>| match work {
+            apply::StateWork::Entries(entries) => {
                 entries.iter().all(|entry| entry.kind == EntryKind::Normal)
             }
             _ => false,
         };
         self.node.leadership().role == Role::Follower
-            && self.state_work.iter().all(is_plain)
-            && apply::Work::is_short(&self.state_work)
+            && self.state_work.iter().all(is_commands_only)
+            && apply::StateWork::can_run_inline(&self.state_work)
     }
 
     /// Whether the node can wait until all work for the state machine is done.
     fn may_apply_inline<E: Environment<Machine = M>>(&self, environment: &E) -> bool {
         let is_alone = self.node.conf_state().voters.len() <= 1;
-        let is_brief = |work: &apply::Work<M::Request>| match work {
-            apply::Work::Entries(entries) if is_alone => {
+        let is_quick = |work: &apply::StateWork<M::Request>| match work {
+            apply::StateWork::Entries(entries) if is_alone => {
                 !entries.iter().any(|one| environment.may_take_long(one))
             }
-            apply::Work::Entries(entries) => entries.iter().all(|one| environment.is_brief(one)),
+            apply::StateWork::Entries(entries) => {
+                entries.iter().all(|one| environment.is_quick_to_apply(one))
+            }
             _ => true,
         };
-        apply::Work::is_short(&self.state_work) && self.state_work.iter().all(is_brief)
+        apply::StateWork::can_run_inline(&self.state_work) && self.state_work.iter().all(is_quick)
     }
 
     /// Applies entries inline, or adds the work to the queue, as `write_log` does for the log.
@@ -320,12 +327,12 @@ impl<M: StateMachine> Orderer<M> {
     ) -> Result<bool, E::StopReason> {
         let now = environment.now();
         if self.state_work.is_empty() {
-            self.gathering.idle(now);
+            self.batcher.idle(now);
             return Ok(false);
         }
-        if !self.may_gather() || environment.awaits_entries() {
-            self.gathering.interrupt(now);
-        } else if self.gathering.holds_back(now) {
+        if !self.can_delay_apply() || environment.has_waiting_clients() {
+            self.batcher.interrupt(now);
+        } else if self.batcher.should_delay(now) {
             return Ok(false);
         }
         let applier = if inline.apply && self.may_apply_inline(environment) {
@@ -339,18 +346,18 @@ impl<M: StateMachine> Orderer<M> {
         };
         let reports = applier.run(environment, self.state_work.drain(..))?;
         environment.applier().put_back(applier);
-        let has_learned = !reports.is_empty();
+        let has_events = !reports.is_empty();
         for report in reports {
-            self.take(environment, report)?;
+            self.process(environment, report)?;
         }
-        Ok(has_learned)
+        Ok(has_events)
     }
 }
 
 impl<M: StateMachine> Owner for Orderer<M> {
-    type Work = Work;
+    type Work = OrderWork;
 
     fn deadline(&self) -> Option<Time> {
-        self.node.deadline().into_iter().chain(self.gathering.deadline()).min()
+        self.node.deadline().into_iter().chain(self.batcher.deadline()).min()
     }
 }

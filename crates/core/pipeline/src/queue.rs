@@ -16,7 +16,7 @@ pub trait Owner {
 }
 
 /// An owner and its queue, as the other owners use them.
-pub trait Queue<O: Owner> {
+pub trait OwnerQueue<O: Owner> {
     /// Adds work. There is no limit here, because each piece follows from work that was limited
     /// before.
     fn push_all(&self, work: &mut Vec<O::Work>);
@@ -40,7 +40,7 @@ pub trait Queue<O: Owner> {
     /// Takes the owner if it is idle and the queue `reports`, to which it reports, is empty. An
     /// owner reports before it is put back. So if `reports` is still empty after the owner was
     /// taken, its next report cannot overtake an earlier one.
-    fn take_idle_after<R: Owner>(&self, reports: &impl Queue<R>) -> Option<O> {
+    fn take_idle_after<R: Owner>(&self, reports: &impl OwnerQueue<R>) -> Option<O> {
         // This check is redundant, but cheaper than taking the owner when there is much to do.
         if reports.has_work() {
             return None;
@@ -72,7 +72,7 @@ pub struct WorkQueue<O: Owner> {
 
 /// Work that was not accepted.
 #[derive(Debug)]
-pub enum Rejected<W> {
+pub enum RejectedWork<W> {
     /// The queue is closed.
     Closed(W),
     /// Too much work waits already.
@@ -81,12 +81,12 @@ pub enum Rejected<W> {
 
 /// What the owner's thread does next.
 #[derive(Debug)]
-pub enum Next<O> {
+pub enum NextAction<O> {
     /// Run: the thread has the owner, and all the work that waited.
     Run(O),
     /// End the thread. Drop the owner, if there is one, without holding a lock, because that may
     /// take time.
-    End(Option<O>),
+    Exit(Option<O>),
     /// Wait for work, at most until this time.
     Wait(Option<Time>),
 }
@@ -134,23 +134,27 @@ impl<O: Owner> WorkQueue<O> {
     /// # Errors
     ///
     /// Returns the work if it was not accepted.
-    pub fn offer(&mut self, work: O::Work, waiting_max: usize) -> Result<(), Rejected<O::Work>> {
+    pub fn offer(
+        &mut self,
+        work: O::Work,
+        waiting_max: usize,
+    ) -> Result<(), RejectedWork<O::Work>> {
         if self.is_closed {
-            return Err(Rejected::Closed(work));
+            return Err(RejectedWork::Closed(work));
         }
         if self.work.len() >= waiting_max {
-            return Err(Rejected::Full(work));
+            return Err(RejectedWork::Full(work));
         }
         self.work.push_back(work);
         Ok(())
     }
 
-    /// As [`Queue::take_selected`].
+    /// As [`OwnerQueue::take_selected`].
     pub fn take_selected(&mut self, select: &mut dyn FnMut(&O::Work) -> bool) -> Vec<O::Work> {
         take_selected(&mut self.work, select)
     }
 
-    /// As [`Queue::take_idle`].
+    /// As [`OwnerQueue::take_idle`].
     pub fn take_idle(&mut self) -> Option<O> {
         let has_work = self.has_work() && !planted!(WorkOvertaken);
         if self.is_closed || has_work { None } else { self.owner.take() }
@@ -171,30 +175,30 @@ impl<O: Owner> WorkQueue<O> {
         None
     }
 
-    /// Decides what the owner's thread does next. For [`Next::Run`], moves all waiting work to
+    /// Decides what the owner's thread does next. For [`NextAction::Run`], moves all waiting work to
     /// `work`.
     ///
     /// # Panics
     ///
     /// If `work` is not empty.
-    pub fn next(&mut self, now: Time, work: &mut VecDeque<O::Work>) -> Next<O> {
+    pub fn next(&mut self, now: Time, work: &mut VecDeque<O::Work>) -> NextAction<O> {
         assert!(work.is_empty(), "the thread must finish its work before it takes more");
         let Some(owner) = self.owner.take() else {
-            return if self.is_aborted { Next::End(None) } else { Next::Wait(None) };
+            return if self.is_aborted { NextAction::Exit(None) } else { NextAction::Wait(None) };
         };
         if self.has_work() {
             mem::swap(&mut self.work, work);
-            return Next::Run(owner);
+            return NextAction::Run(owner);
         }
         if self.is_closed {
-            return Next::End(Some(owner));
+            return NextAction::Exit(Some(owner));
         }
         let deadline = owner.deadline();
         if deadline.is_some_and(|at| at <= now) {
-            return Next::Run(owner);
+            return NextAction::Run(owner);
         }
         self.owner = Some(owner);
-        Next::Wait(deadline)
+        NextAction::Wait(deadline)
     }
 
     /// Rejects further work. Work that is already waiting is still done.

@@ -14,11 +14,11 @@ use alloc::vec::Vec;
 use machine::StateMachine;
 use node::{Event, JournalEvent};
 
-use crate::apply::{Applier, Work as StateWork};
+use crate::apply::{Applier, StateWork};
 use crate::environment::{Environment, Inline};
-use crate::log::{LogWriter, Work as LogWork};
-use crate::order::{Orderer, Work};
-use crate::queue::Queue;
+use crate::log::{LogWork, LogWriter};
+use crate::order::{OrderWork, Orderer};
+use crate::queue::OwnerQueue;
 
 /// Ordering runs inline while at most this many requests are in flight.
 const INLINE_REQUESTS_MAX: usize = 4;
@@ -30,7 +30,10 @@ const INLINE_REQUESTS_MAX: usize = 4;
 /// # Errors
 ///
 /// When the member must stop.
-pub fn submit<E: Environment>(environment: &E, work: Work) -> Result<Option<Work>, E::StopReason> {
+pub fn submit<E: Environment>(
+    environment: &E,
+    work: OrderWork,
+) -> Result<Option<OrderWork>, E::StopReason> {
     let Some(mut orderer) = idle_orderer(environment) else { return Ok(Some(work)) };
     // After an error, the owner is not put back, because the member must stop.
     orderer.run(environment, [work], Inline::NOTHING)?;
@@ -46,7 +49,7 @@ pub fn submit<E: Environment>(environment: &E, work: Work) -> Result<Option<Work
 pub fn run_orderer<E: Environment>(
     environment: &E,
     orderer: &mut Orderer<E::Machine>,
-    work: impl IntoIterator<Item = Work>,
+    work: impl IntoIterator<Item = OrderWork>,
 ) -> Result<(), E::StopReason> {
     orderer.run(environment, work, environment.inline())
 }
@@ -78,7 +81,7 @@ pub fn report_written<E: Environment>(
 ) -> Result<(), E::StopReason> {
     // This thread still holds the log's owner, so nothing can be written inline.
     let inline = Inline { keep: false, ..environment.inline() };
-    report(environment, events.into_iter().map(Work::Event).collect(), inline)
+    report(environment, events.into_iter().map(OrderWork::Event).collect(), inline)
 }
 
 /// Runs on the journal's thread. Reports the result of a call to the node.
@@ -90,7 +93,7 @@ pub fn report_journal<E: Environment>(
     environment: &E,
     event: JournalEvent,
 ) -> Result<(), E::StopReason> {
-    report(environment, Vec::from([Work::Journal(event)]), environment.inline())
+    report(environment, Vec::from([OrderWork::Journal(event)]), environment.inline())
 }
 
 /// Runs on the state machine's thread. Does the queued work, and then one step of the background
@@ -107,13 +110,13 @@ pub fn run_applier<E: Environment>(
     let reports = applier.run(environment, work)?;
     // Linearizable reads wait for this report, so it precedes the background work.
     report(environment, reports, Inline::NOTHING)?;
-    applier.rest(environment)
+    applier.run_background_step(environment)
 }
 
 /// Reports to the node for another owner. That owner must not be put back before this.
 fn report<E: Environment>(
     environment: &E,
-    mut reports: Vec<Work>,
+    mut reports: Vec<OrderWork>,
     inline: Inline,
 ) -> Result<(), E::StopReason> {
     if reports.is_empty() {
@@ -130,6 +133,6 @@ fn report<E: Environment>(
 
 /// Takes the node's owner if it is idle and few enough requests are in flight to run inline.
 fn idle_orderer<E: Environment>(environment: &E) -> Option<Orderer<E::Machine>> {
-    let is_calm = environment.requests_in_flight() <= INLINE_REQUESTS_MAX;
-    is_calm.then(|| environment.orderer().take_idle()).flatten()
+    let is_low_load = environment.requests_in_flight() <= INLINE_REQUESTS_MAX;
+    is_low_load.then(|| environment.orderer().take_idle()).flatten()
 }

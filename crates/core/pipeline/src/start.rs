@@ -47,7 +47,7 @@ pub fn reconcile(
 ) -> Result<Result<Start, StartMismatch>, Fault> {
     match Start::of(opened, engine) {
         Err(StartMismatch::EngineAhead) if installing == Some(engine.position.index) => {}
-        found => return Ok(found),
+        result => return Ok(result),
     }
     opened.log.install(engine)?;
     // The other fields describe the log as it was before `install`, so they must follow.
@@ -61,7 +61,7 @@ pub fn reconcile(
 /// The evidence that a copy belongs to another history than this log, if it cannot contain the
 /// log's committed entries. The copy must have been taken after the log was last written.
 #[must_use]
-pub fn foreign_history(log: &Opened, copy: &Marker) -> Option<String> {
+pub fn find_history_conflict(log: &Opened, copy: &Marker) -> Option<String> {
     let commit = log.hard_state.commit;
     let runs = log.runs.iter().filter(|run| run.first <= commit);
     let committed = runs.map(|run| run.term).fold(log.marker.position.term, Ord::max);
@@ -80,7 +80,7 @@ pub fn foreign_history(log: &Opened, copy: &Marker) -> Option<String> {
 /// # Errors
 ///
 /// A fault of the log.
-pub fn fit_log(opened: &mut Opened, copy: &Marker) -> Result<(), Fault> {
+pub fn reset_log_to_copy(opened: &mut Opened, copy: &Marker) -> Result<(), Fault> {
     let HardState { term, commit, .. } = opened.hard_state;
     let position = copy.position;
     // A member's term is never below that of its last entry. It has not voted in a later term.

@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use units::Time;
 
-use crate::gauge::Gauge;
+use crate::latency::LatencyTracker;
 
 /// How many times slower requests may become for background work, unless that is configured.
 pub const DEFAULT_SLOWDOWN: u32 = 3;
@@ -28,36 +28,36 @@ const GOOD_WINDOWS: u32 = 6;
 
 /// For each step of backing off, the rest in eighths of the stretch before it. The last step is the
 /// floor: all background work together keeps a ninth of the time.
-const REST_EIGHTHS: [u32; 6] = [0, 4, 8, 16, 32, 64];
+const PAUSE_EIGHTHS: [u32; 6] = [0, 4, 8, 16, 32, 64];
 
 /// The last step of backing off.
-const STEP_MAX: usize = REST_EIGHTHS.len() - 1;
+const BACKOFF_MAX: usize = PAUSE_EIGHTHS.len() - 1;
 
 /// Awaited work rests this many times less, so it keeps half of the time.
-const AWAITED_TIMES: u32 = 8;
+const AWAITED_DIVISOR: u32 = 8;
 
 /// The shortest rest. Any rest lets the processor handle interrupts.
-const REST_MIN: Duration = Duration::from_micros(50);
+const PAUSE_MIN: Duration = Duration::from_micros(50);
 
 /// The longest rest. A stretch can be long only because the machine is busy, and a rest does not
 /// end early if a caller begins to wait.
-const REST_MAX: Duration = Duration::from_millis(6);
+const PAUSE_MAX: Duration = Duration::from_millis(6);
 
 /// Work counts as running for this time after it has asked for a turn: longer than any rest.
-const RUNNING_FOR: Duration = Duration::from_millis(20);
+const JOB_ACTIVE_FOR: Duration = Duration::from_millis(20);
 
 /// The stretch on an idle member. The first request waits at most this long for a processor.
-const STRETCH_IDLE: Duration = Duration::from_millis(2);
+const SLICE_IDLE: Duration = Duration::from_millis(2);
 
 /// The stretch while rests are shorter than the work. Each rest costs a context switch.
-const STRETCH_LONG: Duration = Duration::from_micros(500);
+const SLICE_LONG: Duration = Duration::from_micros(500);
 
 /// The stretch while rests are long: less than a request takes.
-const STRETCH_SHORT: Duration = Duration::from_micros(100);
+const SLICE_SHORT: Duration = Duration::from_micros(100);
 
 /// What a delay was measured on. Each signal has its own calm delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Signal {
+pub enum LatencySignal {
     /// A proposal, until it was applied.
     Proposal,
     /// The wait of a linearizable read for its index.
@@ -68,7 +68,7 @@ pub enum Signal {
     Range,
 }
 
-impl Signal {
+impl LatencySignal {
     /// The number of signals. `signal as usize` is below it.
     pub const COUNT: usize = 4;
 }
@@ -97,26 +97,26 @@ pub struct Turn {
 
 impl Turn {
     /// The turn of work that disturbs no request.
-    pub const FREE: Self = Self { rest: Duration::ZERO, stretch: STRETCH_IDLE };
+    pub const FREE: Self = Self { rest: Duration::ZERO, stretch: SLICE_IDLE };
 }
 
 /// Gives background work the time that the requests of one member do not need.
 #[derive(Clone, Debug)]
 pub struct Scheduler {
     slowdown: u32,
-    gauges: [Gauge; Signal::COUNT],
-    /// How far the work has backed off: a place in [`REST_EIGHTHS`].
-    step: usize,
-    window_began: Time,
+    trackers: [LatencyTracker; LatencySignal::COUNT],
+    /// How far the work has backed off: a place in [`PAUSE_EIGHTHS`].
+    backoff: usize,
+    window_start: Time,
     /// The windows without slowed requests since `step` has changed.
     good_windows: u32,
-    requested_at: Option<Time>,
-    worked_at: Option<Time>,
+    last_request_at: Option<Time>,
+    last_job_at: Option<Time>,
     /// When work above [`Priority::Background`] has last asked for a turn.
-    awaited_at: Option<Time>,
+    last_awaited_job_at: Option<Time>,
     /// When the last rest of background work ends, and that of awaited work. The jobs of a priority
     /// share its part of the time, however many they are.
-    rested_until: [Time; 2],
+    paused_until: [Time; 2],
 }
 
 impl Scheduler {
@@ -125,88 +125,88 @@ impl Scheduler {
     pub fn new(slowdown: u32) -> Self {
         Self {
             slowdown,
-            gauges: [Gauge::default(); Signal::COUNT],
-            step: 0,
-            window_began: Time::ZERO,
+            trackers: [LatencyTracker::default(); LatencySignal::COUNT],
+            backoff: 0,
+            window_start: Time::ZERO,
             good_windows: 0,
-            requested_at: None,
-            worked_at: None,
-            awaited_at: None,
-            rested_until: [Time::ZERO; 2],
+            last_request_at: None,
+            last_job_at: None,
+            last_awaited_job_at: None,
+            paused_until: [Time::ZERO; 2],
         }
     }
 
     /// Records that a client is present, although the delay of its request is unknown.
-    pub fn note_request(&mut self, now: Time) {
-        if !is_within(self.requested_at, now, IDLE_AFTER) {
-            (self.step, self.good_windows) = (0, 0);
+    pub fn record_activity(&mut self, now: Time) {
+        if !is_within(self.last_request_at, now, IDLE_AFTER) {
+            (self.backoff, self.good_windows) = (0, 0);
         }
-        self.requested_at = Some(now);
+        self.last_request_at = Some(now);
         // A clock that was set back also ends the window.
-        if now.since(self.window_began).max(self.window_began.since(now)) >= WINDOW {
-            self.window_began = now;
+        if now.since(self.window_start).max(self.window_start.since(now)) >= WINDOW {
+            self.window_start = now;
             self.end_window();
         }
     }
 
     /// Records a request that has ended now, after this delay.
-    pub fn note_delay(&mut self, now: Time, signal: Signal, delay: Duration) {
-        let gauge = &mut self.gauges[signal as usize];
-        if is_within(self.worked_at, now - delay, RUNNING_FOR) {
-            gauge.compare(delay, self.slowdown);
+    pub fn record_latency(&mut self, now: Time, signal: LatencySignal, latency: Duration) {
+        let tracker = &mut self.trackers[signal as usize];
+        if is_within(self.last_job_at, now - latency, JOB_ACTIVE_FOR) {
+            tracker.check_latency(latency, self.slowdown);
         } else {
-            gauge.learn(delay);
+            tracker.update_baseline(latency);
         }
-        self.note_request(now);
+        self.record_activity(now);
     }
 
     /// The next turn of work that has run for `worked` since its last rest.
-    pub fn turn(&mut self, now: Time, priority: Priority, worked: Duration) -> Turn {
-        self.worked_at = Some(now);
+    pub fn next_slice(&mut self, now: Time, priority: Priority, worked: Duration) -> Turn {
+        self.last_job_at = Some(now);
         if priority > Priority::Background {
-            self.awaited_at = Some(now);
+            self.last_awaited_job_at = Some(now);
         }
-        if self.slowdown == 0 || !is_within(self.requested_at, now, IDLE_AFTER) {
+        if self.slowdown == 0 || !is_within(self.last_request_at, now, IDLE_AFTER) {
             return Turn::FREE;
         }
         let eighths = match priority {
-            Priority::Background if is_within(self.awaited_at, now, RUNNING_FOR) => {
-                REST_EIGHTHS[STEP_MAX]
+            Priority::Background if is_within(self.last_awaited_job_at, now, JOB_ACTIVE_FOR) => {
+                PAUSE_EIGHTHS[BACKOFF_MAX]
             }
-            Priority::Background => REST_EIGHTHS[self.step],
-            Priority::Awaited => REST_EIGHTHS[self.step] / AWAITED_TIMES,
+            Priority::Background => PAUSE_EIGHTHS[self.backoff],
+            Priority::Awaited => PAUSE_EIGHTHS[self.backoff] / AWAITED_DIVISOR,
             Priority::Urgent => 0,
         };
-        let mut rest = worked.saturating_mul(eighths) / 8;
-        if !rest.is_zero() {
-            let until = &mut self.rested_until[usize::from(priority > Priority::Background)];
+        let mut pause = worked.saturating_mul(eighths) / 8;
+        if !pause.is_zero() {
+            let until = &mut self.paused_until[usize::from(priority > Priority::Background)];
             if *until > now {
                 // The rest of another job, and its next stretch, come first.
-                rest = rest.saturating_add(until.since(now)).saturating_add(worked);
+                pause = pause.saturating_add(until.since(now)).saturating_add(worked);
             }
-            *until = now + rest.min(REST_MAX);
+            *until = now + pause.min(PAUSE_MAX);
         }
         Turn {
-            rest: rest.clamp(REST_MIN.min(worked), REST_MAX),
-            stretch: if eighths < 8 { STRETCH_LONG } else { STRETCH_SHORT },
+            rest: pause.clamp(PAUSE_MIN.min(worked), PAUSE_MAX),
+            stretch: if eighths < 8 { SLICE_LONG } else { SLICE_SHORT },
         }
     }
 
     fn end_window(&mut self) {
         let mut is_slowed = false;
-        for gauge in &mut self.gauges {
-            if gauge.end_window() {
+        for tracker in &mut self.trackers {
+            if tracker.end_window() {
                 is_slowed = true;
-                if self.step == STEP_MAX {
-                    gauge.concede();
+                if self.backoff == BACKOFF_MAX {
+                    tracker.raise_baseline();
                 }
             }
         }
         self.good_windows += 1;
         if is_slowed {
-            (self.step, self.good_windows) = (STEP_MAX.min(self.step + 1), 0);
+            (self.backoff, self.good_windows) = (BACKOFF_MAX.min(self.backoff + 1), 0);
         } else if self.good_windows == GOOD_WINDOWS {
-            (self.step, self.good_windows) = (self.step.saturating_sub(1), 0);
+            (self.backoff, self.good_windows) = (self.backoff.saturating_sub(1), 0);
         }
     }
 }

@@ -20,12 +20,12 @@ const SEARCHED_MAX: usize = 16;
 /// The origin of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Flow {
+pub struct ClientFlow {
     client: u64,
     connection: u64,
 }
 
-impl Flow {
+impl ClientFlow {
     /// The flow of a client's connection. The numbers only tell clients and connections apart.
     #[must_use]
     pub fn new(client: u64, connection: u64) -> Self {
@@ -37,20 +37,20 @@ impl Flow {
 /// [finished](FairQueue::finish).
 #[derive(Clone, Copy, Debug)]
 pub struct RunningRequest {
-    flow: Flow,
+    flow: ClientFlow,
     estimate: u64,
 }
 
 /// Requests that wait. Those of one connection keep their order.
 #[derive(Debug)]
 pub struct FairQueue<T> {
-    clients: Accounts<Accounts<VecDeque<(u64, T)>>>,
+    clients: CostAccounts<CostAccounts<VecDeque<(u64, T)>>>,
     len: usize,
 }
 
 impl<T> Default for FairQueue<T> {
     fn default() -> Self {
-        Self { clients: Accounts::default(), len: 0 }
+        Self { clients: CostAccounts::default(), len: 0 }
     }
 }
 
@@ -69,94 +69,95 @@ impl<T> FairQueue<T> {
 
     /// Whether a request of this connection waits.
     #[must_use]
-    pub fn has_waiting(&self, flow: Flow) -> bool {
+    pub fn has_waiting(&self, flow: ClientFlow) -> bool {
         let client = self.clients.by_key.get(&flow.client);
         let connection = client.and_then(|client| client.content.by_key.get(&flow.connection));
         connection.is_some_and(|connection| connection.waiting > 0)
     }
 
     /// Adds a request with an estimate of its cost.
-    pub fn push(&mut self, flow: Flow, estimate: u64, request: T) {
-        self.clients.arrive(flow.client).arrive(flow.connection).push_back((estimate, request));
+    pub fn push(&mut self, flow: ClientFlow, estimate: u64, request: T) {
+        self.clients.enqueue(flow.client).enqueue(flow.connection).push_back((estimate, request));
         self.len += 1;
     }
 
     /// Begins the next request.
     pub fn pop(&mut self) -> Option<(RunningRequest, T)> {
         let &(_, client) = self.clients.ready.first()?;
-        self.begin(client)
+        self.start(client)
     }
 
     /// Begins the next request among the clients that have none running. Only the clients whose
     /// turns come first are considered.
-    pub fn pop_of_idle_client(&mut self) -> Option<(RunningRequest, T)> {
-        let Accounts { ready, by_key, .. } = &self.clients;
+    pub fn pop_from_idle_client(&mut self) -> Option<(RunningRequest, T)> {
+        let CostAccounts { ready, by_key, .. } = &self.clients;
         let mut first = ready.iter().take(SEARCHED_MAX);
         let &(_, client) = first.find(|(_, client)| by_key[client].running == 0)?;
-        self.begin(client)
+        self.start(client)
     }
 
     /// Ends a request, and charges its real cost. Call this once for each request that has begun.
-    pub fn finish(&mut self, begun: RunningRequest, cost: u64) {
-        let RunningRequest { flow, estimate } = begun;
+    pub fn finish(&mut self, request: RunningRequest, cost: u64) {
+        let RunningRequest { flow, estimate } = request;
         if let Some(connections) = self.clients.finish(flow.client, estimate, cost) {
             connections.finish(flow.connection, estimate, cost);
         }
     }
 
-    fn begin(&mut self, client: u64) -> Option<(RunningRequest, T)> {
+    fn start(&mut self, client: u64) -> Option<(RunningRequest, T)> {
         let connections = &mut self.clients.by_key.get_mut(&client)?.content;
         let &(_, connection) = connections.ready.first()?;
         let (estimate, request) = connections.by_key.get_mut(&connection)?.content.pop_front()?;
-        connections.begin(connection, estimate);
-        self.clients.begin(client, estimate);
+        connections.start(connection, estimate);
+        self.clients.start(client, estimate);
         self.len -= 1;
-        Some((RunningRequest { flow: Flow { client, connection }, estimate }, request))
+        Some((RunningRequest { flow: ClientFlow { client, connection }, estimate }, request))
     }
 }
 
 /// One level of the queue: all clients, or the connections of one client.
 #[derive(Debug, Default)]
-struct Accounts<V> {
+struct CostAccounts<V> {
     /// The virtual time: the cost that an account has which was always busy.
-    now: u64,
-    by_key: BTreeMap<u64, Account<V>>,
+    virtual_time: u64,
+    by_key: BTreeMap<u64, CostAccount<V>>,
     /// The cost and the key of each account with requests that wait.
     ready: BTreeSet<(u64, u64)>,
     /// The number of accounts after the last sweep.
-    kept: usize,
+    len_after_sweep: usize,
 }
 
 #[derive(Debug, Default)]
-struct Account<V> {
+struct CostAccount<V> {
     cost: u64,
     waiting: usize,
     running: usize,
     content: V,
 }
 
-impl<V: Default> Accounts<V> {
-    fn arrive(&mut self, key: u64) -> &mut V {
-        if self.by_key.len() >= ACCOUNTS_MIN.max(2 * self.kept) {
+impl<V: Default> CostAccounts<V> {
+    fn enqueue(&mut self, key: u64) -> &mut V {
+        if self.by_key.len() >= ACCOUNTS_MIN.max(2 * self.len_after_sweep) {
             self.by_key.retain(|_, account| account.waiting + account.running > 0);
-            self.kept = self.by_key.len();
+            self.len_after_sweep = self.by_key.len();
         }
         let account = self.by_key.entry(key).or_default();
         if account.waiting == 0 {
-            account.cost = account.cost.max(self.now);
+            account.cost = account.cost.max(self.virtual_time);
             self.ready.insert((account.cost, key));
         }
         account.waiting += 1;
         &mut account.content
     }
 
-    fn begin(&mut self, key: u64, estimate: u64) {
+    fn start(&mut self, key: u64, estimate: u64) {
         let account = self.by_key.get_mut(&key).expect("an account that waits is kept");
         // The time also advances by each account's share. Otherwise a series of new accounts would
         // stop it, and the older ones would wait for ever. It stays near the lowest account,
         // because estimates may be too high, and a new account would then wait behind all others.
         let share = estimate.div_ceil(self.ready.len() as u64);
-        self.now = (self.now + share).clamp(account.cost, account.cost + estimate);
+        self.virtual_time =
+            (self.virtual_time + share).clamp(account.cost, account.cost + estimate);
         debug_assert!(self.ready.contains(&(account.cost, key)), "account {key} is not ready");
         self.ready.remove(&(account.cost, key));
         account.cost += estimate;

@@ -32,7 +32,7 @@
 //!
 //! # Where to start
 //!
-//! [`Scheduler`] has the rules. Work reaches it through a [`Pacer`], and threads use a [`Stretch`].
+//! [`Scheduler`] has the rules. Work reaches it through a [`Pacer`], and threads use a [`TimeSlicer`].
 
 #![no_std]
 
@@ -40,8 +40,8 @@ extern crate alloc;
 
 mod background;
 pub mod fair;
-mod gauge;
+mod latency;
 mod pacer;
 
-pub use background::{DEFAULT_SLOWDOWN, Priority, Scheduler, Signal, Turn};
-pub use pacer::{Pacer, Stretch};
+pub use background::{DEFAULT_SLOWDOWN, LatencySignal, Priority, Scheduler, Turn};
+pub use pacer::{Pacer, TimeSlicer};

@@ -7,10 +7,10 @@ use units::Time;
 use crate::background::{Priority, Turn};
 
 /// The bytes of records between two looks at the clock: some ten microseconds of work.
-const LOOK_BYTES: usize = 8 << 10;
+const CLOCK_CHECK_BYTES: usize = 8 << 10;
 
 /// A record counts as this many further bytes, because small records also take time.
-const RECORD_BYTES: usize = 64;
+const RECORD_OVERHEAD_BYTES: usize = 64;
 
 /// The [`Scheduler`](crate::Scheduler) of a member, with the member's clock.
 pub trait Pacer: Send + Sync {
@@ -31,29 +31,29 @@ pub trait Pacer: Send + Sync {
 
 /// Cuts the work of a thread into stretches, and rests between them.
 #[derive(Debug, Default)]
-pub struct Stretch {
+pub struct TimeSlicer {
     /// `None` before the first look at the clock.
-    began: Option<Time>,
+    started_at: Option<Time>,
     length: Duration,
     /// The size of the records since the last look at the clock.
     bytes: usize,
 }
 
-impl Stretch {
+impl TimeSlicer {
     /// Counts a record of this size. If that ends the stretch, rests and returns the turn.
-    pub fn worked(
+    pub fn account(
         &mut self,
         pacer: &dyn Pacer,
         bytes: usize,
         priority: impl FnOnce() -> Priority,
     ) -> Option<Turn> {
-        self.bytes += bytes + RECORD_BYTES;
-        if self.bytes < LOOK_BYTES {
+        self.bytes += bytes + RECORD_OVERHEAD_BYTES;
+        if self.bytes < CLOCK_CHECK_BYTES {
             return None;
         }
         self.bytes = 0;
         let now = pacer.now();
-        let worked = now.since(*self.began.get_or_insert(now));
+        let worked = now.since(*self.started_at.get_or_insert(now));
         if worked < self.length {
             return None;
         }
@@ -61,7 +61,7 @@ impl Stretch {
         if !turn.rest.is_zero() {
             pacer.rest(turn.rest);
         }
-        (self.began, self.length) = (Some(pacer.now()), turn.stretch);
+        (self.started_at, self.length) = (Some(pacer.now()), turn.stretch);
         Some(turn)
     }
 }
@@ -73,9 +73,9 @@ mod tests {
     use super::*;
 
     /// Lets work rest as long as it has run. Its clock counts microseconds.
-    struct Halving(AtomicU64);
+    struct HalfTimePacer(AtomicU64);
 
-    impl Pacer for Halving {
+    impl Pacer for HalfTimePacer {
         fn now(&self) -> Time {
             Time(Duration::from_micros(self.0.load(Ordering::Relaxed)))
         }
@@ -90,14 +90,14 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_rests_after_each_stretch() {
-        let (pacer, mut stretch) = (Halving(AtomicU64::new(0)), Stretch::default());
-        let mut turns = 0;
+    fn a_thread_pauses_after_each_time_slice() {
+        let (pacer, mut slicer) = (HalfTimePacer(AtomicU64::new(0)), TimeSlicer::default());
+        let mut slices = 0;
         for _ in 0..=100 {
-            let turn = stretch.worked(&pacer, LOOK_BYTES, || Priority::Background);
-            turns += u32::from(turn.is_some());
+            let turn = slicer.account(&pacer, CLOCK_CHECK_BYTES, || Priority::Background);
+            slices += u32::from(turn.is_some());
             pacer.0.fetch_add(10, Ordering::Relaxed);
         }
-        assert_eq!((turns, pacer.0.into_inner()), (11, 2010));
+        assert_eq!((slices, pacer.0.into_inner()), (11, 2010));
     }
 }

@@ -5,7 +5,7 @@
 //! the leader's disk is full, and apply enforces alarms and the exact quota in log order.
 
 use crate::open::Forbidden;
-use crate::{Command, MemberChange, Published, Quota, cost};
+use crate::{Command, MemberChange, Published, StorageQuota, cost};
 
 /// A write that is about to be proposed.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +21,7 @@ pub enum ProposedWrite<'a> {
 pub struct AvailableSpace {
     /// The member's `--quota-backend-bytes`, which the cluster's shared setting overrides. `None`
     /// leaves the quota to apply.
-    pub quota: Option<Quota>,
+    pub quota: Option<StorageQuota>,
     /// Whether the member's disk is nearly full.
     pub is_disk_low: bool,
 }
@@ -64,7 +64,7 @@ pub fn admit(state: &Published, write: ProposedWrite<'_>) -> Result<(), WriteRej
     }
     let ProposedWrite::Command(command, space) = write else { return Ok(()) };
     let cost = cost(command);
-    let fits = |quota: Quota| quota.or_shared(state.registry()).allows(state.size(), cost);
+    let fits = |quota: StorageQuota| quota.or_shared(state.registry()).allows(state.size(), cost);
     if !space.quota.is_none_or(fits) {
         return Err(WriteRejection::BackendQuota);
     }

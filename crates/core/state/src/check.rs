@@ -84,16 +84,16 @@ pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), InvalidRequest> 
 ///
 /// The first problem in etcd's order of checks.
 pub fn txn(request: &TxnRequest, operations_max: usize) -> Result<(), InvalidRequest> {
-    operations(request, operations_max)?;
-    changes(&request.success)?;
-    changes(&request.failure)?;
+    check_operations(request, operations_max)?;
+    check_duplicates(&request.success)?;
+    check_duplicates(&request.failure)?;
     Ok(())
 }
 
 /// Checks the number of operations and each operation by itself.
-fn operations(request: &TxnRequest, operations_max: usize) -> Result<(), InvalidRequest> {
+fn check_operations(request: &TxnRequest, operations_max: usize) -> Result<(), InvalidRequest> {
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
-    let left = operations_max.checked_sub(longest).ok_or(InvalidRequest::TooManyOperations)?;
+    let remaining = operations_max.checked_sub(longest).ok_or(InvalidRequest::TooManyOperations)?;
     if request.compare.iter().any(|compare| compare.key.is_empty()) {
         return Err(InvalidRequest::EmptyKey);
     }
@@ -102,7 +102,7 @@ fn operations(request: &TxnRequest, operations_max: usize) -> Result<(), Invalid
             Some(Request::RequestDeleteRange(request)) => delete_range(request)?,
             Some(Request::RequestPut(request)) => put(request)?,
             Some(Request::RequestRange(request)) => range(request)?,
-            Some(Request::RequestTxn(request)) => operations(request, left)?,
+            Some(Request::RequestTxn(request)) => check_operations(request, remaining)?,
             None => return Err(InvalidRequest::EmptyOperation),
         }
     }
@@ -111,50 +111,50 @@ fn operations(request: &TxnRequest, operations_max: usize) -> Result<(), Invalid
 
 /// The keys that a branch puts and deletes.
 #[derive(Default)]
-struct Changes<'a> {
+struct BranchWrites<'a> {
     puts: BTreeSet<&'a [u8]>,
-    deletes: Deletes<'a>,
+    deletes: DeletedKeys<'a>,
 }
 
 /// Searches for keys that a branch changes twice, by etcd's rules. A deletion in the branch itself
 /// conflicts with every put in the branch, also in nested transactions. A deletion in a nested
 /// transaction conflicts with the puts of the branch itself and of later nested transactions, but
 /// not with those of earlier ones.
-fn changes(ops: &[RequestOp]) -> Result<Changes<'_>, InvalidRequest> {
-    let mut all = Changes::default();
+fn check_duplicates(ops: &[RequestOp]) -> Result<BranchWrites<'_>, InvalidRequest> {
+    let mut writes = BranchWrites::default();
     for op in ops {
         if let Some(Request::RequestDeleteRange(delete)) = &op.request {
-            all.deletes.add(&delete.key, &delete.range_end);
+            writes.deletes.add(&delete.key, &delete.range_end);
         }
     }
     for op in ops {
         let Some(Request::RequestTxn(txn)) = &op.request else {
             continue;
         };
-        let (success, failure) = (changes(&txn.success)?, changes(&txn.failure)?);
+        let (success, failure) = (check_duplicates(&txn.success)?, check_duplicates(&txn.failure)?);
         for key in &success.puts {
-            all.put(key)?;
+            writes.put(key)?;
         }
         for key in &failure.puts {
             // Only one of the two branches runs, so both may put the same key.
             if !success.puts.contains(key) {
-                all.put(key)?;
+                writes.put(key)?;
             }
         }
-        all.deletes.join(success.deletes);
-        all.deletes.join(failure.deletes);
+        writes.deletes.merge(success.deletes);
+        writes.deletes.merge(failure.deletes);
     }
     for op in ops {
         if let Some(Request::RequestPut(put)) = &op.request {
-            all.put(&put.key)?;
+            writes.put(&put.key)?;
         }
     }
-    Ok(all)
+    Ok(writes)
 }
 
-impl<'a> Changes<'a> {
+impl<'a> BranchWrites<'a> {
     fn put(&mut self, key: &'a [u8]) -> Result<(), InvalidRequest> {
-        if self.deletes.cover(key) || !self.puts.insert(key) {
+        if self.deletes.contains(key) || !self.puts.insert(key) {
             return Err(InvalidRequest::DuplicateKey);
         }
         Ok(())
@@ -163,13 +163,13 @@ impl<'a> Changes<'a> {
 
 /// Deleted intervals.
 #[derive(Default)]
-struct Deletes<'a> {
+struct DeletedKeys<'a> {
     keys: BTreeSet<&'a [u8]>,
     /// The start and the end of each range. Ranges neither overlap nor touch.
     ranges: BTreeMap<&'a [u8], &'a [u8]>,
 }
 
-impl<'a> Deletes<'a> {
+impl<'a> DeletedKeys<'a> {
     /// Adds a deletion. A `range_end` of one zero byte is taken literally, so a deletion to the end
     /// of the keyspace covers no key here. etcd does the same.
     fn add(&mut self, start: &'a [u8], range_end: &'a [u8]) {
@@ -190,14 +190,14 @@ impl<'a> Deletes<'a> {
         self.ranges.insert(start, end);
     }
 
-    fn join(&mut self, other: Self) {
+    fn merge(&mut self, other: Self) {
         self.keys.extend(other.keys);
         for (start, end) in other.ranges {
             self.add(start, end);
         }
     }
 
-    fn cover(&self, key: &[u8]) -> bool {
+    fn contains(&self, key: &[u8]) -> bool {
         let below = self.ranges.range(..=key).next_back();
         self.keys.contains(key) || below.is_some_and(|(_, end)| key < *end)
     }

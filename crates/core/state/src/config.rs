@@ -6,7 +6,7 @@ use proto::autopilotpb::Registry;
 use units::NodeId;
 
 use crate::level::Level;
-use crate::records::quota::Quota;
+use crate::records::quota::StorageQuota;
 use crate::retention::Retention;
 
 /// The options of a machine. `node`, `quota_bytes` and `retention` can differ between members. All
@@ -40,7 +40,7 @@ impl Config {
             (Some(period_ns), _) => Some(Retention::Period(Duration::from_nanos(period_ns))),
             (_, Some(kept)) => Some(Retention::revisions(kept)),
         };
-        let quota = Quota { bytes_max: self.quota_bytes }.or_shared(registry);
+        let quota = StorageQuota { bytes_max: self.quota_bytes }.or_shared(registry);
         Self { retention, quota_bytes: quota.bytes_max, ..self }
     }
 }

@@ -31,9 +31,10 @@ use serde_json::json;
 use units::{NodeId, Revision};
 
 pub use self::loading::{
-    Compactions, File, bump, compare, fork_timeline, load, load_limits, set_members,
+    CompactionRevisions, DatabaseFile, bump_revision, compare, fork_timeline, load, load_limits,
+    set_members,
 };
-pub use self::open::{OpenState, dump_open, stream_open, stream_out_of_service};
+pub use self::open::{MixedClusterState, dump_for_etcd, stream_from_etcd, stream_out_of_service};
 use crate::level::{CommonVersion, Level, Version};
 use crate::published::Published;
 use crate::records::limits::Limits;
@@ -42,7 +43,7 @@ use crate::tables::{ALARMS, AUTH, AUTH_ROLES, AUTH_USERS, LEASES};
 pub use mvcc::Stored;
 
 /// The records of a bucket, in ascending order.
-pub type Bucket<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Fault>> + 'a>;
+pub type BucketRecords<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Fault>> + 'a>;
 
 /// The bucket of the cluster's version.
 pub const CLUSTER: &str = "cluster";
@@ -72,12 +73,12 @@ pub const STORAGE_VERSION: &[u8] = b"storageVersion";
 /// In [`META`], from etcd 3.5 on: the term of the last applied entry.
 pub const TERM: &[u8] = b"term";
 const CONF_STATE: &[u8] = b"confState";
-const FINISHED: &[u8] = b"finishedCompactRev";
-const SCHEDULED: &[u8] = b"scheduledCompactRev";
+const FINISHED_COMPACT_REV: &[u8] = b"finishedCompactRev";
+const SCHEDULED_COMPACT_REV: &[u8] = b"scheduledCompactRev";
 
 /// Where the records of a bucket come from.
 #[derive(Clone, Copy)]
-enum Origin {
+enum BucketSource {
     /// A table that has the same records.
     Table(Table),
     /// The keyspace.
@@ -89,34 +90,34 @@ enum Origin {
     /// What a restored cluster keeps of the registry, if it keeps anything.
     Registry,
     /// A few records that describe the cluster and the file.
-    Computed(fn(&Published) -> Pairs),
+    Computed(fn(&Published) -> KeyValuePairs),
 }
 
-type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
+type KeyValuePairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// All buckets, sorted by name.
-const BUCKETS: [(&str, Origin); 14] = [
-    ("alarm", Origin::Table(ALARMS)),
-    (AUTH_BUCKET, Origin::Table(AUTH)),
-    ("authRoles", Origin::Table(AUTH_ROLES)),
-    ("authUsers", Origin::Table(AUTH_USERS)),
-    (CLUSTER, Origin::Computed(|_| Vec::new())),
-    (LIMITS, Origin::Limits),
-    (REGISTRY, Origin::Registry),
-    (TIMELINE, Origin::Computed(timeline_record)),
-    (V2, Origin::V2),
-    (KEY, Origin::Versions),
-    ("lease", Origin::Table(LEASES)),
-    (MEMBERS, Origin::Computed(members)),
-    (MEMBERS_REMOVED, Origin::Computed(removed_members)),
-    (META, Origin::Computed(meta)),
+const BUCKETS: [(&str, BucketSource); 14] = [
+    ("alarm", BucketSource::Table(ALARMS)),
+    (AUTH_BUCKET, BucketSource::Table(AUTH)),
+    ("authRoles", BucketSource::Table(AUTH_ROLES)),
+    ("authUsers", BucketSource::Table(AUTH_USERS)),
+    (CLUSTER, BucketSource::Computed(|_| Vec::new())),
+    (LIMITS, BucketSource::Limits),
+    (REGISTRY, BucketSource::Registry),
+    (TIMELINE, BucketSource::Computed(timeline_record)),
+    (V2, BucketSource::V2),
+    (KEY, BucketSource::Versions),
+    ("lease", BucketSource::Table(LEASES)),
+    (MEMBERS, BucketSource::Computed(members)),
+    (MEMBERS_REMOVED, BucketSource::Computed(removed_members)),
+    (META, BucketSource::Computed(meta)),
 ];
 
 /// An element of a [`dump`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Item<'a> {
+pub enum DumpItem<'a> {
     /// The bucket with this name begins.
-    Bucket(&'static str),
+    BucketRecords(&'static str),
     /// The key and the value of a record in the current bucket.
     Record(&'a [u8], &'a [u8]),
 }
@@ -128,22 +129,24 @@ pub enum Item<'a> {
 /// A fault of the engine. The inner error is the visitor's first one, which ends the dump.
 pub fn dump<E>(
     published: &Published,
-    visit: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
+    visit: &mut dyn FnMut(DumpItem<'_>) -> Result<(), E>,
 ) -> Result<Result<(), E>, Fault> {
-    for (name, origin) in BUCKETS {
-        let is_unused = match origin {
-            Origin::Limits => published.limits.is_empty(),
-            Origin::Registry => published.registry.for_snapshot().is_none(),
-            Origin::V2 => !published.v2.is_used,
+    for (name, source) in BUCKETS {
+        let is_unused = match source {
+            BucketSource::Limits => published.limits.is_empty(),
+            BucketSource::Registry => published.registry.for_snapshot().is_none(),
+            BucketSource::V2 => !published.v2.is_used,
             _ if name == TIMELINE => published.saved_timeline().is_none(),
-            Origin::Table(_) | Origin::Versions | Origin::Computed(_) => false,
+            BucketSource::Table(_) | BucketSource::Versions | BucketSource::Computed(_) => false,
         };
         if is_unused {
             continue;
         }
-        let mut result = visit(Item::Bucket(name));
+        let mut result = visit(DumpItem::BucketRecords(name));
         if result.is_ok() {
-            result = origin.each(published, &mut |key, value| visit(Item::Record(key, value)))?;
+            result = source.for_each_record(published, &mut |key, value| {
+                visit(DumpItem::Record(key, value))
+            })?;
         }
         if result.is_err() {
             return Ok(result);
@@ -162,10 +165,10 @@ pub fn needed_level(view: &dyn View) -> Result<Level, Fault> {
     if registry::open(view)?.version > 0 {
         return Ok(Level::REGISTRY);
     }
-    Ok(level_of(&Limits::open(view)?, v2store::Store::open(view)?.summary()))
+    Ok(level_for_data(&Limits::open(view)?, v2store::Store::open(view)?.summary()))
 }
 
-fn level_of(limits: &Limits, v2: v2store::Summary) -> Level {
+fn level_for_data(limits: &Limits, v2: v2store::Summary) -> Level {
     if !limits.is_empty() {
         Level::LIMITS
     } else if v2.is_used {
@@ -175,18 +178,23 @@ fn level_of(limits: &Limits, v2: v2store::Summary) -> Level {
     }
 }
 
-type Visitor<'a, E> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), E>;
+type RecordVisitor<'a, E> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), E>;
 
-impl Origin {
-    fn each<E>(self, published: &Published, visit: Visitor<'_, E>) -> Result<Result<(), E>, Fault> {
+impl BucketSource {
+    fn for_each_record<E>(
+        self,
+        published: &Published,
+        visit: RecordVisitor<'_, E>,
+    ) -> Result<Result<(), E>, Fault> {
         let mut result = Ok(());
         let mut step = |key: &[u8], value: &[u8]| {
             result = visit(key, value);
             if result.is_ok() { Step::Next } else { Step::Stop }
         };
         let scan = |table, visit: &mut dyn FnMut(&[u8], &[u8]) -> Step| {
-            let (view, every) = (published.snapshot.view(), (Bound::Unbounded, Bound::Unbounded));
-            view.scan(table, every, Direction::Ascending, Projection::Records, visit)
+            let (view, unbounded) =
+                (published.snapshot.view(), (Bound::Unbounded, Bound::Unbounded));
+            view.scan(table, unbounded, Direction::Ascending, Projection::Records, visit)
         };
         match self {
             Self::Table(table) => scan(table, &mut step)?,
@@ -201,8 +209,8 @@ impl Origin {
             Self::Limits if published.limits.is_empty() => {}
             Self::Limits => _ = step(RECORD_KEY, &published.limits.list().to_record()),
             Self::Registry => {
-                if let Some(kept) = published.registry.for_snapshot() {
-                    _ = step(crate::tables::REGISTRY, &kept.encode_to_vec());
+                if let Some(retained) = published.registry.for_snapshot() {
+                    _ = step(crate::tables::REGISTRY, &retained.encode_to_vec());
                 }
             }
             Self::Versions => published.snapshot.each_stored(&mut step)?,
@@ -221,28 +229,28 @@ fn member_key(id: NodeId) -> Vec<u8> {
     format!("{:x}", id.0).into_bytes()
 }
 
-fn members(published: &Published) -> Pairs {
+fn members(published: &Published) -> KeyValuePairs {
     let json = |member| serde_json::to_vec(member).expect("a member is plain data");
     published.members.current.iter().map(|(id, member)| (member_key(*id), json(member))).collect()
 }
 
-fn removed_members(published: &Published) -> Pairs {
+fn removed_members(published: &Published) -> KeyValuePairs {
     published.members.removed.iter().map(|id| (member_key(*id), b"removed".to_vec())).collect()
 }
 
-fn timeline_record(published: &Published) -> Pairs {
+fn timeline_record(published: &Published) -> KeyValuePairs {
     let text = format!("{}", published.timeline);
     alloc::vec![(crate::tables::TIMELINE.to_vec(), text.into_bytes())]
 }
 
-fn meta(published: &Published) -> Pairs {
+fn meta(published: &Published) -> KeyValuePairs {
     let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
     let conf_state = json!({
         "voters": numbers(&published.conf_state.voters),
         "learners": numbers(&published.conf_state.learners),
         "auto_leave": false,
     });
-    let level = level_of(&published.limits, published.v2);
+    let level = level_for_data(&published.limits, published.v2);
     let version = CommonVersion { version: Version { major: 3, minor: 6, patch: 0 }, level };
     let mut pairs = alloc::vec![
         (CONF_STATE.to_vec(), format!("{conf_state}").into_bytes()),
@@ -251,7 +259,9 @@ fn meta(published: &Published) -> Pairs {
         (TERM.to_vec(), published.applied.term.0.to_be_bytes().to_vec()),
     ];
     let store = published.snapshot.store();
-    for (name, revision) in [(SCHEDULED, store.compacted), (FINISHED, store.finished)] {
+    for (name, revision) in
+        [(SCHEDULED_COMPACT_REV, store.compacted), (FINISHED_COMPACT_REV, store.finished)]
+    {
         if revision >= Revision(0) {
             let (key, length) = RevisionKey::first(revision).etcd_key(false);
             pairs.push((name.to_vec(), key[..length].to_vec()));

@@ -10,51 +10,51 @@ use proto::describe::{cut, delete_range, put};
 pub use proto::describe::{range, txn};
 
 use crate::Command;
-use crate::codec::operation::{ClusterTransition, Operation};
+use crate::codec::operation::{ClusterTransition, CommandOp};
 use crate::codec::users::{UserChange, UserQuery};
 
 /// Describes a command.
 #[must_use]
 pub fn command(command: &Command) -> String {
     let id = command.header.as_ref().map_or(command.id, |header| header.id);
-    let what = match Operation::of(command) {
-        Operation::Alarm(request) | Operation::RememberOrigin(_, request) => {
+    let what = match CommandOp::of(command) {
+        CommandOp::Alarm(request) | CommandOp::RememberOrigin(_, request) => {
             format!("alarm:{{memberID:{}}}", request.member_id)
         }
-        Operation::RecordBackup(_) => "record_backup:{}".into(),
-        Operation::SetRegistry(next) => format!("set_registry:{{size:{}}}", next.len()),
-        Operation::ChangeLimits(change) => format!("change_limits:{{size:{}}}", change.len()),
-        Operation::ChangeUsers(change) => user_change(change),
-        Operation::Checkpoint(request) => {
+        CommandOp::RecordBackup(_) => "record_backup:{}".into(),
+        CommandOp::SetRegistry(next) => format!("set_registry:{{size:{}}}", next.len()),
+        CommandOp::ChangeLimits(change) => format!("change_limits:{{size:{}}}", change.len()),
+        CommandOp::ChangeUsers(change) => user_change(change),
+        CommandOp::Checkpoint(request) => {
             format!("lease_checkpoint:{{checkpoints:{}}}", request.checkpoints.len())
         }
-        Operation::Compact(request) => format!("compaction:{{revision:{}}}", request.revision),
-        Operation::DeleteRange(request) => format!("delete_range:{{{}}}", delete_range(request)),
-        Operation::Grant(request) => {
+        CommandOp::Compact(request) => format!("compaction:{{revision:{}}}", request.revision),
+        CommandOp::DeleteRange(request) => format!("delete_range:{{{}}}", delete_range(request)),
+        CommandOp::Grant(request) => {
             format!("lease_grant:<ttl:{}-second id:{:016x}>", request.ttl, request.id)
         }
-        Operation::LogIn(user) => format!("authenticate:{{name:{:?}}}", user.name),
-        Operation::Put(request) => format!("put:<{}>", put(request)),
-        Operation::Range(request) => format!("range:{{{}}}", range(request)),
-        Operation::ReadUsers(query) => user_query(query),
-        Operation::Revoke(request) => format!("lease_revoke:<id:{:016x}>", request.id),
-        Operation::SetAttributes(request) => {
+        CommandOp::LogIn(user) => format!("authenticate:{{name:{:?}}}", user.name),
+        CommandOp::Put(request) => format!("put:<{}>", put(request)),
+        CommandOp::Range(request) => format!("range:{{{}}}", range(request)),
+        CommandOp::ReadUsers(query) => user_query(query),
+        CommandOp::Revoke(request) => format!("lease_revoke:<id:{:016x}>", request.id),
+        CommandOp::SetAttributes(request) => {
             format!("cluster_member_attr_set:{{member_ID:{}}}", request.member_id)
         }
-        Operation::SetDowngrade(request) => {
+        CommandOp::SetDowngrade(request) => {
             format!("downgrade_info_set:{{enabled:{} ver:{:?}}}", request.enabled, request.ver)
         }
-        Operation::SetVersion(request) => format!("cluster_version_set:{{ver:{:?}}}", request.ver),
-        Operation::TestDowngrade(request) => {
+        CommandOp::SetVersion(request) => format!("cluster_version_set:{{ver:{:?}}}", request.ver),
+        CommandOp::TestDowngrade(request) => {
             format!("downgrade_version_test:{{ver:{:?}}}", request.ver)
         }
-        Operation::Transition(ClusterTransition::Finish, _) => String::from("migrate_finish:{}"),
-        Operation::Transition(ClusterTransition::Reopen(version), _) => {
+        CommandOp::Transition(ClusterTransition::Finish, _) => String::from("migrate_finish:{}"),
+        CommandOp::Transition(ClusterTransition::Reopen(version), _) => {
             format!("migrate_reopen:{{ver:\"{version}\"}}")
         }
-        Operation::Txn(request) => format!("txn:<{}>", txn(request)),
-        Operation::Unknown => String::from("unsupported command"),
-        Operation::V2(write) => format!("v2:{{size:{}}}", write.bytes()),
+        CommandOp::Txn(request) => format!("txn:<{}>", txn(request)),
+        CommandOp::Unknown => String::from("unsupported command"),
+        CommandOp::V2(write) => format!("v2:{{size:{}}}", write.bytes()),
     };
     cut(format!("header:<ID:{id}> {what}"))
 }

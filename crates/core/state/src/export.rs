@@ -34,20 +34,20 @@ pub const TABLES: [Table; KEY_TABLES.len() + STATE_TABLES.len()] = {
 };
 
 /// Bytes to read ahead. This is small, so that several exports can run at once.
-const AHEAD_BYTES: usize = 256 << 10;
+const READ_AHEAD_BYTES: usize = 256 << 10;
 
 /// All records of all tables in one published state, table by table and in the order of keys.
 /// [`Backend::replace`](backend::Backend::replace) accepts them at the receiver.
-pub struct Export {
+pub struct StateExport {
     view: Arc<dyn View>,
     /// Records that are read, but not yet returned.
-    ahead: VecDeque<(Table, Bytes, Bytes)>,
+    buffer: VecDeque<(Table, Bytes, Bytes)>,
     /// The tables that are not read completely. The first one continues after the key `after`.
     tables: &'static [Table],
-    after: Option<Bytes>,
+    last_key: Option<Bytes>,
 }
 
-impl Export {
+impl StateExport {
     /// Exports the published state. The export keeps its view until it is dropped.
     #[must_use]
     pub fn new(published: &Published) -> Self {
@@ -55,46 +55,46 @@ impl Export {
     }
 
     pub(crate) fn of_view(view: Arc<dyn View>) -> Self {
-        Self { view, ahead: VecDeque::new(), tables: &TABLES, after: None }
+        Self { view, buffer: VecDeque::new(), tables: &TABLES, last_key: None }
     }
 
     /// Reads the next records of the table. Adds none if the table has ended.
     fn read_ahead(&mut self, table: Table) -> Result<(), Fault> {
-        assert!(self.ahead.is_empty(), "{} records are still buffered", self.ahead.len());
+        assert!(self.buffer.is_empty(), "{} records are still buffered", self.buffer.len());
         let mut arena = Arena::new();
         let mut bytes = 0;
-        let start = self.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let start = self.last_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let bounds = (start, Bound::Unbounded);
-        let ahead = &mut self.ahead;
+        let buffer = &mut self.buffer;
         self.view.scan_once(
             table,
             bounds,
             Direction::Ascending,
             Projection::Records,
             &mut |key, value| {
-                ahead.push_back((table, arena.keep(key), arena.keep(value)));
+                buffer.push_back((table, arena.keep(key), arena.keep(value)));
                 bytes += key.len() + value.len();
-                if bytes < AHEAD_BYTES { Step::Next } else { Step::Stop }
+                if bytes < READ_AHEAD_BYTES { Step::Next } else { Step::Stop }
             },
         )?;
-        self.after = self.ahead.back().map(|(_, key, _)| key.clone());
+        self.last_key = self.buffer.back().map(|(_, key, _)| key.clone());
         Ok(())
     }
 }
 
-impl Records for Export {
+impl Records for StateExport {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
-        while self.ahead.is_empty() {
+        while self.buffer.is_empty() {
             let Some((table, rest)) = self.tables.split_first() else {
                 return Ok(None);
             };
             if !(planted!(SnapshotIncomplete) && *table == LEASE_KEYS) {
                 self.read_ahead(*table)?;
             }
-            if self.ahead.is_empty() {
-                (self.tables, self.after) = (rest, None);
+            if self.buffer.is_empty() {
+                (self.tables, self.last_key) = (rest, None);
             }
         }
-        Ok(self.ahead.pop_front())
+        Ok(self.buffer.pop_front())
     }
 }

@@ -38,6 +38,6 @@ pub enum Halt {
 }
 
 /// Fails if this program does not know the level.
-pub(crate) fn check(level: Level, known: Level) -> Result<(), Halt> {
+pub(crate) fn check_level(level: Level, known: Level) -> Result<(), Halt> {
     if level > known { Err(Halt::TooOld { level, known }) } else { Ok(()) }
 }

@@ -39,7 +39,7 @@ use core::str::FromStr;
 use crate::Command;
 
 /// The version of a cluster as long as the members' versions are not known, as in etcd.
-pub(crate) const OLDEST: Version = Version { major: 3, minor: 0, patch: 0 };
+pub(crate) const INITIAL_VERSION: Version = Version { major: 3, minor: 0, patch: 0 };
 
 /// A set of commands and rules. Each level includes all lower ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -134,13 +134,13 @@ impl CommonVersion {
         command
     }
 
-    /// Like [`command`](Self::command), for the leader of a cluster at the level `present`. If that
+    /// Like [`command`](Self::command), for the leader of a cluster at the level `current`. If that
     /// is opened for etcd first, a level above [`Level::MIGRATION`] does not close it again.
     #[must_use]
-    pub fn command_at(self, present: Level) -> Command {
+    pub fn command_at(self, current: Level) -> Command {
         // Members that know no higher level would ignore the id.
-        let is_closed_only = present >= Level::MIGRATION && self.level > Level::MIGRATION;
-        Command { id: if is_closed_only { CLOSED_ONLY_ID } else { 0 }, ..self.command() }
+        let is_etcdd_only = current >= Level::MIGRATION && self.level > Level::MIGRATION;
+        Command { id: if is_etcdd_only { ETCDD_ONLY_ID } else { 0 }, ..self.command() }
     }
 
     /// Parses the format in which version and level are sent and stored.
@@ -165,7 +165,7 @@ impl fmt::Display for CommonVersion {
 
 /// The field `ID` of a command that has no effect if the cluster is opened for etcd before it is
 /// applied. It sets a level, or stores checkpoints and relies on every leader to remove them.
-pub(crate) const CLOSED_ONLY_ID: u64 = b'C' as u64;
+pub(crate) const ETCDD_ONLY_ID: u64 = b'C' as u64;
 
 /// A version as etcd writes it: three numbers and two dots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -21,7 +21,7 @@
 //!   skips an entry nor applies it twice. The effects of a large entry take several batches, each
 //!   of which stores what remains to be done (`apply/pieces.rs`).
 //! - Applying an entry takes bounded memory. Records for an answer are read only if a caller waits
-//!   for it, and only up to [`ANSWER_BYTES_MAX`].
+//!   for it, and only up to [`RESPONSE_BYTES_MAX`].
 //! - The effect of an entry depends only on the entries before it: not on clocks, sizes or the
 //!   member that applies it.
 //! - A command that is refused changes nothing, with one exception: see [`Refusal::NoSpace`].
@@ -53,7 +53,7 @@ mod apply;
 mod codec;
 mod compat;
 mod config;
-mod doubt;
+mod divergence;
 mod export;
 mod halt;
 mod level;
@@ -69,31 +69,31 @@ mod verdict;
 #[cfg(test)]
 mod tests;
 
-pub use apply::entries::foresee;
-pub use apply::tally::{CommandKind, Tally};
+pub use apply::entries::predict_members;
+pub use apply::stats::{ApplyStats, CommandKind};
 pub use apply::txn::{is_read_only, is_serializable};
 pub use backend::Fault;
-pub use codec::entry::{decode, encode, needed_by};
+pub use codec::entry::{decode, encode, required_level};
 pub use codec::operation::{
-    MembersDigest, Operation, V2Write, change_limits, record_backup, set_registry,
+    CommandOp, MembersDigest, V2Write, change_limits, record_backup, set_registry,
 };
 pub use codec::routine::RoutineWrite;
 pub use codec::users::{UserChange, UserQuery};
 pub use compat::Outcome;
 pub use config::Config;
-pub use export::{Export, TABLES};
+pub use export::{StateExport, TABLES};
 pub use halt::Halt;
 pub use level::{CommonVersion, Level, Version};
-pub use machine::{Applied, Compacted, Machine, TimeToLive};
+pub use machine::{AppliedGroup, CompactionProgress, Machine, TimeToLive};
 pub use published::Published;
-pub use queries::answer::ANSWER_BYTES_MAX;
-pub use queries::rest::{JoinParallel, RangePiece, RangeRest};
-pub use queries::stream::{RangeStream, StreamRefusal};
+pub use queries::remainder::{JoinParallel, RangeFragment, RangeRemainder};
+pub use queries::response::RESPONSE_BYTES_MAX;
+pub use queries::stream::{ChunkedRange, StreamRefusal};
 pub use records::alarm::Alarms;
 pub use records::downgrade::downgrade_to;
 pub use records::limits::Limits;
 pub use records::members::{Member, MemberChange, Members, bootstrap};
-pub use records::quota::{Quota, cost};
+pub use records::quota::{StorageQuota, cost};
 pub use records::timeline::with_timeline;
 pub use records::users::{AuthCommandReport, TokenChange};
 pub use refusal::Refusal;
@@ -102,12 +102,12 @@ pub use retention::Retention;
 pub use tables::applied_position;
 pub use verdict::{Completion, Verdict};
 
-/// A command, as a log entry holds it. [`Operation::of`] says what it means.
+/// A command, as a log entry holds it. [`CommandOp::of`] says what it means.
 pub use proto::etcdserverpb::InternalRaftRequest as Command;
 
 // Re-exported because the machine's methods and the published state use them.
 pub use auth::{self, Auth};
-pub use lease::{Config as LeaseConfig, Remaining, Renewal};
+pub use lease::{Config as LeaseConfig, RemainingTtl, RenewalOutcome};
 pub use mvcc::{Budget, Snapshot};
 
 // Released names, which programs may still use.

@@ -16,14 +16,14 @@ use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestO
 use units::{Index, LeaseId, planted};
 
 use crate::Command;
-use crate::codec::operation::Operation;
+use crate::codec::operation::CommandOp;
 use crate::level::{Level, Version};
 use crate::published::Published;
 use crate::refusal::Refusal;
-use crate::tables::each_lease_key;
+use crate::tables::for_each_attached_key;
 
 /// The result of a check. The outer error is a fault of the engine.
-type Checked = Result<Result<(), Refusal>, Fault>;
+type PermissionResult = Result<Result<(), Refusal>, Fault>;
 
 /// Checks a range.
 ///
@@ -44,9 +44,11 @@ pub fn range(
 /// # Errors
 ///
 /// A fault of the engine. The inner error means that the caller may not do one of them.
-pub fn txn(published: &Published, caller: Caller<'_>, request: &TxnRequest) -> Checked {
-    let (view, mut writers) = (published.snapshot.view(), Writers::default());
-    settled(Check::new(&published.auth, caller, &**view, &mut writers).txn(request))
+pub fn txn(published: &Published, caller: Caller<'_>, request: &TxnRequest) -> PermissionResult {
+    let (view, mut writers) = (published.snapshot.view(), LeaseWriterCache::default());
+    split_failure(
+        PermissionChecker::new(&published.auth, caller, &**view, &mut writers).check_txn(request),
+    )
 }
 
 /// Checks that a caller can access all keys that are attached to a lease.
@@ -61,8 +63,10 @@ pub fn lease(
     id: LeaseId,
 ) -> Result<Result<LeasePermit, Refusal>, Fault> {
     let (auth, view, mut writers) =
-        (&published.auth, published.snapshot.view(), Writers::default());
-    let checked = settled(Check::new(auth, caller, &**view, &mut writers).lease(access, id))?;
+        (&published.auth, published.snapshot.view(), LeaseWriterCache::default());
+    let checked = split_failure(
+        PermissionChecker::new(auth, caller, &**view, &mut writers).check_lease(access, id),
+    )?;
     let revision = auth.is_enabled().then(|| auth.revision());
     Ok(checked.map(|()| LeasePermit { id, revision, applied: published.applied.index }))
 }
@@ -82,22 +86,22 @@ impl LeasePermit {
     /// Whether the check need not be repeated on this state, which must not be older than that of
     /// the check. `caller` must have the same name as then.
     #[must_use]
-    pub fn holds(&self, published: &Published, caller: Caller<'_>) -> bool {
+    pub fn is_valid(&self, published: &Published, caller: Caller<'_>) -> bool {
         // Authentication can be enabled without a new revision. A permit from before, when nothing
         // was checked, has no revision.
         let revision = published.auth.revision();
         self.revision == Some(revision)
             && caller.revision >= revision
-            && !published.attached.is_after(self.id, self.applied)
+            && !published.last_attached.has_new_keys_since(self.id, self.applied)
     }
 }
 
 /// For each lease, the user that has last used it for a put. This user can write all keys of the
 /// lease, so its next put with the lease needs no look at these keys. There may be many.
 #[derive(Debug, Default)]
-pub(crate) struct Writers(BTreeMap<LeaseId, Writer>);
+pub(crate) struct LeaseWriterCache(BTreeMap<LeaseId, LeaseWriter>);
 
-impl Writers {
+impl LeaseWriterCache {
     /// Forgets the user of a lease that gets a key without a check.
     pub(crate) fn forget(&mut self, id: LeaseId) {
         self.0.remove(&id);
@@ -105,7 +109,7 @@ impl Writers {
 }
 
 #[derive(Debug)]
-struct Writer {
+struct LeaseWriter {
     user: String,
     /// The revision of users and roles at which this was checked.
     revision: u64,
@@ -113,11 +117,11 @@ struct Writer {
 
 /// The most leases for which the last user is known. They take less than 10 MB. If there are more,
 /// the keys of all leases are checked again.
-const WRITERS_MAX: usize = 1 << 16;
+const LEASE_WRITERS_MAX: usize = 1 << 16;
 
 /// The rules by which permissions are checked.
 #[derive(Clone, Copy)]
-pub(crate) enum Rules {
+pub(crate) enum PermissionRules {
     /// A permission with an empty key begins at the lowest key.
     FromEmptyKey,
     /// A reversed range needs only the permission for its key.
@@ -126,7 +130,7 @@ pub(crate) enum Rules {
     Etcd(TreeOrder),
 }
 
-impl Rules {
+impl PermissionRules {
     /// The rules of a cluster with this level and this open version.
     pub(crate) fn of(level: Level, open_version: Option<Version>) -> Self {
         match open_version {
@@ -141,82 +145,84 @@ impl Rules {
 /// Checks a command, for the caller that its header names.
 pub(crate) fn command(
     auth: &Auth,
-    rules: Rules,
+    rules: PermissionRules,
     command: &Command,
     view: &dyn View,
-    writers: &mut Writers,
-) -> Checked {
+    writers: &mut LeaseWriterCache,
+) -> PermissionResult {
     let (user, revision) = match &command.header {
         Some(header) => (header.username.as_str(), header.auth_revision),
         None => ("", 0),
     };
-    let check = Check::new(auth, Caller { user, revision }, view, writers);
-    settled(Check { rules, ..check }.command(command))
+    let check = PermissionChecker::new(auth, Caller { user, revision }, view, writers);
+    split_failure(PermissionChecker { rules, ..check }.check_command(command))
 }
 
 /// Why a check ends early.
-enum End {
+enum CheckFailure {
     Fault(Fault),
     Refused(Refusal),
 }
 
-impl From<Fault> for End {
+impl From<Fault> for CheckFailure {
     fn from(fault: Fault) -> Self {
         Self::Fault(fault)
     }
 }
 
-impl From<auth::Refusal> for End {
-    fn from(refusal: auth::Refusal) -> Self {
+impl From<auth::AuthRefusal> for CheckFailure {
+    fn from(refusal: auth::AuthRefusal) -> Self {
         Self::Refused(refusal.into())
     }
 }
 
-fn settled(checked: Result<(), End>) -> Checked {
+fn split_failure(checked: Result<(), CheckFailure>) -> PermissionResult {
     match checked {
         Ok(()) => Ok(Ok(())),
-        Err(End::Refused(refusal)) => Ok(Err(refusal)),
-        Err(End::Fault(fault)) => Err(fault),
+        Err(CheckFailure::Refused(refusal)) => Ok(Err(refusal)),
+        Err(CheckFailure::Fault(fault)) => Err(fault),
     }
 }
 
 /// A caller, and the state on which its request is checked.
-struct Check<'a> {
+struct PermissionChecker<'a> {
     auth: &'a Auth,
     caller: Caller<'a>,
     view: &'a dyn View,
-    writers: RefCell<&'a mut Writers>,
+    writers: RefCell<&'a mut LeaseWriterCache>,
     /// Reads use the newest rules, because no other member repeats their checks.
-    rules: Rules,
+    rules: PermissionRules,
 }
 
-impl<'a> Check<'a> {
+impl<'a> PermissionChecker<'a> {
     fn new(
         auth: &'a Auth,
         caller: Caller<'a>,
         view: &'a dyn View,
-        writers: &'a mut Writers,
+        writers: &'a mut LeaseWriterCache,
     ) -> Self {
         Self {
             auth,
             caller,
             view,
             writers: RefCell::new(writers),
-            rules: Rules::of(Level::NEWEST, None),
+            rules: PermissionRules::of(Level::NEWEST, None),
         }
     }
 
-    fn command(&self, command: &Command) -> Result<(), End> {
-        match Operation::of(command) {
-            Operation::Put(request) => self.put(request),
-            Operation::Txn(request) => self.txn(request),
-            Operation::DeleteRange(request) => {
-                self.keys(Access::Write, &request.key, &request.range_end)?;
-                self.deleted(request)
+    fn check_command(&self, command: &Command) -> Result<(), CheckFailure> {
+        match CommandOp::of(command) {
+            CommandOp::Put(request) => self.check_put(request),
+            CommandOp::Txn(request) => self.check_txn(request),
+            CommandOp::DeleteRange(request) => {
+                self.check_keys(Access::Write, &request.key, &request.range_end)?;
+                self.check_prev_kv(request)
             }
-            Operation::Range(request) => self.keys(Access::Read, &request.key, &request.range_end),
-            Operation::Revoke(request) => self.lease(Access::Write, LeaseId(request.id)),
-            Operation::ChangeLimits(_) | Operation::ChangeUsers(_) => {
+            CommandOp::Range(request) => {
+                self.check_keys(Access::Read, &request.key, &request.range_end)
+            }
+            CommandOp::Revoke(request) => self.check_lease(Access::Write, LeaseId(request.id)),
+            CommandOp::ChangeLimits(_) | CommandOp::ChangeUsers(_) => {
                 Ok(self.auth.check_root(self.caller.user)?)
             }
             // The member that received the request has checked it, or the command is a member's.
@@ -224,87 +230,91 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn txn(&self, request: &TxnRequest) -> Result<(), End> {
+    fn check_txn(&self, request: &TxnRequest) -> Result<(), CheckFailure> {
         for compare in &request.compare {
-            self.keys(Access::Read, &compare.key, &compare.range_end)?;
+            self.check_keys(Access::Read, &compare.key, &compare.range_end)?;
         }
         // Both branches are checked, so that the answer does not depend on what the comparisons
         // find.
-        self.ops(&request.success)?;
-        if planted!(FailureBranchUnchecked) { Ok(()) } else { self.ops(&request.failure) }
+        self.check_ops(&request.success)?;
+        if planted!(FailureBranchUnchecked) { Ok(()) } else { self.check_ops(&request.failure) }
     }
 
-    fn ops(&self, ops: &[RequestOp]) -> Result<(), End> {
+    fn check_ops(&self, ops: &[RequestOp]) -> Result<(), CheckFailure> {
         ops.iter().try_for_each(|op| match &op.request {
             Some(Request::RequestRange(request)) => {
-                self.keys(Access::Read, &request.key, &request.range_end)
+                self.check_keys(Access::Read, &request.key, &request.range_end)
             }
-            Some(Request::RequestPut(request)) => self.put(request),
+            Some(Request::RequestPut(request)) => self.check_put(request),
             Some(Request::RequestDeleteRange(request)) => {
-                self.deleted(request)?;
-                self.keys(Access::Write, &request.key, &request.range_end)
+                self.check_prev_kv(request)?;
+                self.check_keys(Access::Write, &request.key, &request.range_end)
             }
-            Some(Request::RequestTxn(request)) => self.txn(request),
+            Some(Request::RequestTxn(request)) => self.check_txn(request),
             None => Ok(()),
         })
     }
 
-    fn put(&self, request: &PutRequest) -> Result<(), End> {
-        self.keys(Access::Write, &request.key, &[])?;
-        self.attach(LeaseId(request.lease))?;
-        if request.prev_kv { self.keys(Access::Read, &request.key, &[]) } else { Ok(()) }
+    fn check_put(&self, request: &PutRequest) -> Result<(), CheckFailure> {
+        self.check_keys(Access::Write, &request.key, &[])?;
+        self.check_attach(LeaseId(request.lease))?;
+        if request.prev_kv { self.check_keys(Access::Read, &request.key, &[]) } else { Ok(()) }
     }
 
     /// Checks that the caller can write all keys of a lease that is to get another one. Otherwise
     /// the lease could be revoked only by a user that can write this key, too.
-    fn attach(&self, id: LeaseId) -> Result<(), End> {
+    fn check_attach(&self, id: LeaseId) -> Result<(), CheckFailure> {
         if id == LeaseId::NONE {
             return Ok(());
         }
         let (user, revision) = (self.caller.user, self.auth.revision());
         let mut writers = self.writers.borrow_mut();
-        let Writers(writers) = &mut **writers;
-        let is_same = |writer: &Writer| writer.user == user && writer.revision == revision;
+        let LeaseWriterCache(writers) = &mut **writers;
+        let is_same = |writer: &LeaseWriter| writer.user == user && writer.revision == revision;
         if writers.get(&id).is_some_and(is_same) {
             return Ok(());
         }
-        self.lease(Access::Write, id)?;
-        if writers.len() >= WRITERS_MAX {
+        self.check_lease(Access::Write, id)?;
+        if writers.len() >= LEASE_WRITERS_MAX {
             writers.clear();
         }
         // The lease may now get keys that the former user cannot write.
-        writers.insert(id, Writer { user: user.into(), revision });
+        writers.insert(id, LeaseWriter { user: user.into(), revision });
         Ok(())
     }
 
     /// Checks that the caller can read the deleted keys, if it wants to have them.
-    fn deleted(&self, request: &DeleteRangeRequest) -> Result<(), End> {
+    fn check_prev_kv(&self, request: &DeleteRangeRequest) -> Result<(), CheckFailure> {
         if request.prev_kv {
-            self.keys(Access::Read, &request.key, &request.range_end)
+            self.check_keys(Access::Read, &request.key, &request.range_end)
         } else {
             Ok(())
         }
     }
 
-    fn lease(&self, access: Access, id: LeaseId) -> Result<(), End> {
+    fn check_lease(&self, access: Access, id: LeaseId) -> Result<(), CheckFailure> {
         // This also ends the check if authentication is disabled.
         if id == LeaseId::NONE || self.auth.check_root(self.caller.user).is_ok() {
             return Ok(());
         }
         let mut checked = Ok(());
-        each_lease_key(self.view, id, &[], &mut |key| {
-            checked = self.keys(access, key, &[]);
+        for_each_attached_key(self.view, id, &[], &mut |key| {
+            checked = self.check_keys(access, key, &[]);
             if checked.is_ok() { Step::Next } else { Step::Stop }
         })?;
         checked
     }
 
-    fn keys(&self, access: Access, key: &[u8], range_end: &[u8]) -> Result<(), End> {
+    fn check_keys(&self, access: Access, key: &[u8], range_end: &[u8]) -> Result<(), CheckFailure> {
         let Self { auth, caller, .. } = *self;
         Ok(match self.rules {
-            Rules::FromEmptyKey => auth.check_from_empty_key(caller, access, key, range_end),
-            Rules::KeyOfReversedRange => auth.check(caller, access, key, range_end),
-            Rules::Etcd(order) => auth.check_as_etcd(caller, access, (key, range_end), order),
+            PermissionRules::FromEmptyKey => {
+                auth.check_from_empty_key(caller, access, key, range_end)
+            }
+            PermissionRules::KeyOfReversedRange => auth.check(caller, access, key, range_end),
+            PermissionRules::Etcd(order) => {
+                auth.check_as_etcd(caller, access, (key, range_end), order)
+            }
         }?)
     }
 }

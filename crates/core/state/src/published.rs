@@ -17,9 +17,9 @@ use recovery::ledger::BackupLedger;
 use units::{ConfState, LeaseId, NodeId, Position, Revision, planted};
 use v2store::Summary;
 
-use crate::level::{CommonVersion, Level, OLDEST, Version};
+use crate::level::{CommonVersion, INITIAL_VERSION, Level, Version};
 use crate::records::alarm::Alarms;
-use crate::records::attached::Attached;
+use crate::records::attached::LastAttached;
 use crate::records::limits::Limits;
 use crate::records::members::{Member, Members};
 use crate::records::out_of_service::OutOfService;
@@ -50,7 +50,7 @@ pub struct Published {
     /// The number of leases.
     pub leases: usize,
     /// When leases have last got a key.
-    pub(crate) attached: Arc<Attached>,
+    pub(crate) last_attached: Arc<LastAttached>,
     pub(crate) limits: Arc<Limits>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) timeline: Arc<Timeline>,
@@ -82,7 +82,7 @@ impl Published {
     /// A restored cluster with limits is not recognized.
     #[must_use]
     pub fn is_new(&self) -> bool {
-        self.cluster_version <= Some(OLDEST)
+        self.cluster_version <= Some(INITIAL_VERSION)
             || [Level::LOADED, Level::V2, Level::MIGRATION].contains(&self.level)
     }
 
@@ -92,7 +92,7 @@ impl Published {
     pub fn is_undecided(&self) -> bool {
         self.open_version.is_none()
             && self.level == Level::FIRST
-            && self.cluster_version <= Some(OLDEST)
+            && self.cluster_version <= Some(INITIAL_VERSION)
     }
 
     /// Whether clients have stored anything: keys, leases, users, roles or limits.
@@ -107,7 +107,7 @@ impl Published {
 
     /// Whether the keyspace is hashed as by releases up to 0.1.2, because they may be members.
     /// Beside etcd, its hash matters more.
-    pub(crate) fn has_former_hash(&self) -> bool {
+    pub(crate) fn uses_legacy_hash(&self) -> bool {
         (Level(1)..Level::CORRECTED).contains(&self.level) && !self.is_new()
     }
 
@@ -120,19 +120,19 @@ impl Published {
             return None;
         }
         // A member that does not answer may know only the current level, so nothing is raised then.
-        let all = known.iter().all(Option::is_some) || planted!(LevelUnasked);
-        let known = || known.iter().flatten().filter(|_| all);
+        let all_responded = known.iter().all(Option::is_some) || planted!(LevelUnasked);
+        let known = || known.iter().flatten().filter(|_| all_responded);
         let lowest = known().map(|one| one.version).min();
         let lowest = lowest.map(Version::without_patch);
         let version = match self.downgrade {
             Some(target) if lowest.and_then(Version::previous) == Some(target) => target,
-            Some(_) => self.cluster_version.unwrap_or(OLDEST),
-            None => self.cluster_version.max(lowest).unwrap_or(OLDEST),
+            Some(_) => self.cluster_version.unwrap_or(INITIAL_VERSION),
+            None => self.cluster_version.max(lowest).unwrap_or(INITIAL_VERSION),
         };
         let level = known().map(|one| one.level).min().unwrap_or_default().max(self.level);
-        let is_new = self.cluster_version != Some(version) || self.level != level;
+        let has_changed = self.cluster_version != Some(version) || self.level != level;
         let lacks_timeline = level >= Level::TIMELINES && self.timeline.id.is_none();
-        (is_new || lacks_timeline).then_some(CommonVersion { version, level })
+        (has_changed || lacks_timeline).then_some(CommonVersion { version, level })
     }
 
     /// The version that this member reports to etcd if the cluster is [open](crate::open); `None`
@@ -173,8 +173,8 @@ impl Published {
     /// Whether only entries have led from an earlier state to this one, and no snapshot or repair.
     #[doc(hidden)]
     #[must_use]
-    pub fn follows(&self, earlier: &Self) -> bool {
-        Arc::ptr_eq(&self.attached, &earlier.attached)
+    pub fn descends_from(&self, earlier: &Self) -> bool {
+        Arc::ptr_eq(&self.last_attached, &earlier.last_attached)
     }
 
     /// What the cluster knows about its backups.
@@ -203,8 +203,8 @@ impl Published {
     /// only if it shows that the cluster is a fork.
     #[must_use]
     pub fn saved_timeline(&self) -> Option<&Timeline> {
-        let counts = self.level >= Level::TIMELINES || !self.timeline.ancestors.is_empty();
-        counts.then_some(&self.timeline)
+        let is_saved = self.level >= Level::TIMELINES || !self.timeline.ancestors.is_empty();
+        is_saved.then_some(&self.timeline)
     }
 
     /// The timeline to which a member restricts its peers. A member that replays the entries from
@@ -269,24 +269,24 @@ impl Published {
 }
 
 /// The view of an engine that is closed.
-struct Closed;
+struct ClosedView;
 
 impl Published {
     /// The same state without its view of the engine, because a view may keep the engine's files
     /// open. Reading from the engine then fails.
     #[must_use]
     pub fn closed(&self) -> Self {
-        self.with_view(Arc::new(Closed))
+        self.with_view(Arc::new(ClosedView))
     }
 }
 
-fn fault(table: Table) -> Fault {
+fn closed_fault(table: Table) -> Fault {
     Fault::Io { doing: format!("reading {}", table.name), error: "the engine is closed".into() }
 }
 
-impl View for Closed {
+impl View for ClosedView {
     fn get(&self, table: Table, _key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        Err(fault(table))
+        Err(closed_fault(table))
     }
 
     fn scan(
@@ -297,6 +297,6 @@ impl View for Closed {
         _projection: Projection,
         _visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        Err(fault(table))
+        Err(closed_fault(table))
     }
 }

@@ -14,12 +14,12 @@ use proto::spliced::{RangeResponse, TxnResponse};
 use units::{LeaseId, Revision};
 
 use crate::published::Published;
-use crate::queries::answer::ANSWER_BYTES_MAX;
-pub use crate::queries::range::Allowance;
-use crate::queries::range::Query;
+use crate::queries::range::RangeQuery;
+pub use crate::queries::range::ReadBudget;
+use crate::queries::response::RESPONSE_BYTES_MAX;
 use crate::refusal::{Refusal, header};
 use crate::tables::{
-    self, APPLIED, CLUSTER, FLOOR, LATER_TABLES, META, OPEN, STATE_TABLES, V2_INDEX,
+    self, APPLIED, CLUSTER, FLOOR, META, OPEN, STATE_TABLES, TABLES_AFTER_FIRST_RELEASE, V2_INDEX,
 };
 
 /// Answers a range that has passed [`check::range`](crate::check::range).
@@ -56,7 +56,7 @@ pub fn usage(
 }
 
 /// Answers a transaction that [only reads](crate::is_read_only) and has passed
-/// [`check::txn`](crate::check::txn). Returns `None` if the answer exceeds [`ANSWER_BYTES_MAX`].
+/// [`check::txn`](crate::check::txn). Returns `None` if the answer exceeds [`RESPONSE_BYTES_MAX`].
 ///
 /// # Errors
 ///
@@ -65,7 +65,7 @@ pub fn txn(
     published: &Published,
     request: &TxnRequest,
 ) -> Result<Result<Option<TxnResponse>, Refusal>, Fault> {
-    txn_within(published, request, Allowance::new(None, ANSWER_BYTES_MAX))
+    txn_within(published, request, ReadBudget::new(None, RESPONSE_BYTES_MAX))
 }
 
 /// Like [`txn`]. Also returns `None` if the transaction needs more than the allowance.
@@ -76,75 +76,82 @@ pub fn txn(
 pub fn txn_within(
     published: &Published,
     request: &TxnRequest,
-    allowance: Allowance,
+    budget: ReadBudget,
 ) -> Result<Result<Option<TxnResponse>, Refusal>, Fault> {
     let reader = published.snapshot.reader();
-    if !covers(allowance, &reader, request)? {
+    if !is_within_budget(budget, &reader, request)? {
         return Ok(Ok(None));
     }
-    crate::apply::txn::read(&reader, request, allowance.bytes)
+    crate::apply::txn::execute_read_only(&reader, request, budget.bytes)
 }
 
 /// An upper bound for the bytes with which the operations on many keys answer. This reads nothing.
 #[must_use]
-pub fn answer_bytes_max(published: &Published, request: &TxnRequest) -> u64 {
-    published.snapshot.size().saturating_mul(crate::apply::txn::answer_factor(request))
+pub fn response_bytes_max(published: &Published, request: &TxnRequest) -> u64 {
+    published.snapshot.size().saturating_mul(crate::apply::txn::response_size_factor(request))
 }
 
 /// About how many bytes of records the answer to a transaction that writes would have in this
-/// state. This reads no values, and ends at the first deletion, or above [`ANSWER_BYTES_MAX`].
+/// state. This reads no values, and ends at the first deletion, or above [`RESPONSE_BYTES_MAX`].
 /// Returns `None` if the transaction visits more keys than the allowance.
 ///
 /// # Errors
 ///
 /// A fault of the engine.
-pub fn answer_bytes(
+pub fn estimate_response_bytes(
     published: &Published,
     request: &TxnRequest,
-    allowance: Allowance,
+    budget: ReadBudget,
 ) -> Result<Option<usize>, Fault> {
     let reader = published.snapshot.reader();
-    let is_covered = covers(allowance, &reader, request)?;
-    is_covered.then(|| crate::apply::txn::answer_bytes(&reader, request)).transpose()
+    let fits = is_within_budget(budget, &reader, request)?;
+    fits.then(|| crate::apply::txn::estimate_response_bytes(&reader, request)).transpose()
 }
 
-fn covers(allowance: Allowance, reader: &Reader<'_>, txn: &TxnRequest) -> Result<bool, Fault> {
-    allowance.keys.map_or(Ok(true), |few| Ok(visited_keys(reader, txn, few)? <= few))
+fn is_within_budget(
+    budget: ReadBudget,
+    reader: &Reader<'_>,
+    txn: &TxnRequest,
+) -> Result<bool, Fault> {
+    budget.keys.map_or(Ok(true), |threshold| Ok(visited_keys(reader, txn, threshold)? <= threshold))
 }
 
 /// About how many keys the comparisons and all branches of a transaction visit.
-fn visited_keys(reader: &Reader<'_>, txn: &TxnRequest, few: u64) -> Result<u64, Fault> {
-    let all = |key: &Bytes, range_end: &Bytes| {
+fn visited_keys(reader: &Reader<'_>, txn: &TxnRequest, threshold: u64) -> Result<u64, Fault> {
+    let count_keys = |key: &Bytes, range_end: &Bytes| {
         if range_end.is_empty() {
             return Ok(1);
         }
         reader.count(&Interval::new(key.clone(), range_end.clone()), reader.newest())
     };
-    let compared = txn.compare.iter().map(|compare| all(&compare.key, &compare.range_end));
+    let compared = txn.compare.iter().map(|compare| count_keys(&compare.key, &compare.range_end));
     let read = txn.success.iter().chain(&txn.failure).map(|op| match &op.request {
-        Some(Request::RequestDeleteRange(delete)) => all(&delete.key, &delete.range_end),
-        Some(Request::RequestRange(range)) => Query::new(range).visited_keys(reader, few),
-        Some(Request::RequestTxn(txn)) => visited_keys(reader, txn, few),
+        Some(Request::RequestDeleteRange(delete)) => count_keys(&delete.key, &delete.range_end),
+        Some(Request::RequestRange(range)) => {
+            RangeQuery::new(range).visited_keys(reader, threshold)
+        }
+        Some(Request::RequestTxn(txn)) => visited_keys(reader, txn, threshold),
         Some(Request::RequestPut(_)) | None => Ok(1),
     });
     compared.chain(read).sum()
 }
 
-/// Whether [`is_answer_too_large`] can be true for these operations. This reads nothing.
+/// Whether [`is_response_too_large`] can be true for these operations. This reads nothing.
 #[must_use]
-pub fn may_answer_much(published: &Published, request: &TxnRequest) -> bool {
-    answer_bytes_max(published, request) > ANSWER_BYTES_MAX as u64
+pub fn may_exceed_response_limit(published: &Published, request: &TxnRequest) -> bool {
+    response_bytes_max(published, request) > RESPONSE_BYTES_MAX as u64
 }
 
-/// Whether the answer to a transaction that writes would exceed [`ANSWER_BYTES_MAX`] in this state.
+/// Whether the answer to a transaction that writes would exceed [`RESPONSE_BYTES_MAX`] in this state.
 /// The transaction can then be refused before it takes effect. This reads no values, and does not
 /// find every such transaction.
 ///
 /// # Errors
 ///
 /// A fault of the engine.
-pub fn is_answer_too_large(published: &Published, request: &TxnRequest) -> Result<bool, Fault> {
-    Ok(crate::apply::txn::answer_bytes(&published.snapshot.reader(), request)? > ANSWER_BYTES_MAX)
+pub fn is_response_too_large(published: &Published, request: &TxnRequest) -> Result<bool, Fault> {
+    Ok(crate::apply::txn::estimate_response_bytes(&published.snapshot.reader(), request)?
+        > RESPONSE_BYTES_MAX)
 }
 
 /// Hashes the keyspace up to a revision, for comparing members. Reads the whole keyspace.
@@ -164,10 +171,10 @@ pub fn hash_kv(
             ..HashKvResponse::default()
         }));
     }
-    if published.has_former_hash() {
-        return former_hash_kv(published, revision);
+    if published.uses_legacy_hash() {
+        return legacy_hash_kv(published, revision);
     }
-    Ok(hashed(published, published.snapshot.reader().hash(HashScope::Revision(revision))?))
+    Ok(hash_response(published, published.snapshot.reader().hash(HashScope::Revision(revision))?))
 }
 
 /// Like [`hash_kv`], but reads only what has changed since the previous call with this cache.
@@ -182,7 +189,7 @@ pub fn cached_hash_kv(
 ) -> Result<Result<HashKvResponse, Refusal>, Fault> {
     // The cache declines the revisions at which the rules of older releases differ.
     match cache.hash(&published.snapshot.reader(), revision)? {
-        Some(hash) => Ok(hashed(published, Ok(hash))),
+        Some(hash) => Ok(hash_response(published, Ok(hash))),
         None => hash_kv(published, revision),
     }
 }
@@ -193,17 +200,20 @@ pub fn cached_hash_kv(
 /// # Errors
 ///
 /// A fault of the engine. The inner error is a revision that cannot be read.
-pub fn former_hash_kv(
+pub fn legacy_hash_kv(
     published: &Published,
     revision: Revision,
 ) -> Result<Result<HashKvResponse, Refusal>, Fault> {
-    Ok(hashed(published, published.snapshot.reader().former_hash(HashScope::Revision(revision))?))
+    Ok(hash_response(
+        published,
+        published.snapshot.reader().former_hash(HashScope::Revision(revision))?,
+    ))
 }
 
-/// [`hash_kv`] or [`former_hash_kv`].
-pub type HashKv = fn(&Published, Revision) -> Result<Result<HashKvResponse, Refusal>, Fault>;
+/// [`hash_kv`] or [`legacy_hash_kv`].
+pub type HashKvFn = fn(&Published, Revision) -> Result<Result<HashKvResponse, Refusal>, Fault>;
 
-fn hashed(
+fn hash_response(
     published: &Published,
     hash: Result<mvcc::Hash, mvcc::Refused>,
 ) -> Result<HashKvResponse, Refusal> {
@@ -236,12 +246,12 @@ pub fn hash_all(published: &Published) -> Result<Result<u32, Refusal>, Fault> {
     for table in STATE_TABLES {
         // An older member does not have these tables, and must get the same hash as long as they
         // are empty.
-        let mut is_named = LATER_TABLES.contains(&table);
-        if !is_named {
+        let mut is_name_pending = TABLES_AFTER_FIRST_RELEASE.contains(&table);
+        if !is_name_pending {
             crc.update(table.name.as_bytes());
         }
-        tables::each(published.snapshot.view().as_ref(), table, &mut |key, value| {
-            if mem::take(&mut is_named) {
+        tables::for_each_record(published.snapshot.view().as_ref(), table, &mut |key, value| {
+            if mem::take(&mut is_name_pending) {
                 crc.update(table.name.as_bytes());
             }
             let local = [(META, APPLIED), (CLUSTER, FLOOR), (CLUSTER, OPEN), (CLUSTER, V2_INDEX)];
@@ -258,9 +268,9 @@ pub fn hash_all(published: &Published) -> Result<Result<u32, Refusal>, Fault> {
 /// Hashes the keyspace up to the revision of a new compaction, in the state before the compaction.
 /// Members compare this hash, because all of them compact at the same place in the log.
 ///
-/// `published` must be the state that came with [`Applied::compacted`](crate::Applied::compacted);
-/// it can be hashed at any later time. `former` is
-/// [`Applied::compacted_before`](crate::Applied::compacted_before): the result means nothing if
+/// `published` must be the state that came with [`AppliedGroup::compacted`](crate::AppliedGroup::compacted);
+/// it can be hashed at any later time. `previous` is
+/// [`AppliedGroup::compacted_before`](crate::AppliedGroup::compacted_before): the result means nothing if
 /// that compaction had not finished. Reads the whole keyspace.
 ///
 /// # Errors
@@ -268,12 +278,12 @@ pub fn hash_all(published: &Published) -> Result<Result<u32, Refusal>, Fault> {
 /// A fault of the engine. The inner error is a revision that cannot be read.
 pub fn hash_compaction(
     published: &Published,
-    former: Revision,
+    previous: Revision,
 ) -> Result<Result<HashKvResponse, Refusal>, Fault> {
     let to = published.snapshot.compacted();
-    Ok(hashed(
+    Ok(hash_response(
         published,
-        published.snapshot.reader().hash(HashScope::BeforeCompaction { former, to })?,
+        published.snapshot.reader().hash(HashScope::BeforeCompaction { former: previous, to })?,
     ))
 }
 
@@ -284,7 +294,7 @@ pub fn hash_compaction(
 /// A fault of the engine.
 pub fn lease_keys(published: &Published, id: LeaseId) -> Result<Vec<Bytes>, Fault> {
     let mut keys = Vec::new();
-    tables::each_lease_key(published.snapshot.view().as_ref(), id, &[], &mut |key| {
+    tables::for_each_attached_key(published.snapshot.view().as_ref(), id, &[], &mut |key| {
         keys.push(Bytes::copy_from_slice(key));
         Step::Next
     })?;

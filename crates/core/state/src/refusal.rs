@@ -12,7 +12,7 @@ pub enum Refusal {
     AlarmAction,
     /// The caller has no permission, or a change of users or roles is refused.
     #[error(transparent)]
-    Auth(#[from] auth::Refusal),
+    Auth(#[from] auth::AuthRefusal),
     /// The revision has been compacted.
     #[error("the revision has been compacted")]
     Compacted,
@@ -74,12 +74,12 @@ impl From<mvcc::Refused> for Refusal {
     }
 }
 
-impl From<lease::Refusal> for Refusal {
-    fn from(refusal: lease::Refusal) -> Self {
+impl From<lease::LeaseRefusal> for Refusal {
+    fn from(refusal: lease::LeaseRefusal) -> Self {
         match refusal {
-            lease::Refusal::Exists => Self::LeaseExists,
-            lease::Refusal::NotFound => Self::LeaseNotFound,
-            lease::Refusal::TtlTooLarge => Self::LeaseTtlTooLarge,
+            lease::LeaseRefusal::Exists => Self::LeaseExists,
+            lease::LeaseRefusal::NotFound => Self::LeaseNotFound,
+            lease::LeaseRefusal::TtlTooLarge => Self::LeaseTtlTooLarge,
         }
     }
 }

@@ -28,7 +28,7 @@ pub enum Retention {
 const COMPACT_EVERY_MAX: Duration = Duration::from_secs(3_600);
 
 /// How many revisions are recorded between two compactions. etcd's value.
-const RECORDS_PER_COMPACTION: u32 = 10;
+const SAMPLES_PER_COMPACTION: u32 = 10;
 
 /// The shortest time between two decisions. Only periods below 0.1 s would need a shorter one, and
 /// it would keep the state machine busy.
@@ -46,7 +46,7 @@ impl Retention {
     #[must_use]
     pub fn interval(self) -> Duration {
         let interval = match self {
-            Self::Period(period) => period.min(COMPACT_EVERY_MAX) / RECORDS_PER_COMPACTION,
+            Self::Period(period) => period.min(COMPACT_EVERY_MAX) / SAMPLES_PER_COMPACTION,
             Self::Revisions { every, .. } => every,
         };
         interval.max(INTERVAL_MIN)
@@ -59,7 +59,7 @@ impl Retention {
 /// record is lost when a member restarts or installs a snapshot. It then keeps more history for one
 /// period.
 #[derive(Debug)]
-pub(crate) struct Compactor {
+pub(crate) struct AutoCompactor {
     pub(crate) retention: Retention,
     /// How long to wait before a compaction that was proposed counts as lost.
     retry: Duration,
@@ -78,7 +78,7 @@ pub(crate) struct Compactor {
     last: Revision,
 }
 
-impl Compactor {
+impl AutoCompactor {
     pub(crate) fn new(retention: Retention, retry: Duration) -> Self {
         let wait = match retention {
             Retention::Period(period) => period,
@@ -102,19 +102,24 @@ impl Compactor {
     }
 
     /// The automatic compaction that this member must propose now. Only a leader has one.
-    pub(crate) fn due(&mut self, now: Time, keys: &Snapshot, leads: bool) -> Option<Command> {
+    pub(crate) fn due(&mut self, now: Time, keys: &Snapshot, is_leader: bool) -> Option<Command> {
         if now < self.due {
             return None;
         }
         let newest = keys.revision();
-        let to = if leads { self.decide(now, newest, keys.compacted()) } else { None };
-        self.record(now, newest);
+        let to = if is_leader { self.target_revision(now, newest, keys.compacted()) } else { None };
+        self.sample(now, newest);
         let compaction = Some(CompactionRequest { revision: to?.0, physical: false });
         Some(Command { compaction, ..Command::default() })
     }
 
     /// The revision to which the leader must compact now, if it must.
-    fn decide(&mut self, now: Time, newest: Revision, compacted: Revision) -> Option<Revision> {
+    fn target_revision(
+        &mut self,
+        now: Time,
+        newest: Revision,
+        compacted: Revision,
+    ) -> Option<Revision> {
         let mut since = self.since?;
         if let Some((at, to)) = self.proposed {
             if compacted >= to {
@@ -139,13 +144,13 @@ impl Compactor {
     }
 
     /// Records the newest revision, and schedules the next decision.
-    fn record(&mut self, now: Time, newest: Revision) {
+    fn sample(&mut self, now: Time, newest: Revision) {
         let interval = self.retention.interval();
         if let Retention::Period(period) = self.retention {
             self.revisions.push_back(newest);
             // The oldest revision was the newest one a whole period before the next decision.
-            let enough = period.as_nanos() / interval.as_nanos() + 1;
-            if self.revisions.len() as u128 > enough {
+            let samples_max = period.as_nanos() / interval.as_nanos() + 1;
+            if self.revisions.len() as u128 > samples_max {
                 self.revisions.pop_front();
             }
         }

@@ -64,7 +64,8 @@ pub(crate) const STATE_TABLES: [Table; 11] = [
 ];
 
 /// The tables that the first release does not have.
-pub(crate) const LATER_TABLES: [Table; 4] = [AUTH, AUTH_ROLES, AUTH_USERS, v2store::TABLE];
+pub(crate) const TABLES_AFTER_FIRST_RELEASE: [Table; 4] =
+    [AUTH, AUTH_ROLES, AUTH_USERS, v2store::TABLE];
 
 pub(crate) const APPLIED: &[u8] = b"applied";
 pub(crate) const AUTH_REVISION: &[u8] = b"authRevision";
@@ -93,25 +94,25 @@ pub(crate) fn damaged(table: Table, what: impl core::fmt::Display) -> Fault {
 }
 
 /// Called with the key and the value of each record.
-pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), Fault>;
+pub(crate) type TableVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), Fault>;
 
 /// Passes every record of a table to the visitor. The first fault of the visitor ends the scan.
-pub(crate) fn each(view: &dyn View, table: Table, visit: Visitor<'_>) -> Result<(), Fault> {
+pub(crate) fn for_each_record(
+    view: &dyn View,
+    table: Table,
+    visit: TableVisitor<'_>,
+) -> Result<(), Fault> {
     let mut fault = None;
-    let every = (Bound::Unbounded, Bound::Unbounded);
-    view.scan(
-        table,
-        every,
-        Direction::Ascending,
-        Projection::Records,
-        &mut |key, value| match visit(key, value) {
+    let unbounded = (Bound::Unbounded, Bound::Unbounded);
+    view.scan(table, unbounded, Direction::Ascending, Projection::Records, &mut |key, value| {
+        match visit(key, value) {
             Ok(()) => Step::Next,
             Err(what) => {
                 fault = Some(what);
                 Step::Stop
             }
-        },
-    )?;
+        }
+    })?;
     fault.map_or(Ok(()), Err)
 }
 
@@ -191,25 +192,25 @@ pub(crate) fn lease_exists(view: &dyn View, id: LeaseId) -> Result<bool, Fault> 
 }
 
 /// The key in `lease-keys` for a key that is attached to a lease.
-pub(crate) fn lease_key_key(id: LeaseId, key: &[u8]) -> Vec<u8> {
+pub(crate) fn attachment_key(id: LeaseId, key: &[u8]) -> Vec<u8> {
     [&id.0.to_be_bytes()[..], key].concat()
 }
 
 /// The lease in a key of `lease-keys`.
-pub(crate) fn read_lease(key: &[u8]) -> LeaseId {
+pub(crate) fn attachment_lease_id(key: &[u8]) -> LeaseId {
     let id = key.first_chunk().expect("the table's keys begin with a lease");
     LeaseId(i64::from_be_bytes(*id))
 }
 
 /// Passes the keys that are attached to a lease to the visitor in ascending order, from the key
 /// `first` on.
-pub(crate) fn each_lease_key(
+pub(crate) fn for_each_attached_key(
     view: &dyn View,
     id: LeaseId,
     first: &[u8],
     visit: &mut dyn FnMut(&[u8]) -> Step,
 ) -> Result<(), Fault> {
-    let (start, end) = (lease_key_key(id, first), after_lease(id));
+    let (start, end) = (attachment_key(id, first), attachments_end(id));
     let bounds =
         (Bound::Included(&start[..]), end.as_deref().map_or(Bound::Unbounded, Bound::Excluded));
     let view = mvcc::Unfolded(view);
@@ -220,7 +221,7 @@ pub(crate) fn each_lease_key(
 
 /// The first key of `lease-keys` after those of a lease. As an unsigned number, the id −1 is the
 /// highest, so its keys extend to the end of the table.
-pub(crate) fn after_lease(id: LeaseId) -> Option<Vec<u8>> {
+pub(crate) fn attachments_end(id: LeaseId) -> Option<Vec<u8>> {
     id.0.cast_unsigned().checked_add(1).map(|next| next.to_be_bytes().to_vec())
 }
 

@@ -2,10 +2,10 @@
 
 mod admission;
 mod alarms;
-mod answers;
 mod backups;
 mod crash;
 mod database;
+mod descriptions;
 mod imported;
 mod keys;
 mod large;
@@ -15,11 +15,11 @@ mod limits;
 mod members;
 mod open;
 mod ranges;
+mod recorded_responses;
 mod retention;
 mod streams;
 mod timelines;
 mod txns;
 mod users;
 mod v2;
-mod words;
 mod world;

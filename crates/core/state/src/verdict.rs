@@ -41,7 +41,7 @@ pub enum Verdict {
     /// The response to a deletion.
     DeleteRange(DeleteRangeResponse),
     /// The command has succeeded and has no response, or one that exceeds
-    /// [`ANSWER_BYTES_MAX`](crate::ANSWER_BYTES_MAX).
+    /// [`RESPONSE_BYTES_MAX`](crate::RESPONSE_BYTES_MAX).
     Done,
     /// The response to the grant of a lease.
     LeaseGrant(LeaseGrantResponse),

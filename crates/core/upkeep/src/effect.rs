@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use node::{Marker, Urgency};
+use node::{Marker, ProposalPriority};
 use state::{Command, Fault, Published};
 use transport::{CallError, Peer};
 use units::{Index, NodeId, Revision, Term};
@@ -79,7 +79,7 @@ pub enum Task {
     DiscardCopy,
     /// Hash the published keyspace in the background, up to this revision or up to its newest one
     /// if that is lower. The output is [`Output::Hashed`], by the rules of
-    /// [`former_hash_kv`](state::read::former_hash_kv).
+    /// [`legacy_hash_kv`](state::read::legacy_hash_kv).
     Hash(Revision),
     /// The same by etcd's rules.
     HashAsEtcd(Revision),
@@ -96,7 +96,7 @@ pub enum Task {
         /// The command.
         command: Box<Command>,
         /// How many unapplied entries are acceptable.
-        urgency: Urgency,
+        urgency: ProposalPriority,
         /// If set, propose the command only while this member leads that term.
         by_leader_of: Option<Term>,
     },

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::string::ToString;
 
-use node::Urgency;
+use node::ProposalPriority;
 use state::Command;
 use units::{Index, NodeId, Term, Time};
 
@@ -64,13 +64,13 @@ impl Io {
     /// Proposes a command that is accepted even if the state machine lags.
     pub(crate) fn propose_urgently(&mut self, command: Command) -> TaskId {
         let command = Box::new(command);
-        self.run(Task::Propose { command, urgency: Urgency::Urgent, by_leader_of: None })
+        self.run(Task::Propose { command, urgency: ProposalPriority::Urgent, by_leader_of: None })
     }
 
     /// Proposes a command. With a term, it is proposed only while this member leads that term.
     pub(crate) fn propose(&mut self, command: Command, by_leader_of: Option<Term>) -> TaskId {
         let command = Box::new(command);
-        self.run(Task::Propose { command, urgency: Urgency::Ordinary, by_leader_of })
+        self.run(Task::Propose { command, urgency: ProposalPriority::Normal, by_leader_of })
     }
 
     pub(crate) fn note(&mut self, incident: Incident, reason: impl ToString) {

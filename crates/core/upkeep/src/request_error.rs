@@ -1,6 +1,6 @@
 //! Why a request to a member has failed. Members send these reasons to each other.
 
-use pipeline::Rejected;
+use pipeline::RejectedWork;
 use state::Refusal;
 use thiserror::Error;
 
@@ -78,29 +78,29 @@ impl TimeoutCause {
     }
 }
 
-impl From<node::Refusal> for RequestError {
-    fn from(refusal: node::Refusal) -> Self {
+impl From<node::NodeRejection> for RequestError {
+    fn from(refusal: node::NodeRejection) -> Self {
         match refusal {
-            node::Refusal::BadTransferee => Self::BadTransferee,
-            node::Refusal::Behind => Self::TimedOut(TimeoutCause::Applying),
-            node::Refusal::LeaderChanged => Self::LeaderChanged,
-            node::Refusal::NoLeader => Self::NoLeader,
-            node::Refusal::NoSpace => Self::Refused(Refusal::NoSpace),
-            node::Refusal::NotLeader => Self::NotLeader,
-            node::Refusal::OutcomeUnknown => Self::TimedOut(TimeoutCause::LeaderFailed),
+            node::NodeRejection::BadTransferee => Self::BadTransferee,
+            node::NodeRejection::Behind => Self::TimedOut(TimeoutCause::Applying),
+            node::NodeRejection::LeaderChanged => Self::LeaderChanged,
+            node::NodeRejection::NoLeader => Self::NoLeader,
+            node::NodeRejection::NoSpace => Self::Refused(Refusal::NoSpace),
+            node::NodeRejection::NotLeader => Self::NotLeader,
+            node::NodeRejection::OutcomeUnknown => Self::TimedOut(TimeoutCause::LeaderFailed),
             // A removed member stops a moment later.
-            node::Refusal::Removed => Self::Stopped,
-            node::Refusal::TooManyRequests => Self::TooManyRequests,
-            node::Refusal::Transferring => Self::TimedOut(TimeoutCause::Transfer),
+            node::NodeRejection::Removed => Self::Stopped,
+            node::NodeRejection::TooManyRequests => Self::TooManyRequests,
+            node::NodeRejection::Transferring => Self::TimedOut(TimeoutCause::Transfer),
         }
     }
 }
 
-impl<W> From<Rejected<W>> for RequestError {
-    fn from(rejected: Rejected<W>) -> Self {
+impl<W> From<RejectedWork<W>> for RequestError {
+    fn from(rejected: RejectedWork<W>) -> Self {
         match rejected {
-            Rejected::Closed(_) => Self::Stopped,
-            Rejected::Full(_) => Self::TooManyRequests,
+            RejectedWork::Closed(_) => Self::Stopped,
+            RejectedWork::Full(_) => Self::TooManyRequests,
         }
     }
 }

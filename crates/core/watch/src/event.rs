@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mvcc::{Changes, EventKind, Interval, LargeRevision, Snapshot};
 use units::Revision;
 
-use crate::{Span, StreamItem};
+use crate::{EventSpan, StreamItem};
 
 /// Identifies a stream of a client. The caller that opens the stream chooses the id, and never uses
 /// an id twice.
@@ -101,16 +101,16 @@ pub enum Event {
         compacted: Revision,
     },
     /// A response has left the queue of the stream, so that there is room for another one.
-    Taken {
+    Dequeued {
         /// The stream.
         stream: StreamId,
         /// The [`cost`](StreamItem::cost) of the response.
         cost: usize,
     },
     /// Like [`Changed`](Self::Changed), for a revision whose events are only in the engine.
-    Unlisted {
+    ChangedLarge {
         /// The revision.
-        unlisted: LargeRevision,
+        summary: LargeRevision,
         /// The state at that revision.
         snapshot: Snapshot,
     },
@@ -148,7 +148,7 @@ pub struct Filters {
 }
 
 impl Filters {
-    pub(crate) fn pass(self, kind: EventKind) -> bool {
+    pub(crate) fn allows(self, kind: EventKind) -> bool {
         match kind {
             EventKind::Put => !self.puts,
             EventKind::Delete => !self.deletes,
@@ -160,7 +160,7 @@ impl Filters {
 #[derive(Clone, Debug)]
 pub enum Effect {
     /// Send this response on the stream, after all responses that were delivered before. Once it
-    /// has left the stream's queue, report [`Event::Taken`].
+    /// has left the stream's queue, report [`Event::Dequeued`].
     Deliver {
         /// The stream.
         stream: StreamId,
@@ -180,7 +180,7 @@ pub struct ReadRequest {
     /// The changes that are needed, sorted by their first revision.
     pub wanted: Vec<WantedChanges>,
     /// The snapshot to read instead of the newest one, if it still exists.
-    pub kept: Weak<Snapshot>,
+    pub pinned: Weak<Snapshot>,
     /// The first revision.
     pub from: Revision,
     /// The last revision. The engine may not have it yet when it is read: a view that ends earlier
@@ -223,6 +223,6 @@ pub enum ReadOutcome {
     /// The first requested revision is too large for memory.
     Large {
         /// The positions of the events of each watcher that has some, by [`WantedChanges::token`].
-        spans: BTreeMap<u64, Span>,
+        spans: BTreeMap<u64, EventSpan>,
     },
 }

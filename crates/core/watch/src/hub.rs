@@ -11,16 +11,16 @@ use bytes::Bytes;
 use mvcc::{Changes, Interval, LargeRevision, Snapshot};
 use units::{Revision, Time, planted};
 
-use crate::matching::Matching;
+use crate::matching::WatcherIndex;
 use crate::response::NO_WATCHER;
-use crate::ring::Ring;
-use crate::scans::{ScanRequest, Scans};
-use crate::stored::KeptSnapshots;
-use crate::stream::{QueuedBytes, Stream};
-use crate::watcher::{Phase, Watcher, WatcherKey};
+use crate::ring::ChangeRing;
+use crate::scans::{ScanRequest, SharedScans};
+use crate::stored::PinnedSnapshots;
+use crate::stream::{QueuedBytes, StreamState};
+use crate::watcher::{WatcherKey, WatcherPhase, WatcherState};
 use crate::{
-    Body, Create, Effect, Event, PendingResponse, ReadOutcome, Refusal, Response, RevisionEvents,
-    Span, StoredEvents, StreamId, StreamItem, WatchId,
+    Body, Create, Effect, Event, EventSpan, PendingResponse, ReadOutcome, Response, RevisionEvents,
+    StoredEvents, StreamId, StreamItem, WatchId, WatchRejection,
 };
 
 /// Without watchers, the ring only serves a first one that starts just after its client's read.
@@ -53,19 +53,19 @@ pub struct Hub {
     revision: Revision,
     /// The lowest revision that can be read.
     compacted: Revision,
-    ring: Ring,
-    streams: BTreeMap<StreamId, Stream>,
-    watchers: BTreeMap<WatcherKey, Watcher>,
+    ring: ChangeRing,
+    streams: BTreeMap<StreamId, StreamState>,
+    watchers: BTreeMap<WatcherKey, WatcherState>,
     /// The watchers that have not ended, by the keys that they watch.
-    matching: Matching,
+    index: WatcherIndex,
     /// Streams with watchers that are behind, in the order of their next steps. Some of them may
     /// have been closed or have run out of room since they were added.
-    turns: VecDeque<StreamId>,
+    catch_up_queue: VecDeque<StreamId>,
     queued: QueuedBytes,
-    scans: Scans,
-    kept: KeptSnapshots,
+    scans: SharedScans,
+    pinned: PinnedSnapshots,
     /// Streams by the time of their next progress responses.
-    ticks: BTreeSet<(Time, StreamId)>,
+    progress_timers: BTreeSet<(Time, StreamId)>,
     random: u64,
     effects: VecDeque<Effect>,
 }
@@ -90,15 +90,15 @@ impl Hub {
             config,
             revision,
             compacted,
-            ring: Ring::new(config.ring_bytes_max),
+            ring: ChangeRing::new(config.ring_bytes_max),
             streams: BTreeMap::new(),
             watchers: BTreeMap::new(),
-            matching: Matching::default(),
-            turns: VecDeque::new(),
+            index: WatcherIndex::default(),
+            catch_up_queue: VecDeque::new(),
             queued: QueuedBytes { total: 0, limit: usize::MAX },
-            scans: Scans::default(),
-            kept: KeptSnapshots::default(),
-            ticks: BTreeSet::new(),
+            scans: SharedScans::default(),
+            pinned: PinnedSnapshots::default(),
+            progress_timers: BTreeSet::new(),
             // The state of xorshift must not be 0.
             random: config.seed | 1,
             effects: VecDeque::new(),
@@ -111,60 +111,74 @@ impl Hub {
         // Clients recognize a compaction by a revision above 0. No event has a lower one than 1.
         (self.revision, self.compacted) = (revision, compacted.max(Revision(1)));
         self.ring.clear();
-        self.kept = KeptSnapshots::default();
-        let open = self.watchers.iter().filter(|(_, one)| !matches!(one.phase, Phase::Ended));
-        for key in open.map(|(key, _)| *key).collect::<Vec<_>>() {
-            self.end(key);
+        self.pinned = PinnedSnapshots::default();
+        let active =
+            self.watchers.iter().filter(|(_, one)| !matches!(one.phase, WatcherPhase::Ended));
+        for key in active.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.end_compacted(key);
         }
     }
 
     /// Handles an event.
     pub fn handle(&mut self, now: Time, event: Event) {
         match event {
-            Event::Cancel { stream, id } => self.cancel(stream, id),
-            Event::Changed { changes } => changes.into_iter().for_each(|one| self.changed(one)),
+            Event::Cancel { stream, id: watch_id } => self.cancel(stream, watch_id),
+            Event::Changed { changes } => {
+                changes.into_iter().for_each(|one| self.handle_changes(one))
+            }
             Event::Close { stream } => self.close(stream),
             Event::Compacted { revision } => self.compact(revision),
             Event::Create { stream, create } => self.create(now, stream, create),
             Event::Limit { bytes } => self.queued.limit = bytes,
             Event::Open { stream } => {
-                let former = self.streams.insert(stream, Stream::default());
-                assert!(former.is_none(), "a stream id must not be reused");
+                let previous = self.streams.insert(stream, StreamState::default());
+                assert!(previous.is_none(), "a stream id must not be reused");
             }
-            Event::Progress { stream } => self.progress(stream),
-            Event::ReadDone { token, outcome } => self.read_done(token, outcome),
-            Event::Receipt { stream } => self.receipt(stream),
-            Event::Restored { revision, compacted } => self.restored(revision, compacted),
-            Event::ResumePoint { stream } => self.resume_point(stream),
+            Event::Progress { stream } => self.handle_progress_request(stream),
+            Event::ReadDone { token, outcome } => self.handle_read_done(token, outcome),
+            Event::Receipt { stream } => self.send_receipt(stream),
+            Event::Restored { revision, compacted } => self.handle_restore(revision, compacted),
+            Event::ResumePoint { stream } => self.send_resume_point(stream),
             Event::ResumePointsAfterCompactions { stream } => {
                 self.streams.entry(stream).and_modify(|stream| stream.wants_resume_points = true);
             }
-            Event::Taken { stream, cost } => self.taken(stream, cost),
-            Event::Unlisted { unlisted, snapshot } => self.unlisted(now, &unlisted, snapshot),
+            Event::Dequeued { stream, cost } => self.handle_dequeued(stream, cost),
+            Event::ChangedLarge { summary, snapshot } => {
+                self.handle_large_revision(now, &summary, snapshot)
+            }
         }
     }
 
     /// The time at which to call [`handle_timeout`](Self::handle_timeout) next.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
-        self.ticks.first().map(|(at, _)| *at).into_iter().chain(self.kept.deadline()).min()
+        self.progress_timers
+            .first()
+            .map(|(at, _)| *at)
+            .into_iter()
+            .chain(self.pinned.deadline())
+            .min()
     }
 
     /// Sends the progress responses that are due to watchers that have had no events, and releases
     /// old snapshots.
     pub fn handle_timeout(&mut self, now: Time) {
-        self.kept.release_expired(now);
-        while let Some((_, id)) = self.ticks.first().copied().filter(|(at, _)| *at <= now) {
-            self.ticks.pop_first();
-            let names: Vec<WatchId> = match self.streams.get_mut(&id) {
+        self.pinned.release_expired(now);
+        while let Some((_, stream_id)) =
+            self.progress_timers.first().copied().filter(|(at, _)| *at <= now)
+        {
+            self.progress_timers.pop_first();
+            let watch_ids: Vec<WatchId> = match self.streams.get_mut(&stream_id) {
                 Some(stream) => {
                     stream.progress_at = None;
                     stream.watchers.iter().copied().collect()
                 }
                 None => continue,
             };
-            self.arm(now, id);
-            names.into_iter().for_each(|name| self.tick((id, name)));
+            self.arm_progress_timer(now, stream_id);
+            watch_ids
+                .into_iter()
+                .for_each(|watch_id| self.send_periodic_progress((stream_id, watch_id)));
         }
     }
 
@@ -176,20 +190,22 @@ impl Hub {
     /// Lets watchers that are behind catch up by one step. Returns `false` if no watcher can
     /// continue at the moment. A step is bounded, so it can run between two changes.
     pub fn catch_up(&mut self) -> bool {
-        let (served, stepped) = (self.step_in_scanned(), self.step_behind());
-        self.kept.release_unused();
-        let (watchers, bytes_max) = (&self.watchers, self.queued.step_max());
-        let read = self.scans.begin(self.revision, bytes_max, |turn| waiting_for(watchers, turn));
-        let has_begun = read.is_some();
+        let (served, stepped) = (self.serve_scan_result(), self.step_lagging_watcher());
+        self.pinned.release_unused();
+        let (watchers, bytes_max) = (&self.watchers, self.queued.step_bytes_max());
+        let read = self
+            .scans
+            .start_read(self.revision, bytes_max, |request| waiting_watcher(watchers, request));
+        let has_started_read = read.is_some();
         self.effects.extend(read.map(Effect::Read));
-        served || stepped || has_begun
+        served || stepped || has_started_read
     }
 
     /// The numbers of streams and watchers, for metrics. This looks at every watcher.
     #[must_use]
     pub fn counts(&self) -> WatcherCounts {
-        let is_behind = |watcher: &&Watcher| {
-            matches!(watcher.phase, Phase::Behind { .. } | Phase::Reading { .. })
+        let is_behind = |watcher: &&WatcherState| {
+            matches!(watcher.phase, WatcherPhase::Behind { .. } | WatcherPhase::Reading { .. })
         };
         WatcherCounts {
             streams: self.streams.len(),
@@ -198,32 +214,32 @@ impl Hub {
         }
     }
 
-    fn create(&mut self, now: Time, id: StreamId, create: Create) {
-        let Some(stream) = self.streams.get_mut(&id) else {
+    fn create(&mut self, now: Time, stream_id: StreamId, create: Create) {
+        let Some(stream) = self.streams.get_mut(&stream_id) else {
             return;
         };
         let refuse = |refusal| Body::Refused(refusal);
         if create.start < Revision(0) {
-            return self.deliver(id, NO_WATCHER, refuse(Refusal::NegativeStart));
+            return self.deliver(stream_id, NO_WATCHER, refuse(WatchRejection::NegativeStart));
         }
         let Some(interval) = interval(&create) else {
-            return self.deliver(id, NO_WATCHER, refuse(Refusal::EmptyRange));
+            return self.deliver(stream_id, NO_WATCHER, refuse(WatchRejection::EmptyRange));
         };
-        let Some(name) = stream.name(create.id) else {
-            return self.deliver(id, NO_WATCHER, refuse(Refusal::DuplicateId));
+        let Some(watch_id) = stream.allocate_id(create.id) else {
+            return self.deliver(stream_id, NO_WATCHER, refuse(WatchRejection::DuplicateId));
         };
-        stream.watchers.insert(name);
-        self.matching.insert(&interval, (id, name));
+        stream.watchers.insert(watch_id);
+        self.index.insert(&interval, (stream_id, watch_id));
         let phase = match create.start {
-            Revision(0) => Phase::Live { from: self.revision.next() },
+            Revision(0) => WatcherPhase::Live { from: self.revision.next() },
             start if start > self.revision => {
-                stream.future_starts.insert((start, name));
-                Phase::Live { from: start }
+                stream.future_starts.insert((start, watch_id));
+                WatcherPhase::Live { from: start }
             }
-            start => Phase::Behind { next: start },
+            start => WatcherPhase::Behind { next: start },
         };
         stream.not_live += usize::from(!phase.is_live());
-        let watcher = Watcher {
+        let watcher = WatcherState {
             interval,
             filters: create.filters,
             previous: create.previous,
@@ -231,35 +247,36 @@ impl Hub {
             fragment: create.fragment,
             start: create.start,
             phase,
-            quiet: true,
-            kept: Vec::new(),
+            is_idle: true,
+            pinned: Vec::new(),
         };
-        self.watchers.insert((id, name), watcher);
-        self.deliver(id, name, Body::Created);
+        self.watchers.insert((stream_id, watch_id), watcher);
+        self.deliver(stream_id, watch_id, Body::Created);
         if create.progress {
-            self.arm(now, id);
+            self.arm_progress_timer(now, stream_id);
         }
-        if let Phase::Behind { next } = phase {
-            self.fall_behind((id, name), next);
+        if let WatcherPhase::Behind { next } = phase {
+            self.fall_behind((stream_id, watch_id), next);
         }
     }
 
-    fn cancel(&mut self, id: StreamId, name: WatchId) {
-        let Some(stream) = self.streams.get_mut(&id) else {
+    fn cancel(&mut self, stream_id: StreamId, watch_id: WatchId) {
+        let Some(stream) = self.streams.get_mut(&stream_id) else {
             return;
         };
-        if !stream.watchers.remove(&name) {
+        if !stream.watchers.remove(&watch_id) {
             return;
         }
-        let watcher = self.watchers.remove(&(id, name)).expect("a name in use has a watcher");
+        let watcher =
+            self.watchers.remove(&(stream_id, watch_id)).expect("a name in use has a watcher");
         stream.not_live -= usize::from(!watcher.phase.is_live());
-        stream.future_starts.remove(&(watcher.start, name));
-        self.matching.remove(&watcher.interval, (id, name));
-        self.deliver(id, name, Body::Canceled);
+        stream.future_starts.remove(&(watcher.start, watch_id));
+        self.index.remove(&watcher.interval, (stream_id, watch_id));
+        self.deliver(stream_id, watch_id, Body::Canceled);
     }
 
-    fn close(&mut self, id: StreamId) {
-        let Some(stream) = self.streams.remove(&id) else {
+    fn close(&mut self, stream_id: StreamId) {
+        let Some(stream) = self.streams.remove(&stream_id) else {
             return;
         };
         assert!(
@@ -270,26 +287,27 @@ impl Hub {
         );
         self.queued.total -= stream.bytes();
         if let Some(at) = stream.progress_at {
-            self.ticks.remove(&(at, id));
+            self.progress_timers.remove(&(at, stream_id));
         }
-        for name in stream.watchers {
-            let watcher = self.watchers.remove(&(id, name)).expect("a name in use has a watcher");
-            self.matching.remove(&watcher.interval, (id, name));
+        for watch_id in stream.watchers {
+            let watcher =
+                self.watchers.remove(&(stream_id, watch_id)).expect("a name in use has a watcher");
+            self.index.remove(&watcher.interval, (stream_id, watch_id));
         }
     }
 
-    fn taken(&mut self, id: StreamId, cost: usize) {
-        let Some(stream) = self.streams.get_mut(&id) else {
+    fn handle_dequeued(&mut self, stream_id: StreamId, cost: usize) {
+        let Some(stream) = self.streams.get_mut(&stream_id) else {
             return;
         };
-        stream.taken(cost);
+        stream.record_dequeued(cost);
         self.queued.total -= cost;
-        self.offer_turn(id);
+        self.schedule_catch_up(stream_id);
     }
 
-    fn receipt(&mut self, id: StreamId) {
-        if self.streams.contains_key(&id) {
-            self.enqueue(id, StreamItem::Receipt);
+    fn send_receipt(&mut self, stream_id: StreamId) {
+        if self.streams.contains_key(&stream_id) {
+            self.enqueue(stream_id, StreamItem::Receipt);
         }
     }
 
@@ -298,85 +316,88 @@ impl Hub {
             return;
         }
         self.compacted = revision;
-        let wanting = self.streams.iter().filter(|(_, it)| it.wants_resume_points && it.has_room());
-        for id in wanting.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.resume_point(id);
+        let subscribed =
+            self.streams.iter().filter(|(_, it)| it.wants_resume_points && it.has_room());
+        for stream_id in subscribed.map(|(stream_id, _)| *stream_id).collect::<Vec<_>>() {
+            self.send_resume_point(stream_id);
         }
     }
 
-    fn resume_point(&mut self, id: StreamId) {
-        let Some(stream) = self.streams.get(&id) else { return };
+    fn send_resume_point(&mut self, stream_id: StreamId) {
+        let Some(stream) = self.streams.get(&stream_id) else { return };
         // A watcher that starts at the next revision resumes there, too.
         let is_known = stream.is_synced(self.revision.next());
-        self.enqueue(id, StreamItem::ResumePoint(is_known.then_some(self.revision)));
+        self.enqueue(stream_id, StreamItem::ResumePoint(is_known.then_some(self.revision)));
     }
 
     /// Queues a watcher for a step of catching up that begins with the revision `next`.
     fn fall_behind(&mut self, key: WatcherKey, next: Revision) {
-        self.set(key, Phase::Behind { next });
+        self.set_phase(key, WatcherPhase::Behind { next });
         self.streams.get_mut(&key.0).expect("a watcher's stream is open").behind.push_back(key.1);
-        self.offer_turn(key.0);
+        self.schedule_catch_up(key.0);
     }
 
     /// Gives a stream a turn after all others, if it needs one and has room.
-    fn offer_turn(&mut self, id: StreamId) {
-        let stream = self.streams.get_mut(&id).expect("turns are for open streams");
-        if !stream.has_turn && !stream.behind.is_empty() && stream.has_room_for_events(self.queued)
+    fn schedule_catch_up(&mut self, stream_id: StreamId) {
+        let stream = self.streams.get_mut(&stream_id).expect("turns are for open streams");
+        if !stream.is_scheduled
+            && !stream.behind.is_empty()
+            && stream.has_room_for_events(self.queued)
         {
-            stream.has_turn = true;
-            self.turns.push_back(id);
+            stream.is_scheduled = true;
+            self.catch_up_queue.push_back(stream_id);
         }
     }
 
     /// Uses the turn of a stream. Returns its next watcher that is behind, if the stream has room.
-    fn use_turn(&mut self, id: StreamId) -> Option<(WatcherKey, Revision)> {
-        let stream = self.streams.get_mut(&id)?;
-        stream.has_turn = false;
+    fn next_lagging_watcher(&mut self, stream_id: StreamId) -> Option<(WatcherKey, Revision)> {
+        let stream = self.streams.get_mut(&stream_id)?;
+        stream.is_scheduled = false;
         if !stream.has_room_for_events(self.queued) {
             return None;
         }
-        let key = (id, stream.behind.pop_front()?);
-        self.offer_turn(id);
+        let key = (stream_id, stream.behind.pop_front()?);
+        self.schedule_catch_up(stream_id);
         match self.watchers.get(&key)?.phase {
-            Phase::Behind { next } => Some((key, next)),
-            Phase::Ended | Phase::Live { .. } | Phase::Reading { .. } => None,
+            WatcherPhase::Behind { next } => Some((key, next)),
+            WatcherPhase::Ended | WatcherPhase::Live { .. } | WatcherPhase::Reading { .. } => None,
         }
     }
 
     /// Delivers the changes of a new revision to all live watchers that they concern.
-    fn changed(&mut self, changes: Arc<Changes>) {
+    fn handle_changes(&mut self, changes: Arc<Changes>) {
         assert!(changes.revision > self.revision, "changes must be in order");
         self.revision = changes.revision;
         self.ring.push(changes.clone());
         if self.watchers.is_empty() {
             return self.ring.shrink_to(UNWATCHED_RING_BYTES);
         }
-        let mut concerned: Vec<WatcherKey> = Vec::new();
+        let mut matched: Vec<WatcherKey> = Vec::new();
         for event in &changes.events {
-            self.matching.visit(&event.key, &mut |watcher| concerned.push(watcher));
+            self.index.visit(&event.key, &mut |watcher| matched.push(watcher));
         }
         // A command may change several keys of a watcher, which must get them in one response.
-        concerned.sort_unstable();
-        concerned.dedup();
-        for key in concerned {
-            self.tell(key, &changes);
+        matched.sort_unstable();
+        matched.dedup();
+        for key in matched {
+            self.notify_live(key, &changes);
         }
     }
 
     /// Delivers the newest revision to a watcher, if the watcher is live and has started. If its
     /// stream has no room, the watcher falls behind.
-    fn tell(&mut self, key: WatcherKey, changes: &Arc<Changes>) {
+    fn notify_live(&mut self, key: WatcherKey, changes: &Arc<Changes>) {
         let watcher = self.watchers.get_mut(&key).expect("a matched watcher exists");
-        if !matches!(watcher.phase, Phase::Live { from } if from <= changes.revision) {
+        if !matches!(watcher.phase, WatcherPhase::Live { from } if from <= changes.revision) {
             return;
         }
-        let Some(picked) = watcher.pick(changes) else {
+        let Some(picked) = watcher.select_events(changes) else {
             return;
         };
         // The events are not kept for a watcher that waits, so a slow client takes no more memory.
         // The watcher reads them again once its stream has room.
         if self.streams[&key.0].has_room_for_live_events(self.queued)
-            || self.has_room_or_waits(key, changes.revision)
+            || self.has_room_or_fall_behind(key, changes.revision)
         {
             self.deliver_events(key, [picked].to_vec());
         }
@@ -384,46 +405,47 @@ impl Hub {
 
     /// Handles a revision whose events are only in the engine. Live watchers that it may concern
     /// read it from there.
-    fn unlisted(&mut self, now: Time, unlisted: &LargeRevision, snapshot: Snapshot) {
-        let LargeRevision { revision, lowest, highest } = unlisted;
+    fn handle_large_revision(&mut self, now: Time, summary: &LargeRevision, snapshot: Snapshot) {
+        let LargeRevision { revision, lowest, highest } = summary;
         assert_eq!(*revision, self.revision.next(), "changes must be without gaps");
         self.revision = *revision;
         self.ring.clear();
-        let snapshot = self.kept.keep(now, snapshot);
-        let mut concerned = Vec::new();
-        for (key, Watcher { interval, phase, kept, .. }) in &mut self.watchers {
+        let snapshot = self.pinned.pin(now, snapshot);
+        let mut matched = Vec::new();
+        for (key, WatcherState { interval, phase, pinned, .. }) in &mut self.watchers {
             let overlaps =
                 interval.contains(lowest) || (lowest..=highest).contains(&interval.start());
-            if overlaps && matches!(*phase, Phase::Live { from } if from <= *revision) {
-                concerned.push(*key);
-            } else if kept.is_empty() {
+            if overlaps && matches!(*phase, WatcherPhase::Live { from } if from <= *revision) {
+                matched.push(*key);
+            } else if pinned.is_empty() {
                 continue;
             }
-            kept.retain(|former| former.strong_count() > 0);
-            kept.push(snapshot.clone());
+            pinned.retain(|previous| previous.strong_count() > 0);
+            pinned.push(snapshot.clone());
         }
-        for key in concerned {
+        for key in matched {
             self.fall_behind(key, *revision);
         }
     }
 
     /// Lets the next watcher that is behind catch up by one step. Those that need the engine join
     /// its queue on the way. Returns `false` if no other watcher can continue.
-    fn step_behind(&mut self) -> bool {
+    fn step_lagging_watcher(&mut self) -> bool {
         for _ in 0..STEP_VISITS_MAX {
-            let Some(id) = self.turns.pop_front() else { return false };
-            let Some((key, next)) = self.use_turn(id) else { continue };
+            let Some(stream_id) = self.catch_up_queue.pop_front() else { return false };
+            let Some((key, next)) = self.next_lagging_watcher(stream_id) else { continue };
             if next > self.revision {
-                self.set(key, Phase::Live { from: next });
+                self.set_phase(key, WatcherPhase::Live { from: next });
             } else if self.is_compacted_for(key, next) {
-                self.end(key);
-            } else if self.ring.reaches(next) {
-                let (changes, bytes_max) = (self.ring.from(next), self.queued.step_max());
-                let (picked, stopped) = self.watchers[&key].pick_step(changes, bytes_max);
-                self.caught_up(key, picked, stopped.unwrap_or(self.revision));
+                self.end_compacted(key);
+            } else if self.ring.covers(next) {
+                let (changes, bytes_max) =
+                    (self.ring.changes_from(next), self.queued.step_bytes_max());
+                let (picked, stopped_at) = self.watchers[&key].select_step(changes, bytes_max);
+                self.deliver_and_advance(key, picked, stopped_at.unwrap_or(self.revision));
             } else {
                 let token = self.scans.push(key, next);
-                self.set(key, Phase::Reading { token });
+                self.set_phase(key, WatcherPhase::Reading { token });
                 continue;
             }
             break;
@@ -433,30 +455,32 @@ impl Hub {
 
     /// Lets the next watcher of the last read catch up by one step. Returns `false` if there is
     /// none.
-    fn step_in_scanned(&mut self) -> bool {
-        let Some(turn) = self.scans.scanned().and_then(|scanned| scanned.requests.front().copied())
+    fn serve_scan_result(&mut self) -> bool {
+        let Some(request) =
+            self.scans.current_result().and_then(|result| result.requests.front().copied())
         else {
             return false;
         };
-        let ScanRequest { key, next, .. } = turn;
-        let is_served =
-            waiting_for(&self.watchers, &turn).is_some() && self.has_room_or_waits(key, next);
-        let scanned = self.scans.scanned().expect("the watcher still needs the result");
-        scanned.requests.pop_front();
+        let ScanRequest { key, next, .. } = request;
+        let is_served = waiting_watcher(&self.watchers, &request).is_some()
+            && self.has_room_or_fall_behind(key, next);
+        let result = self.scans.current_result().expect("the watcher still needs the result");
+        result.requests.pop_front();
         if !is_served {
             return true;
         }
-        if let Some(span) = scanned.spans.remove(&turn.token) {
+        if let Some(span) = result.spans.remove(&request.token) {
             self.deliver_stored(key, next, span);
             return true;
         }
-        let first = scanned.changes.partition_point(|changes| changes.revision < next);
-        let through = scanned.through;
-        match self.watchers[&key].pick_step(scanned.changes[first..].iter(), self.queued.step_max())
+        let first = result.changes.partition_point(|changes| changes.revision < next);
+        let through = result.through;
+        match self.watchers[&key]
+            .select_step(result.changes[first..].iter(), self.queued.step_bytes_max())
         {
-            (picked, None) => self.caught_up(key, picked, through),
-            (picked, Some(stopped)) => {
-                scanned.requests.push_back(ScanRequest { next: stopped.next(), ..turn });
+            (picked, None) => self.deliver_and_advance(key, picked, through),
+            (picked, Some(stopped_at)) => {
+                result.requests.push_back(ScanRequest { next: stopped_at.next(), ..request });
                 self.deliver_events(key, picked);
             }
         }
@@ -464,26 +488,26 @@ impl Hub {
     }
 
     /// Delivers a large revision, which the watcher's stream reads from the engine.
-    fn deliver_stored(&mut self, key: WatcherKey, revision: Revision, span: Span) {
+    fn deliver_stored(&mut self, key: WatcherKey, revision: Revision, span: EventSpan) {
         let watcher = &self.watchers[&key];
-        if revision < self.compacted && watcher.kept_with(revision).is_none() {
-            return self.end(key);
+        if revision < self.compacted && watcher.pinned_snapshot_with(revision).is_none() {
+            return self.end_compacted(key);
         }
         self.send(key, Vec::new(), Some(Arc::new(watcher.stored_events(revision, span))));
-        self.caught_up(key, Vec::new(), revision);
+        self.deliver_and_advance(key, Vec::new(), revision);
     }
 
     /// Whether a compaction ends a watcher that needs this revision. A watcher that is behind only
     /// because of an unlisted revision would be live in etcd, so it continues if it can.
     fn is_compacted_for(&self, key: WatcherKey, next: Revision) -> bool {
         let watcher = &self.watchers[&key];
-        let is_in_ring = !watcher.kept.is_empty() && self.ring.reaches(next);
-        next < self.compacted && !is_in_ring && watcher.kept_with(next).is_none()
+        let is_in_ring = !watcher.pinned.is_empty() && self.ring.covers(next);
+        next < self.compacted && !is_in_ring && watcher.pinned_snapshot_with(next).is_none()
     }
 
     /// Whether the stream of a watcher has room. If not, the watcher waits for it, and then
     /// continues with the revision `next`.
-    fn has_room_or_waits(&mut self, key: WatcherKey, next: Revision) -> bool {
+    fn has_room_or_fall_behind(&mut self, key: WatcherKey, next: Revision) -> bool {
         let has_room = self.streams[&key.0].has_room_for_events(self.queued);
         if !has_room {
             self.fall_behind(key, next);
@@ -491,32 +515,37 @@ impl Hub {
         has_room
     }
 
-    fn read_done(&mut self, token: u64, outcome: ReadOutcome) {
+    fn handle_read_done(&mut self, token: u64, outcome: ReadOutcome) {
         let compacted = match outcome {
             ReadOutcome::Compacted { revision } => revision,
             ReadOutcome::Changes { .. } | ReadOutcome::Large { .. } => self.compacted,
         };
-        for turn in self.scans.end(token, outcome) {
+        for request in self.scans.finish_read(token, outcome) {
             // After a reset no watcher waits for the read, whose revision is of another history.
-            if waiting_for(&self.watchers, &turn).is_none() {
+            if waiting_watcher(&self.watchers, &request).is_none() {
                 continue;
             }
             self.compacted = self.compacted.max(compacted);
-            if self.is_compacted_for(turn.key, turn.next) {
-                self.end(turn.key);
+            if self.is_compacted_for(request.key, request.next) {
+                self.end_compacted(request.key);
             } else {
-                self.fall_behind(turn.key, turn.next);
+                self.fall_behind(request.key, request.next);
             }
         }
     }
 
     /// Delivers the picked events, after which the watcher has received everything up to `through`.
-    fn caught_up(&mut self, key: WatcherKey, picked: Vec<RevisionEvents>, through: Revision) {
+    fn deliver_and_advance(
+        &mut self,
+        key: WatcherKey,
+        picked: Vec<RevisionEvents>,
+        through: Revision,
+    ) {
         self.deliver_events(key, picked);
         if through >= self.revision {
             let from = through.next();
             let from = if planted!(LostWatchEvent) { from.next() } else { from };
-            self.set(key, Phase::Live { from });
+            self.set_phase(key, WatcherPhase::Live { from });
         } else {
             // The step was limited, or new revisions have come during the read.
             self.fall_behind(key, through.next());
@@ -525,15 +554,15 @@ impl Hub {
 
     /// Ends a watcher whose next revision is compacted. Its id stays in use until the client
     /// cancels it.
-    fn end(&mut self, key: WatcherKey) {
-        self.set(key, Phase::Ended);
-        self.matching.remove(&self.watchers[&key].interval, key);
+    fn end_compacted(&mut self, key: WatcherKey) {
+        self.set_phase(key, WatcherPhase::Ended);
+        self.index.remove(&self.watchers[&key].interval, key);
         self.deliver(key.0, key.1, Body::Compacted { revision: self.compacted });
     }
 
     /// Handles the replacement of the store by a snapshot. The ring is cleared, because changes are
     /// missing between its content and the snapshot.
-    fn restored(&mut self, revision: Revision, compacted: Revision) {
+    fn handle_restore(&mut self, revision: Revision, compacted: Revision) {
         // Only wrong data can be ahead of a snapshot. Its history ends here, as after a repair.
         if revision < self.revision || compacted.max(Revision(1)) < self.compacted {
             return self.reset(revision, compacted);
@@ -542,9 +571,11 @@ impl Hub {
         let next = self.revision.next();
         (self.revision, self.compacted) = (revision, self.compacted.max(compacted));
         self.ring.clear();
-        self.kept = KeptSnapshots::default();
+        self.pinned = PinnedSnapshots::default();
         let missed = self.watchers.iter().filter_map(|(key, watcher)| match watcher.phase {
-            Phase::Live { from } if from.max(next) <= revision => Some((*key, from.max(next))),
+            WatcherPhase::Live { from } if from.max(next) <= revision => {
+                Some((*key, from.max(next)))
+            }
             _ => None,
         });
         for (key, next) in missed.collect::<Vec<_>>() {
@@ -554,50 +585,50 @@ impl Hub {
 
     /// Answers a request for progress only if every watcher of the stream has received all events.
     /// If the stream has no room, the request is dropped as in etcd, and the client asks again.
-    fn progress(&mut self, id: StreamId) {
-        let Some(stream) = self.streams.get(&id) else {
+    fn handle_progress_request(&mut self, stream_id: StreamId) {
+        let Some(stream) = self.streams.get(&stream_id) else {
             return;
         };
         if stream.has_room() && stream.is_synced(self.revision) {
-            self.deliver(id, NO_WATCHER, Body::Progress);
+            self.deliver(stream_id, NO_WATCHER, Body::Progress);
         }
     }
 
-    fn tick(&mut self, key: WatcherKey) {
+    fn send_periodic_progress(&mut self, key: WatcherKey) {
         let revision = self.revision;
         let watcher = self.watchers.get_mut(&key).expect("a name in use has a watcher");
-        let quiet = mem::replace(&mut watcher.quiet, true);
-        let told = quiet && watcher.progress && watcher.is_synced(revision);
-        if told && self.streams[&key.0].has_room() {
+        let quiet = mem::replace(&mut watcher.is_idle, true);
+        let is_due = quiet && watcher.progress && watcher.is_synced(revision);
+        if is_due && self.streams[&key.0].has_room() {
             self.deliver(key.0, key.1, Body::Progress);
         }
     }
 
     /// Sets the time of the stream's next progress responses, unless it is already set.
-    fn arm(&mut self, now: Time, id: StreamId) {
+    fn arm_progress_timer(&mut self, now: Time, stream_id: StreamId) {
         let every = self.config.progress_every;
         // Marsaglia's xorshift is good enough to spread streams over time.
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
         self.random ^= self.random << 17;
-        let stream = self.streams.get_mut(&id).expect("progress is for open streams");
+        let stream = self.streams.get_mut(&stream_id).expect("progress is for open streams");
         if stream.progress_at.is_none() {
             let permille = u32::try_from(self.random % 100).expect("a remainder below 100");
             let at = now + every + every * permille / 1_000;
             stream.progress_at = Some(at);
-            self.ticks.insert((at, id));
+            self.progress_timers.insert((at, stream_id));
         }
     }
 
-    fn set(&mut self, key: WatcherKey, phase: Phase) {
+    fn set_phase(&mut self, key: WatcherKey, phase: WatcherPhase) {
         let watcher = self.watchers.get_mut(&key).expect("the watcher exists");
         let stream = self.streams.get_mut(&key.0).expect("a watcher's stream is open");
         stream.not_live += usize::from(!phase.is_live());
         stream.not_live -= usize::from(!watcher.phase.is_live());
-        assert!(watcher.phase != Phase::Ended, "the ended watcher {key:?} became {phase:?}");
+        assert!(watcher.phase != WatcherPhase::Ended, "the ended watcher {key:?} became {phase:?}");
         watcher.phase = phase;
-        if matches!(phase, Phase::Ended | Phase::Live { .. }) {
-            watcher.kept = Vec::new();
+        if matches!(phase, WatcherPhase::Ended | WatcherPhase::Live { .. }) {
+            watcher.pinned = Vec::new();
         }
     }
 
@@ -616,37 +647,42 @@ impl Hub {
         stored: Option<Arc<StoredEvents>>,
     ) {
         let watcher = self.watchers.get_mut(&key).expect("the watcher exists");
-        assert!(watcher.phase != Phase::Ended, "the ended watcher {key:?} was sent events");
-        watcher.quiet = false;
+        assert!(watcher.phase != WatcherPhase::Ended, "the ended watcher {key:?} was sent events");
+        watcher.is_idle = false;
         let body = Body::Events(watcher.delivery(picked));
         let response = Response { id: key.1, revision: self.revision, body };
         self.enqueue(key.0, StreamItem::Response(PendingResponse { response, stored }));
     }
 
-    fn deliver(&mut self, id: StreamId, name: WatchId, body: Body) {
+    fn deliver(&mut self, stream_id: StreamId, watch_id: WatchId, body: Body) {
         let revision = match body {
             // etcd's notice has no revision either.
             Body::Compacted { .. } => Revision(0),
             _ => self.revision,
         };
-        self.enqueue(id, StreamItem::Response(Response { id: name, revision, body }.into()));
+        self.enqueue(
+            stream_id,
+            StreamItem::Response(Response { id: watch_id, revision, body }.into()),
+        );
     }
 
-    fn enqueue(&mut self, id: StreamId, item: StreamItem) {
-        let stream = self.streams.get_mut(&id).expect("responses are for open streams");
+    fn enqueue(&mut self, stream_id: StreamId, item: StreamItem) {
+        let stream = self.streams.get_mut(&stream_id).expect("responses are for open streams");
         let cost = item.cost();
-        stream.delivered(cost);
+        stream.record_enqueued(cost);
         self.queued.total += cost;
-        self.effects.push_back(Effect::Deliver { stream: id, item });
+        self.effects.push_back(Effect::Deliver { stream: stream_id, item });
     }
 }
 
 /// The watcher of a turn, unless it has ended or was canceled since.
-fn waiting_for<'a>(
-    watchers: &'a BTreeMap<WatcherKey, Watcher>,
-    turn: &ScanRequest,
-) -> Option<&'a Watcher> {
-    watchers.get(&turn.key).filter(|watcher| watcher.phase == Phase::Reading { token: turn.token })
+fn waiting_watcher<'a>(
+    watchers: &'a BTreeMap<WatcherKey, WatcherState>,
+    request: &ScanRequest,
+) -> Option<&'a WatcherState> {
+    watchers
+        .get(&request.key)
+        .filter(|watcher| watcher.phase == WatcherPhase::Reading { token: request.token })
 }
 
 /// The interval that a request asks for. It follows the rules of range requests, except that an

@@ -67,8 +67,8 @@ pub use event::{
     Create, Effect, Event, Filters, ReadOutcome, ReadRequest, StreamId, WantedChanges, WatchId,
 };
 pub use hub::{Config, Hub, WatcherCounts};
-pub use response::{Body, Delivery, Refusal, Response, RevisionEvents, StreamItem};
-pub use stored::{PendingResponse, Span, StoredEvents};
+pub use response::{Body, Delivery, Response, RevisionEvents, StreamItem, WatchRejection};
+pub use stored::{EventSpan, PendingResponse, StoredEvents};
 
 /// The change of one key in a [`Delivery`].
 pub use mvcc::Event as KeyEvent;
@@ -76,3 +76,7 @@ pub use mvcc::Event as KeyEvent;
 // Released names, which programs may still use.
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{RevisionEvents as Picked, WantedChanges as Wanted};
+
+// A released name, which programs may still use.
+#[cfg_attr(not(semver_check), doc(hidden))]
+pub use self::WatchRejection as Refusal;

@@ -15,36 +15,36 @@ use crate::watcher::WatcherKey;
 /// the new ranges, together with the trees that would break this rule. So a client that creates and
 /// cancels watchers all the time seldom makes a change wait for a large tree.
 #[derive(Debug, Default)]
-pub(crate) struct Matching {
+pub(crate) struct WatcherIndex {
     keys: BTreeMap<Bytes, BTreeSet<WatcherKey>>,
     /// Each of these ranges is either in one tree or in `fresh`.
-    ranges: BTreeMap<Range, BTreeSet<WatcherKey>>,
+    ranges: BTreeMap<WatchedRange, BTreeSet<WatcherKey>>,
     /// The number of ranges without a watcher. They are removed when they are the majority.
     unused: usize,
-    trees: Vec<Vec<Branch>>,
-    fresh: Vec<Range>,
+    trees: Vec<Vec<IntervalNode>>,
+    unindexed: Vec<WatchedRange>,
 }
 
 /// The first key of a range, and the first key after it; `None` if the range has no upper bound.
-type Range = (Bytes, Option<Bytes>);
+type WatchedRange = (Bytes, Option<Bytes>);
 
 /// A range in the tree. The tree is a sorted array: its root is the middle element, the root's
 /// children are the middle elements of the two halves, and so on.
 #[derive(Debug)]
-struct Branch {
-    range: Range,
+struct IntervalNode {
+    range: WatchedRange,
     /// The highest end in this subtree; `None` if a range in it has no upper bound.
-    reach: Option<Bytes>,
+    max_end: Option<Bytes>,
 }
 
-impl Matching {
+impl WatcherIndex {
     pub(crate) fn insert(&mut self, interval: &Interval, watcher: WatcherKey) {
         if let Some(key) = interval.as_single() {
             self.keys.entry(key.clone()).or_default().insert(watcher);
             return;
         }
         let watchers = self.ranges.entry(range(interval)).or_insert_with_key(|range| {
-            self.fresh.push(range.clone());
+            self.unindexed.push(range.clone());
             self.unused += 1;
             BTreeSet::new()
         });
@@ -75,7 +75,7 @@ impl Matching {
         );
         if 2 * self.unused > self.ranges.len() {
             self.ranges.retain(|_, watchers| !watchers.is_empty());
-            self.fresh = self.ranges.keys().cloned().collect();
+            self.unindexed = self.ranges.keys().cloned().collect();
             self.trees.clear();
             self.unused = 0;
         }
@@ -86,29 +86,32 @@ impl Matching {
         if let Some(watchers) = self.keys.get(key) {
             watchers.iter().copied().for_each(&mut *visit);
         }
-        if !self.fresh.is_empty() {
+        if !self.unindexed.is_empty() {
             self.build_tree();
         }
         for tree in &self.trees {
-            stab(tree, key, &mut |range| self.ranges[range].iter().copied().for_each(&mut *visit));
+            visit_containing(tree, key, &mut |range| {
+                self.ranges[range].iter().copied().for_each(&mut *visit)
+            });
         }
     }
 
     fn build_tree(&mut self) {
-        let fresh = mem::take(&mut self.fresh).into_iter();
-        let mut tree: Vec<Branch> = fresh.map(|range| Branch { range, reach: None }).collect();
+        let unindexed = mem::take(&mut self.unindexed).into_iter();
+        let mut tree: Vec<IntervalNode> =
+            unindexed.map(|range| IntervalNode { range, max_end: None }).collect();
         while let Some(mut last) = self.trees.pop_if(|last| last.len() < 2 * tree.len()) {
             tree.append(&mut last);
         }
         // The stable sort merges the parts that are sorted already.
         tree.sort_by(|one, other| one.range.0.cmp(&other.range.0));
-        compute_reach(&mut tree);
+        compute_max_end(&mut tree);
         self.trees.push(tree);
     }
 }
 
 /// Converts an interval of more than one key, which is not empty.
-fn range(interval: &Interval) -> Range {
+fn range(interval: &Interval) -> WatchedRange {
     let (start, end) = interval.bounds();
     let end = match end {
         Bound::Excluded(end) => Some(Bytes::copy_from_slice(end)),
@@ -119,40 +122,40 @@ fn range(interval: &Interval) -> Range {
 }
 
 /// Computes the highest end of each subtree. Returns that of the whole tree.
-fn compute_reach(tree: &mut [Branch]) -> Option<Bytes> {
+fn compute_max_end(tree: &mut [IntervalNode]) -> Option<Bytes> {
     let middle = tree.len() / 2;
     let (left, rest) = tree.split_at_mut(middle);
-    let (branch, right) = rest.split_first_mut().expect("the tree is not empty");
-    let mut reach = branch.range.1.clone();
+    let (node, right) = rest.split_first_mut().expect("the tree is not empty");
+    let mut max_end = node.range.1.clone();
     for side in [left, right] {
         if !side.is_empty() {
-            reach = further(reach, compute_reach(side));
+            max_end = later_end(max_end, compute_max_end(side));
         }
     }
-    branch.reach.clone_from(&reach);
-    reach
+    node.max_end.clone_from(&max_end);
+    max_end
 }
 
-fn further(one: Option<Bytes>, other: Option<Bytes>) -> Option<Bytes> {
+fn later_end(one: Option<Bytes>, other: Option<Bytes>) -> Option<Bytes> {
     Some(one?.max(other?))
 }
 
 /// Calls `visit` for each range of the tree that contains the key, in order.
-fn stab(tree: &[Branch], key: &[u8], visit: &mut dyn FnMut(&Range)) {
+fn visit_containing(tree: &[IntervalNode], key: &[u8], visit: &mut dyn FnMut(&WatchedRange)) {
     let middle = tree.len() / 2;
-    let Some(branch) = tree.get(middle) else {
+    let Some(node) = tree.get(middle) else {
         return;
     };
-    if branch.reach.as_ref().is_some_and(|reach| reach.as_ref() <= key) {
+    if node.max_end.as_ref().is_some_and(|max_end| max_end.as_ref() <= key) {
         return;
     }
-    stab(&tree[..middle], key, visit);
-    let (start, end) = &branch.range;
+    visit_containing(&tree[..middle], key, visit);
+    let (start, end) = &node.range;
     if start.as_ref() <= key {
         if end.as_ref().is_none_or(|end| key < end.as_ref()) {
-            visit(&branch.range);
+            visit(&node.range);
         }
-        stab(&tree[middle + 1..], key, visit);
+        visit_containing(&tree[middle + 1..], key, visit);
     }
 }
 
@@ -165,11 +168,11 @@ mod tests {
     use super::*;
     use crate::{StreamId, WatchId};
 
-    fn watchers_of(matching: &mut Matching, key: &[u8]) -> Vec<WatcherKey> {
-        let mut found = Vec::new();
-        matching.visit(key, &mut |watcher| found.push(watcher));
-        found.sort_unstable();
-        found
+    fn watchers_of(index: &mut WatcherIndex, key: &[u8]) -> Vec<WatcherKey> {
+        let mut watchers = Vec::new();
+        index.visit(key, &mut |watcher| watchers.push(watcher));
+        watchers.sort_unstable();
+        watchers
     }
 
     fn between(start: usize, end: usize) -> Interval {
@@ -177,35 +180,35 @@ mod tests {
     }
 
     #[test]
-    fn ranges_that_come_and_go_are_found_exactly_once() {
-        let (mut random, mut matching) = (Rng::with_seed(1), Matching::default());
+    fn lookups_match_a_model_while_ranges_are_added_and_removed() {
+        let (mut random, mut index) = (Rng::with_seed(1), WatcherIndex::default());
         let mut model = BTreeMap::new();
         for _ in 0..5_000 {
             let watcher = (StreamId(0), WatchId(random.i64(0..60)));
             if let Some(interval) = model.remove(&watcher) {
-                matching.remove(&interval, watcher);
+                index.remove(&interval, watcher);
             } else {
                 let start = random.usize(..20);
                 let interval = between(start, start + random.usize(1..6));
-                matching.insert(&interval, watcher);
+                index.insert(&interval, watcher);
                 model.insert(watcher, interval);
             }
             let key = format!("{:04}", random.usize(..26));
-            let concerned = model.iter().filter(|(_, one)| one.contains(key.as_bytes()));
-            let expected: Vec<_> = concerned.map(|(watcher, _)| *watcher).collect();
-            assert_eq!(watchers_of(&mut matching, key.as_bytes()), expected);
+            let matched = model.iter().filter(|(_, one)| one.contains(key.as_bytes()));
+            let expected: Vec<_> = matched.map(|(watcher, _)| *watcher).collect();
+            assert_eq!(watchers_of(&mut index, key.as_bytes()), expected);
         }
     }
 
     #[test]
-    fn a_new_range_leaves_a_large_tree_as_it_is() {
-        let (mut matching, watcher) = (Matching::default(), (StreamId(0), WatchId(0)));
+    fn adding_a_range_does_not_rebuild_a_large_tree() {
+        let (mut index, watcher) = (WatcherIndex::default(), (StreamId(0), WatchId(0)));
         for start in 0..1_001 {
-            matching.insert(&between(start, start + 1), watcher);
+            index.insert(&between(start, start + 1), watcher);
             if start >= 999 {
-                assert_eq!(watchers_of(&mut matching, b"0005"), [watcher]);
+                assert_eq!(watchers_of(&mut index, b"0005"), [watcher]);
             }
         }
-        assert_eq!(matching.trees.iter().map(Vec::len).collect::<Vec<_>>(), [1_000, 1]);
+        assert_eq!(index.trees.iter().map(Vec::len).collect::<Vec<_>>(), [1_000, 1]);
     }
 }

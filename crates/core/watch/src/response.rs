@@ -58,7 +58,7 @@ pub enum Body {
     /// All events up to the response's revision have been sent.
     Progress,
     /// The watcher was not created, because the request is invalid.
-    Refused(Refusal),
+    Refused(WatchRejection),
 }
 
 /// Events for one watcher. A change is shared by all watchers that it concerns.
@@ -83,7 +83,7 @@ pub struct RevisionEvents {
 
 /// Why a watcher was not created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum WatchRejection {
     /// The id is in use on the stream.
     DuplicateId,
     /// The range cannot contain a key.

@@ -8,13 +8,13 @@ use units::Revision;
 
 /// The newest changes, without gaps, up to a total size in bytes.
 #[derive(Debug)]
-pub(crate) struct Ring {
+pub(crate) struct ChangeRing {
     changes: VecDeque<Arc<Changes>>,
     bytes: usize,
     bytes_max: usize,
 }
 
-impl Ring {
+impl ChangeRing {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self { changes: VecDeque::new(), bytes: 0, bytes_max }
     }
@@ -44,13 +44,13 @@ impl Ring {
     }
 
     /// Whether the ring contains this revision and all later ones.
-    pub(crate) fn reaches(&self, revision: Revision) -> bool {
+    pub(crate) fn covers(&self, revision: Revision) -> bool {
         self.changes.front().is_some_and(|oldest| oldest.revision <= revision)
     }
 
-    /// The changes from this revision on, which the ring must [reach](Self::reaches).
-    pub(crate) fn from(&self, revision: Revision) -> impl Iterator<Item = &Arc<Changes>> {
-        assert!(self.reaches(revision), "revision {revision} has left the ring");
+    /// The changes from this revision on, which the ring must [reach](Self::covers).
+    pub(crate) fn changes_from(&self, revision: Revision) -> impl Iterator<Item = &Arc<Changes>> {
+        assert!(self.covers(revision), "revision {revision} has left the ring");
         let oldest = self.changes.front().map_or(revision, |oldest| oldest.revision);
         let skip = usize::try_from(revision.0 - oldest.0).unwrap_or(usize::MAX);
         self.changes.range(skip.min(self.changes.len())..)

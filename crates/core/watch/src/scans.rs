@@ -13,16 +13,16 @@ use alloc::vec::Vec;
 use mvcc::{Changes, Fault, RevisionKey, Selection, Snapshot, Step};
 use units::Revision;
 
-use crate::matching::Matching;
-use crate::watcher::{Watcher, WatcherKey};
-use crate::{ReadOutcome, ReadRequest, Span, StreamId, WantedChanges, WatchId};
+use crate::matching::WatcherIndex;
+use crate::watcher::{WatcherKey, WatcherState};
+use crate::{EventSpan, ReadOutcome, ReadRequest, StreamId, WantedChanges, WatchId};
 
 /// Watchers that share a read. This bounds the time for which the hub prepares it.
-const SHARING_MAX: usize = 4_096;
+const WATCHERS_PER_READ_MAX: usize = 4_096;
 
 /// Watchers among which the next stream is searched. Comparing their ids takes a fraction of a
 /// millisecond.
-const ROTATION_MAX: usize = 128 << 10;
+const ROTATION_SEARCH_MAX: usize = 128 << 10;
 
 /// Bytes of changes that one read examines, whether they match or not. This bounds the time for
 /// which other watchers wait.
@@ -44,43 +44,43 @@ pub(crate) struct ScanRequest {
 
 /// The watchers that need the engine, and the state of the current read.
 #[derive(Debug, Default)]
-pub(crate) struct Scans {
+pub(crate) struct SharedScans {
     /// Some of these watchers may have been canceled since they were added.
     queue: VecDeque<ScanRequest>,
-    stage: Stage,
+    state: ScanStage,
     next_token: u64,
     /// Whether the next read is for the stream after `favoured`, and not for the first watcher.
     is_rotating: bool,
     /// The stream that was moved to the front last.
-    favoured: Option<StreamId>,
+    last_promoted: Option<StreamId>,
 }
 
 #[derive(Debug, Default)]
-enum Stage {
+enum ScanStage {
     #[default]
     Idle,
     /// A read from this revision on runs for so many of the first watchers in the queue.
-    Reading { token: u64, from: Revision, sharing: usize },
+    Reading { token: u64, from: Revision, batch_len: usize },
     /// Watchers are served from the result.
-    Serving(Scanned),
+    Serving(ScanResult),
 }
 
 /// The result of a read.
 #[derive(Debug)]
-pub(crate) struct Scanned {
+pub(crate) struct ScanResult {
     pub(crate) changes: Vec<Arc<Changes>>,
     /// See [`ReadOutcome::Large`]. If there are some, `changes` is empty.
-    pub(crate) spans: BTreeMap<u64, Span>,
+    pub(crate) spans: BTreeMap<u64, EventSpan>,
     /// The changes are complete up to this revision.
     pub(crate) through: Revision,
     /// The watchers that have not received all of them yet.
     pub(crate) requests: VecDeque<ScanRequest>,
 }
 
-impl Scans {
+impl SharedScans {
     /// Adds a watcher to the queue. Returns the token of its turn.
     pub(crate) fn push(&mut self, key: WatcherKey, next: Revision) -> u64 {
-        let token = self.draw_token();
+        let token = self.new_token();
         self.queue.push_back(ScanRequest { key, token, next });
         token
     }
@@ -88,24 +88,25 @@ impl Scans {
     /// Begins a read up to the revision `to`, if a watcher waits and the former read is used up.
     /// `waiting` returns the watcher of a turn, if it still waits for it. The read ends after
     /// `bytes_max` of events, because what a stream has no room for would be read again.
-    pub(crate) fn begin<'a>(
+    pub(crate) fn start_read<'a>(
         &mut self,
         to: Revision,
         bytes_max: usize,
-        waiting: impl Fn(&ScanRequest) -> Option<&'a Watcher>,
+        waiting: impl Fn(&ScanRequest) -> Option<&'a WatcherState>,
     ) -> Option<ReadRequest> {
-        if self.scanned().is_some() || matches!(self.stage, Stage::Reading { .. }) {
+        if self.current_result().is_some() || matches!(self.state, ScanStage::Reading { .. }) {
             return None;
         }
         while waiting(self.queue.front()?).is_none() {
             self.queue.pop_front();
         }
         if self.is_rotating {
-            self.favour_next_stream(&|request| waiting(request).is_some());
+            self.promote_next_stream(&|request| waiting(request).is_some());
         }
         self.is_rotating = !self.is_rotating;
-        let (from, sharing) = (self.queue.front()?.next, self.queue.len().min(SHARING_MAX));
-        let requests = self.queue.iter().take(sharing).filter(|request| request.next >= from);
+        let (from, batch_len) =
+            (self.queue.front()?.next, self.queue.len().min(WATCHERS_PER_READ_MAX));
+        let requests = self.queue.iter().take(batch_len).filter(|request| request.next >= from);
         let wanted = requests.filter_map(|request| {
             let watcher = waiting(request)?;
             let (interval, filters) = (watcher.interval.clone(), watcher.filters);
@@ -113,22 +114,26 @@ impl Scans {
         });
         let mut wanted: Vec<_> = wanted.collect();
         wanted.sort_by_key(|wanted| wanted.from);
-        let kept = waiting(self.queue.front()?)?.kept_with(from).unwrap_or_default();
-        let token = self.draw_token();
-        self.stage = Stage::Reading { token, from, sharing };
+        let pinned = waiting(self.queue.front()?)?.pinned_snapshot_with(from).unwrap_or_default();
+        let token = self.new_token();
+        self.state = ScanStage::Reading { token, from, batch_len };
         let revision_bytes_max = REVISION_BYTES_MAX;
-        Some(ReadRequest { token, wanted, kept, from, to, bytes_max, revision_bytes_max })
+        Some(ReadRequest { token, wanted, pinned, from, to, bytes_max, revision_bytes_max })
     }
 
     /// Takes the result of the running read. Returns the watchers that leave the queue because
     /// their next revision is compacted.
-    pub(crate) fn end(&mut self, answered: u64, outcome: ReadOutcome) -> VecDeque<ScanRequest> {
-        let Stage::Reading { token, from, sharing } = core::mem::take(&mut self.stage) else {
+    pub(crate) fn finish_read(
+        &mut self,
+        completed: u64,
+        outcome: ReadOutcome,
+    ) -> VecDeque<ScanRequest> {
+        let ScanStage::Reading { token, from, batch_len } = core::mem::take(&mut self.state) else {
             unreachable!("a result belongs to an open request");
         };
-        assert_eq!(answered, token, "a result belongs to the open request");
+        assert_eq!(completed, token, "a result belongs to the open request");
         let (requests, others): (VecDeque<_>, VecDeque<_>) =
-            self.queue.drain(..sharing).partition(|request| match &outcome {
+            self.queue.drain(..batch_len).partition(|request| match &outcome {
                 ReadOutcome::Changes { through, .. } => (from..=*through).contains(&request.next),
                 ReadOutcome::Compacted { revision } => request.next < *revision,
                 ReadOutcome::Large { .. } => request.next == from,
@@ -139,27 +144,27 @@ impl Scans {
             ReadOutcome::Compacted { .. } => return requests,
             ReadOutcome::Large { spans } => (Vec::new(), spans, from),
         };
-        self.stage = Stage::Serving(Scanned { changes, spans, through, requests });
+        self.state = ScanStage::Serving(ScanResult { changes, spans, through, requests });
         VecDeque::new()
     }
 
     /// The result of the last read, as long as a watcher needs it.
-    pub(crate) fn scanned(&mut self) -> Option<&mut Scanned> {
-        if matches!(&self.stage, Stage::Serving(scanned) if scanned.requests.is_empty()) {
-            self.stage = Stage::Idle;
+    pub(crate) fn current_result(&mut self) -> Option<&mut ScanResult> {
+        if matches!(&self.state, ScanStage::Serving(result) if result.requests.is_empty()) {
+            self.state = ScanStage::Idle;
         }
-        match &mut self.stage {
-            Stage::Serving(scanned) => Some(scanned),
-            Stage::Idle | Stage::Reading { .. } => None,
+        match &mut self.state {
+            ScanStage::Serving(result) => Some(result),
+            ScanStage::Idle | ScanStage::Reading { .. } => None,
         }
     }
 
     /// Moves the first watcher of the next stream, in the circle of their ids, to the front.
-    fn favour_next_stream(&mut self, is_waiting: &dyn Fn(&ScanRequest) -> bool) {
-        let favoured = self.favoured;
-        let rank = |request: &ScanRequest| (Some(request.key.0) <= favoured, request.key.0);
+    fn promote_next_stream(&mut self, is_waiting: &dyn Fn(&ScanRequest) -> bool) {
+        let last_promoted = self.last_promoted;
+        let rank = |request: &ScanRequest| (Some(request.key.0) <= last_promoted, request.key.0);
         let mut best: Option<(usize, ScanRequest)> = None;
-        for (at, request) in self.queue.iter().enumerate().take(ROTATION_MAX) {
+        for (at, request) in self.queue.iter().enumerate().take(ROTATION_SEARCH_MAX) {
             if best.is_none_or(|(_, best)| rank(request) < rank(&best)) && is_waiting(request) {
                 best = Some((at, *request));
             }
@@ -167,11 +172,11 @@ impl Scans {
         if let Some((at, request)) = best {
             self.queue.remove(at);
             self.queue.push_front(request);
-            self.favoured = Some(request.key.0);
+            self.last_promoted = Some(request.key.0);
         }
     }
 
-    fn draw_token(&mut self) -> u64 {
+    fn new_token(&mut self) -> u64 {
         self.next_token += 1;
         self.next_token
     }
@@ -185,19 +190,20 @@ impl ReadRequest {
     ///
     /// A fault of the engine.
     pub fn read(&self, newest: &Snapshot) -> Result<ReadOutcome, Fault> {
-        let kept = self.kept.upgrade();
-        let snapshot = kept.as_deref().unwrap_or(newest);
+        let pinned = self.pinned.upgrade();
+        let snapshot = pinned.as_deref().unwrap_or(newest);
         if self.from < snapshot.compacted() {
             return Ok(ReadOutcome::Compacted { revision: snapshot.compacted() });
         }
-        let (mut begun, mut later) = (Matching::default(), self.wanted.iter().peekable());
+        let (mut started, mut not_started) =
+            (WatcherIndex::default(), self.wanted.iter().peekable());
         let wants = &mut |revision: Revision, key: &[u8]| {
-            while let Some(wanted) = later.next_if(|wanted| wanted.from <= revision) {
+            while let Some(wanted) = not_started.next_if(|wanted| wanted.from <= revision) {
                 // It does not matter which watcher needs a key.
-                begun.insert(&wanted.interval, (StreamId(0), WatchId(0)));
+                started.insert(&wanted.interval, (StreamId(0), WatchId(0)));
             }
             let mut is_needed = false;
-            begun.visit(key, &mut |_| is_needed = true);
+            started.visit(key, &mut |_| is_needed = true);
             is_needed
         };
         let selection = Selection {
@@ -215,20 +221,21 @@ impl ReadRequest {
     }
 
     /// Finds the events of each watcher in the first revision, without keeping them.
-    fn spans(&self, snapshot: &Snapshot) -> Result<BTreeMap<u64, Span>, Fault> {
-        let (mut matching, mut filters) = (Matching::default(), BTreeMap::new());
+    fn spans(&self, snapshot: &Snapshot) -> Result<BTreeMap<u64, EventSpan>, Fault> {
+        let (mut index, mut filters) = (WatcherIndex::default(), BTreeMap::new());
         for wanted in self.wanted.iter().take_while(|wanted| wanted.from == self.from) {
             // The token stands for the watcher.
-            matching.insert(&wanted.interval, (StreamId(wanted.token), WatchId(0)));
+            index.insert(&wanted.interval, (StreamId(wanted.token), WatchId(0)));
             filters.insert(wanted.token, wanted.filters);
         }
         let mut spans = BTreeMap::new();
         let positions = RevisionKey::first(self.from)..=RevisionKey::last(self.from);
         snapshot.each_change(positions, &mut |change| {
             let at = change.at().sub;
-            matching.visit(change.key(), &mut |(StreamId(token), _)| {
-                if filters[&token].pass(change.kind()) {
-                    let span = spans.entry(token).or_insert(Span { first: at, last: at, count: 0 });
+            index.visit(change.key(), &mut |(StreamId(token), _)| {
+                if filters[&token].allows(change.kind()) {
+                    let span =
+                        spans.entry(token).or_insert(EventSpan { first: at, last: at, count: 0 });
                     (span.last, span.count) = (at, span.count + 1);
                 }
             });

@@ -19,10 +19,10 @@ const BATCH_BYTES: usize = 128 << 10;
 
 /// The time for which a snapshot is kept. It keeps old files of the engine on the disk, so a client
 /// that does not read must not hold it for long.
-const KEPT_TIME_MAX: Duration = Duration::from_secs(60);
+const PIN_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Snapshots that are kept at once. Each can keep the engine's write buffers in memory.
-const KEPT_MAX: usize = 2;
+const PINNED_MAX: usize = 2;
 
 /// A response whose events may still be in the engine.
 #[derive(Clone, Debug)]
@@ -72,16 +72,16 @@ impl PendingResponse {
 pub struct StoredEvents {
     /// Their revision.
     pub revision: Revision,
-    pub(crate) span: Span,
+    pub(crate) span: EventSpan,
     pub(crate) interval: Interval,
     pub(crate) filters: Filters,
     /// A snapshot that contains them even after a compaction, as long as the hub keeps it.
-    pub(crate) kept: Weak<Snapshot>,
+    pub(crate) pinned: Weak<Snapshot>,
 }
 
 /// Where a watcher's events are within their revision. Other events can be between them.
 #[derive(Clone, Copy, Debug)]
-pub struct Span {
+pub struct EventSpan {
     pub(crate) first: u32,
     pub(crate) last: u32,
     pub(crate) count: usize,
@@ -91,9 +91,9 @@ impl StoredEvents {
     /// The snapshot from which to read the events; `None` if they are compacted.
     #[must_use]
     pub fn source(&self, newest: &Snapshot) -> Option<Snapshot> {
-        let kept = self.kept.upgrade();
-        let source = kept.as_deref().unwrap_or(newest);
-        contains(source, self.revision).then(|| source.clone())
+        let pinned = self.pinned.upgrade();
+        let source = pinned.as_deref().unwrap_or(newest);
+        has_revision(source, self.revision).then(|| source.clone())
     }
 
     /// Whether there are events from this position in the revision on.
@@ -130,7 +130,7 @@ impl StoredEvents {
         let first = u32::try_from(position).expect("the span reaches the position");
         let (mut batch, mut bytes) = (VecDeque::new(), 0);
         source.each_change(at(first)..=at(self.span.last), &mut |change| {
-            if self.interval.contains(change.key()) && self.filters.pass(change.kind()) {
+            if self.interval.contains(change.key()) && self.filters.allows(change.kind()) {
                 let event = change.event();
                 bytes += event.memory();
                 batch.push_back((change.at().sub as usize + 1, event));
@@ -144,26 +144,26 @@ impl StoredEvents {
 /// Snapshots that protect watchers from a compaction, if they fell behind only because their events
 /// were too large for memory. Watchers and responses refer to them weakly.
 #[derive(Debug, Default)]
-pub(crate) struct KeptSnapshots(VecDeque<(Time, Arc<Snapshot>)>);
+pub(crate) struct PinnedSnapshots(VecDeque<(Time, Arc<Snapshot>)>);
 
-impl KeptSnapshots {
-    pub(crate) fn keep(&mut self, now: Time, snapshot: Snapshot) -> Weak<Snapshot> {
+impl PinnedSnapshots {
+    pub(crate) fn pin(&mut self, now: Time, snapshot: Snapshot) -> Weak<Snapshot> {
         self.release_unused();
-        if self.0.len() == KEPT_MAX {
+        if self.0.len() == PINNED_MAX {
             self.0.pop_front();
         }
         let snapshot = Arc::new(snapshot);
         let weak = Arc::downgrade(&snapshot);
-        self.0.push_back((now + KEPT_TIME_MAX, snapshot));
+        self.0.push_back((now + PIN_TIME_MAX, snapshot));
         weak
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.0.front().map(|(until, _)| *until)
+        self.0.front().map(|(expires_at, _)| *expires_at)
     }
 
     pub(crate) fn release_expired(&mut self, now: Time) {
-        self.0.retain(|(until, _)| *until > now);
+        self.0.retain(|(expires_at, _)| *expires_at > now);
     }
 
     pub(crate) fn release_unused(&mut self) {
@@ -172,6 +172,6 @@ impl KeptSnapshots {
 }
 
 /// Whether the changes of a revision can be read from the snapshot.
-pub(crate) fn contains(snapshot: &Snapshot, revision: Revision) -> bool {
+pub(crate) fn has_revision(snapshot: &Snapshot, revision: Revision) -> bool {
     (snapshot.compacted()..=snapshot.revision()).contains(&revision)
 }

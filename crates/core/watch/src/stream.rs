@@ -19,7 +19,7 @@ const BYTES_MAX: usize = 4 << 20;
 
 /// Replaces [`BYTES_MAX`] and [`CATCH_UP_BYTES_MAX`] while memory is short. It is above 0, so that
 /// clients that do not read cannot stop those that do. A thousand streams then take about 64 MiB.
-const SHORT_BYTES_MAX: usize = 32 << 10;
+const LOW_MEMORY_BYTES_MAX: usize = 32 << 10;
 
 /// The bytes in the queues of all streams.
 #[derive(Clone, Copy, Debug)]
@@ -31,13 +31,13 @@ pub(crate) struct QueuedBytes {
 
 impl QueuedBytes {
     /// The bytes of events after which a catch-up response ends.
-    pub(crate) fn step_max(self) -> usize {
-        self.limit.saturating_sub(self.total).clamp(SHORT_BYTES_MAX, CATCH_UP_BYTES_MAX)
+    pub(crate) fn step_bytes_max(self) -> usize {
+        self.limit.saturating_sub(self.total).clamp(LOW_MEMORY_BYTES_MAX, CATCH_UP_BYTES_MAX)
     }
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Stream {
+pub(crate) struct StreamState {
     /// All watchers, including those that ended because of a compaction: their ids stay in use
     /// until the client cancels them.
     pub(crate) watchers: BTreeSet<WatchId>,
@@ -49,7 +49,7 @@ pub(crate) struct Stream {
     /// canceled or have caught up since they were added.
     pub(crate) behind: VecDeque<WatchId>,
     /// Whether the stream is among those that take turns to catch up.
-    pub(crate) has_turn: bool,
+    pub(crate) is_scheduled: bool,
     /// The time of the next progress responses; `None` if no watcher has asked for them.
     pub(crate) progress_at: Option<Time>,
     /// Whether the stream gets a resume point after each compaction.
@@ -58,24 +58,24 @@ pub(crate) struct Stream {
     responses: usize,
     bytes: usize,
     /// The next id to assign.
-    next: i64,
+    next_id: i64,
 }
 
-impl Stream {
+impl StreamState {
     pub(crate) fn has_room(&self) -> bool {
         self.responses < RESPONSES_MAX && self.bytes < BYTES_MAX
     }
 
     /// Whether there is room for events. Without it, a response is in the queue, so the hub will
     /// learn when to check again.
-    pub(crate) fn has_room_for_events(&self, all: QueuedBytes) -> bool {
-        self.has_room() && (all.total < all.limit || self.bytes < SHORT_BYTES_MAX)
+    pub(crate) fn has_room_for_events(&self, queued: QueuedBytes) -> bool {
+        self.has_room() && (queued.total < queued.limit || self.bytes < LOW_MEMORY_BYTES_MAX)
     }
 
     /// Whether live events of any size may wait, as in etcd. They then outlast a compaction.
     /// They take at most half of the limit, so that one paused client does not slow the others.
-    pub(crate) fn has_room_for_live_events(&self, all: QueuedBytes) -> bool {
-        self.responses < RESPONSES_MAX && all.total < all.limit / 2
+    pub(crate) fn has_room_for_live_events(&self, queued: QueuedBytes) -> bool {
+        self.responses < RESPONSES_MAX && queued.total < queued.limit / 2
     }
 
     /// The cost of the responses in the queue.
@@ -97,28 +97,28 @@ impl Stream {
         !self.watchers.is_empty() && are_live && have_started
     }
 
-    pub(crate) fn delivered(&mut self, cost: usize) {
+    pub(crate) fn record_enqueued(&mut self, cost: usize) {
         self.responses += 1;
         self.bytes += cost;
     }
 
-    pub(crate) fn taken(&mut self, cost: usize) {
+    pub(crate) fn record_dequeued(&mut self, cost: usize) {
         assert!(self.responses > 0 && self.bytes >= cost, "more was taken than delivered");
         self.responses -= 1;
         self.bytes -= cost;
     }
 
-    /// The requested id, or the next free one if `wanted` is 0. Returns `None` if the requested id
+    /// The requested id, or the next free one if `requested` is 0. Returns `None` if the requested id
     /// is in use.
-    pub(crate) fn name(&mut self, wanted: WatchId) -> Option<WatchId> {
-        if wanted != WatchId(0) {
-            return (!self.watchers.contains(&wanted)).then_some(wanted);
+    pub(crate) fn allocate_id(&mut self, requested: WatchId) -> Option<WatchId> {
+        if requested != WatchId(0) {
+            return (!self.watchers.contains(&requested)).then_some(requested);
         }
-        while self.watchers.contains(&WatchId(self.next)) {
-            self.next += 1;
+        while self.watchers.contains(&WatchId(self.next_id)) {
+            self.next_id += 1;
         }
-        let name = WatchId(self.next);
-        self.next += 1;
-        Some(name)
+        let id = WatchId(self.next_id);
+        self.next_id += 1;
+        Some(id)
     }
 }

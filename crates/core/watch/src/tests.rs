@@ -20,16 +20,16 @@ use crate::{
 };
 
 const STREAM: StreamId = StreamId(7);
-const EVERY: Duration = Duration::from_secs(600);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 /// Revisions that one read of the engine covers.
-const READ_MAX: i64 = 2_000;
+const REVISIONS_PER_READ: i64 = 2_000;
 
 /// A hub with the history that it was given, and its responses as text.
 struct World {
     hub: Hub,
     history: Vec<Arc<Changes>>,
     compacted: Revision,
-    said: Vec<(StreamId, String)>,
+    take_responses: Vec<(StreamId, String)>,
     costs: Vec<(StreamId, usize)>,
     reads: Vec<ReadRequest>,
     revisions_read: i64,
@@ -55,21 +55,21 @@ fn create(key: &str, range_end: &str, start: i64) -> Create {
 
 /// Formats a response: `3 put a@5 delete b@5 (6)` means that watcher 3 receives two events of
 /// revision 5 with revision 6 in the header.
-fn words(response: &Response) -> String {
+fn format_response(response: &Response) -> String {
     let what = match &response.body {
         Body::Canceled => "canceled".into(),
         Body::Compacted { revision } => format!("compacted {revision}"),
         Body::Created => "created".into(),
         Body::Events(delivery) => {
-            let mut parts = Vec::new();
+            let mut events = Vec::new();
             for picked in &delivery.picked {
                 for event in picked.events() {
                     let kind = if event.kind == Put { "put" } else { "delete" };
                     let key = event.key.escape_ascii();
-                    parts.push(format!("{kind} {key}@{}", picked.changes.revision));
+                    events.push(format!("{kind} {key}@{}", picked.changes.revision));
                 }
             }
-            parts.join(" ")
+            events.join(" ")
         }
         Body::Progress => "progress".into(),
         Body::Refused(refusal) => format!("refused {refusal:?}"),
@@ -83,12 +83,12 @@ impl World {
     }
 
     fn with_ring(ring_bytes_max: usize) -> Self {
-        let config = Config { ring_bytes_max, progress_every: EVERY, seed: 1 };
+        let config = Config { ring_bytes_max, progress_every: PROGRESS_INTERVAL, seed: 1 };
         let mut world = Self {
             hub: Hub::new(config, Revision(1), Revision(-1)),
             history: Vec::new(),
             compacted: Revision(-1),
-            said: Vec::new(),
+            take_responses: Vec::new(),
             costs: Vec::new(),
             reads: Vec::new(),
             revisions_read: 0,
@@ -107,12 +107,12 @@ impl World {
             match effect {
                 Effect::Deliver { stream, item } => {
                     let text = match &item {
-                        StreamItem::Response(pending) => words(&pending.response),
+                        StreamItem::Response(pending) => format_response(&pending.response),
                         StreamItem::Receipt => "receipt".into(),
                         StreamItem::ResumePoint(None) => "no resume point".into(),
                         StreamItem::ResumePoint(Some(after)) => format!("resume after {}", after.0),
                     };
-                    self.said.push((stream, text));
+                    self.take_responses.push((stream, text));
                     self.costs.push((stream, item.cost()));
                 }
                 Effect::Read(request) => self.reads.push(request),
@@ -131,7 +131,7 @@ impl World {
 
     /// Deletes the keys `b` to `d` in revision 2, without events in memory. Returns the state of
     /// the hub's snapshot.
-    fn delete_unlisted(&mut self) -> Weak<mvcc::Store> {
+    fn apply_large_delete(&mut self) -> Weak<mvcc::Store> {
         let (revision, lowest, highest) = (Revision(2), "b".into(), "d".into());
         let events = ["b", "c", "d"].map(|key| event(key, Delete)).into();
         self.history.push(Arc::new(Changes { revision, events }));
@@ -140,8 +140,8 @@ impl World {
         store.revision = revision;
         let snapshot = Snapshot::new(view, Arc::new(store));
         let store = Arc::downgrade(snapshot.store());
-        self.handle(Event::Unlisted {
-            unlisted: LargeRevision { revision, lowest, highest },
+        self.handle(Event::ChangedLarge {
+            summary: LargeRevision { revision, lowest, highest },
             snapshot,
         });
         store
@@ -170,20 +170,20 @@ impl World {
     }
 
     /// Answers the requests to the engine from the history.
-    fn answer(&mut self) {
+    fn complete_reads(&mut self) {
         for request in core::mem::take(&mut self.reads) {
-            let outcome = if request.from < self.compacted && request.kept.strong_count() == 0 {
+            let outcome = if request.from < self.compacted && request.pinned.strong_count() == 0 {
                 ReadOutcome::Compacted { revision: self.compacted }
             } else {
-                let to = request.kept.upgrade().map_or(request.to, |kept| kept.revision());
-                let through = to.min(Revision(request.from.0 + READ_MAX - 1));
+                let to = request.pinned.upgrade().map_or(request.to, |pinned| pinned.revision());
+                let through = to.min(Revision(request.from.0 + REVISIONS_PER_READ - 1));
                 self.revisions_read += through.0 - request.from.0 + 1;
                 let is_needed = |one: &&Arc<Changes>| {
-                    let mut begun =
+                    let mut started =
                         request.wanted.iter().filter(|wanted| wanted.from <= one.revision);
                     let keys = || one.events.iter().map(|event| &event.key);
                     (request.from..=through).contains(&one.revision)
-                        && begun.any(|wanted| keys().any(|key| wanted.interval.contains(key)))
+                        && started.any(|wanted| keys().any(|key| wanted.interval.contains(key)))
                 };
                 let changes = self.history.iter().filter(is_needed).cloned().collect();
                 ReadOutcome::Changes { changes, through }
@@ -200,20 +200,20 @@ impl World {
             if !worked && self.reads.is_empty() {
                 return;
             }
-            self.answer();
+            self.complete_reads();
         }
     }
 
     /// The client reads all responses that wait for it.
-    fn take(&mut self) {
+    fn dequeue_all(&mut self) {
         for (stream, cost) in core::mem::take(&mut self.costs) {
-            self.handle(Event::Taken { stream, cost });
+            self.handle(Event::Dequeued { stream, cost });
         }
     }
 
     /// The responses since the last call.
-    fn said(&mut self) -> Vec<String> {
-        core::mem::take(&mut self.said).into_iter().map(|(_, words)| words).collect()
+    fn take_responses(&mut self) -> Vec<String> {
+        core::mem::take(&mut self.take_responses).into_iter().map(|(_, text)| text).collect()
     }
 }
 
@@ -223,7 +223,7 @@ fn a_watcher_without_a_start_revision_receives_later_changes() {
     world.put("a");
     world.create(create("a", "", 0));
     world.put_each(["b", "a"]);
-    assert_eq!(world.said(), ["0 created (2)", "0 put a@4 (4)"]);
+    assert_eq!(world.take_responses(), ["0 created (2)", "0 put a@4 (4)"]);
 }
 
 #[test]
@@ -231,10 +231,10 @@ fn a_watcher_from_the_past_receives_the_history_and_then_live_changes() {
     let mut world = World::new();
     world.put_each(["a", "b", "a"]);
     world.create(create("a", "", 2));
-    assert_eq!(world.said(), ["0 created (4)"]);
+    assert_eq!(world.take_responses(), ["0 created (4)"]);
     world.catch_up();
     world.put("a");
-    assert_eq!(world.said(), ["0 put a@2 put a@4 (4)", "0 put a@5 (5)"]);
+    assert_eq!(world.take_responses(), ["0 put a@2 put a@4 (4)", "0 put a@5 (5)"]);
 }
 
 #[test]
@@ -242,28 +242,28 @@ fn a_watcher_from_the_future_receives_no_earlier_changes() {
     let mut world = World::new();
     world.create(create("a", "", 4));
     world.put_each(["a", "a", "a"]);
-    assert_eq!(world.said(), ["0 created (1)", "0 put a@4 (4)"]);
+    assert_eq!(world.take_responses(), ["0 created (1)", "0 put a@4 (4)"]);
 }
 
 #[test]
-fn a_revisions_events_come_together_in_the_order_of_their_making() {
+fn the_events_of_a_revision_arrive_together_and_in_order() {
     let mut world = World::new();
     world.create(create("w", "x", 0));
     world.write(&[("wb", Put), ("v", Put), ("wa", Put), ("w", Delete)]);
-    assert_eq!(world.said(), ["0 created (1)", "0 put wb@2 put wa@2 delete w@2 (2)"]);
+    assert_eq!(world.take_responses(), ["0 created (1)", "0 put wb@2 put wa@2 delete w@2 (2)"]);
 }
 
 #[test]
-fn ranges_end_where_they_say() {
+fn a_watcher_matches_only_the_keys_in_its_range() {
     let mut world = World::new();
     world.create(create("b", "d", 0));
     world.create(create("c", "\0", 0));
     world.create(create("", "\0", 0));
     world.create(create("c", "", 0));
-    world.said();
+    world.take_responses();
     world.put_each(["a", "b", "c", "d"]);
     assert_eq!(
-        world.said(),
+        world.take_responses(),
         [
             "2 put a@2 (2)",
             "0 put b@3 (3)",
@@ -287,7 +287,7 @@ fn an_invalid_watcher_is_refused_and_the_stream_continues() {
     world.create(Create { id: WatchId(5), ..create("a", "", 0) });
     world.create(Create { id: WatchId(5), ..create("a", "", 0) });
     assert_eq!(
-        world.said(),
+        world.take_responses(),
         [
             "-1 refused NegativeStart (1)",
             "-1 refused EmptyRange (1)",
@@ -299,7 +299,7 @@ fn an_invalid_watcher_is_refused_and_the_stream_continues() {
 }
 
 #[test]
-fn chosen_ids_skip_those_in_use_and_canceled_ones_are_free_again() {
+fn assigned_ids_skip_those_in_use_and_canceled_ids_can_be_reused() {
     let mut world = World::new();
     world.create(Create { id: WatchId(1), ..create("a", "", 0) });
     world.create(create("a", "", 0));
@@ -309,7 +309,7 @@ fn chosen_ids_skip_those_in_use_and_canceled_ones_are_free_again() {
     world.cancel(99);
     world.create(Create { id: WatchId(1), ..create("a", "", 0) });
     assert_eq!(
-        world.said(),
+        world.take_responses(),
         ["1 created (1)", "0 created (1)", "2 created (1)", "1 canceled (1)", "1 created (1)"]
     );
 }
@@ -321,89 +321,94 @@ fn a_canceled_watcher_receives_no_more_events() {
     world.create(create("a", "", 0));
     world.cancel(0);
     world.put("a");
-    let said = world.said();
-    assert_eq!(said, ["0 created (1)", "1 created (1)", "0 canceled (1)", "1 put a@2 (2)"]);
+    let responses = world.take_responses();
+    assert_eq!(responses, ["0 created (1)", "1 created (1)", "0 canceled (1)", "1 put a@2 (2)"]);
 }
 
 #[test]
-fn filters_drop_kinds_and_a_response_that_is_left_empty() {
+fn filters_drop_events_and_suppress_empty_responses() {
     let mut world = World::new();
     world.create(Create { filters: Filters { puts: true, deletes: false }, ..create("a", "z", 0) });
     world.create(Create { filters: Filters { puts: false, deletes: true }, ..create("a", "z", 0) });
     world.create(Create { filters: Filters { puts: true, deletes: true }, ..create("a", "z", 0) });
-    world.said();
+    world.take_responses();
     world.put("a");
     world.write(&[("b", Put), ("a", Delete)]);
-    assert_eq!(world.said(), ["1 put a@2 (2)", "0 delete a@3 (3)", "1 put b@3 (3)"]);
+    assert_eq!(world.take_responses(), ["1 put a@2 (2)", "0 delete a@3 (3)", "1 put b@3 (3)"]);
 }
 
 #[test]
-fn catching_up_comes_in_batches_that_split_no_revision() {
+fn catch_up_batches_never_split_a_revision() {
     for ring in [1 << 30, 0] {
         let mut world = World::with_ring(ring);
         for _ in 0..1_204 {
             world.write(&[("a", Put), ("b", Put)]);
         }
         world.create(create("a", "c", 2));
-        world.said();
+        world.take_responses();
         world.catch_up();
         let counts: Vec<usize> =
-            world.said().iter().map(|words| words.matches("put").count()).collect();
+            world.take_responses().iter().map(|text| text.matches("put").count()).collect();
         assert_eq!(counts, [2_000, 408]);
     }
 }
 
 #[test]
-fn a_start_below_the_compaction_is_created_and_then_ended() {
+fn a_watcher_at_a_compacted_revision_is_created_and_then_ended() {
     let mut world = World::with_ring(0);
     world.put_each(repeat_n("a", 5));
     world.compact(4);
     world.create(create("a", "", 3));
     world.create(create("a", "", 4));
     world.catch_up();
-    let said = world.said();
+    let responses = world.take_responses();
     assert_eq!(
-        said,
+        responses,
         ["0 created (6)", "1 created (6)", "0 compacted 4 (0)", "1 put a@4 put a@5 put a@6 (6)"]
     );
     // The id stays in use until the client cancels the watcher.
     world.create(Create { id: WatchId(0), ..create("a", "", 0) });
     world.cancel(0);
-    assert_eq!(world.said(), ["2 created (6)", "0 canceled (6)"]);
+    assert_eq!(world.take_responses(), ["2 created (6)", "0 canceled (6)"]);
 }
 
 #[test]
-fn a_stuck_stream_has_a_bounded_queue_and_misses_no_event() {
+fn a_stalled_stream_has_a_bounded_queue_and_misses_no_event() {
     let mut world = World::with_ring(0);
     world.create(create("a", "", 0));
     world.put_each(repeat_n("a", 5_000));
     world.catch_up();
-    assert_eq!(world.said.len(), 128, "the creation and the events that fit into the queue");
-    let mut heard = 0;
+    assert_eq!(
+        world.take_responses.len(),
+        128,
+        "the creation and the events that fit into the queue"
+    );
+    let mut received = 0;
     while !world.costs.is_empty() {
-        heard += world.said().iter().map(|words| words.matches("put").count()).sum::<usize>();
-        world.take();
+        received +=
+            world.take_responses().iter().map(|text| text.matches("put").count()).sum::<usize>();
+        world.dequeue_all();
         world.catch_up();
     }
-    assert_eq!(heard, 5_000);
+    assert_eq!(received, 5_000);
 }
 
 #[test]
-fn a_stuck_stream_that_is_overtaken_by_a_compaction_is_ended() {
+fn a_compaction_ends_the_watcher_of_a_stalled_stream() {
     let mut world = World::with_ring(0);
     world.create(create("a", "", 0));
     world.put_each(repeat_n("a", 500));
     world.compact(400);
-    world.said();
-    world.take();
+    world.take_responses();
+    world.dequeue_all();
     world.catch_up();
-    assert_eq!(world.said(), ["0 compacted 400 (0)"]);
+    assert_eq!(world.take_responses(), ["0 compacted 400 (0)"]);
     world.put("a");
-    assert_eq!(world.said(), [""; 0]);
+    assert_eq!(world.take_responses(), [""; 0]);
 }
 
 #[test]
-fn a_stuck_stream_buffers_as_many_events_as_in_etcd_if_memory_allows() {
+fn a_stalled_stream_buffers_as_many_events_as_in_etcd_if_memory_allows() {
     for (puts, key_bytes, limit_mib, survives) in
         [(30, 500_000, 100, true), (30, 500_000, 20, false), (200, 1, 100, false)]
     {
@@ -412,17 +417,17 @@ fn a_stuck_stream_buffers_as_many_events_as_in_etcd_if_memory_allows() {
         world.create(create("a", "b", 0));
         (0..puts).for_each(|_| world.put(&"a".repeat(key_bytes)));
         world.compact(puts + 1);
-        let mut said = world.said().concat();
-        world.take();
+        let mut responses = world.take_responses().concat();
+        world.dequeue_all();
         world.catch_up();
-        said += &world.said().concat();
-        let has_all = i64::try_from(said.matches('@').count()) == Ok(puts);
-        assert_eq!((has_all, !said.contains("compacted")), (survives, survives));
+        responses += &world.take_responses().concat();
+        let has_all = i64::try_from(responses.matches('@').count()) == Ok(puts);
+        assert_eq!((has_all, !responses.contains("compacted")), (survives, survives));
     }
 }
 
 #[test]
-fn one_stuck_stream_holds_up_no_other() {
+fn a_stalled_stream_does_not_delay_other_streams() {
     let mut world = World::with_ring(0);
     let other = StreamId(8);
     world.handle(Event::Open { stream: other });
@@ -430,37 +435,37 @@ fn one_stuck_stream_holds_up_no_other() {
     world.create(create("a", "", 0));
     for _ in 0..300 {
         world.put("a");
-        let (stuck, taken): (Vec<_>, Vec<_>) = core::mem::take(&mut world.costs)
+        let (stalled, dequeued): (Vec<_>, Vec<_>) = core::mem::take(&mut world.costs)
             .into_iter()
             .partition(|(stream, _)| *stream == STREAM);
-        world.costs = stuck;
-        for (stream, cost) in taken {
-            world.handle(Event::Taken { stream, cost });
+        world.costs = stalled;
+        for (stream, cost) in dequeued {
+            world.handle(Event::Dequeued { stream, cost });
         }
     }
-    let heard = world.said.iter().filter(|(stream, _)| *stream == other).count();
-    assert_eq!(heard, 301);
+    let received = world.take_responses.iter().filter(|(stream, _)| *stream == other).count();
+    assert_eq!(received, 301);
 }
 
 #[test]
-fn progress_on_demand_is_for_the_whole_stream_and_after_its_events() {
+fn a_progress_request_is_served_only_if_all_watchers_are_synced() {
     let mut world = World::with_ring(0);
     world.handle(Event::Progress { stream: STREAM });
-    assert_eq!(world.said(), [""; 0], "there is no watcher");
+    assert_eq!(world.take_responses(), [""; 0], "there is no watcher");
     world.put("a");
     world.create(create("b", "", 0));
     world.create(create("a", "", 2));
     world.handle(Event::Progress { stream: STREAM });
-    assert_eq!(world.said(), ["0 created (2)", "1 created (2)"], "one is behind");
+    assert_eq!(world.take_responses(), ["0 created (2)", "1 created (2)"], "one is behind");
     world.catch_up();
     world.handle(Event::Progress { stream: STREAM });
-    assert_eq!(world.said(), ["1 put a@2 (2)", "-1 progress (2)"]);
+    assert_eq!(world.take_responses(), ["1 put a@2 (2)", "-1 progress (2)"]);
     world.create(create("a", "", 4));
     world.handle(Event::Progress { stream: STREAM });
-    assert_eq!(world.said(), ["2 created (2)"], "one waits for the future");
+    assert_eq!(world.take_responses(), ["2 created (2)"], "one waits for the future");
     world.put_each(["x", "x"]);
     world.handle(Event::Progress { stream: STREAM });
-    assert_eq!(world.said(), ["-1 progress (4)"]);
+    assert_eq!(world.take_responses(), ["-1 progress (4)"]);
 }
 
 #[test]
@@ -470,20 +475,20 @@ fn a_resume_point_has_a_revision_only_if_every_watcher_can_resume_after_it() {
     world.create(create("a", "", 2));
     world.create(create("b", "", 5));
     world.handle(Event::ResumePoint { stream: STREAM });
-    assert_eq!(world.said(), ["0 created (4)", "1 created (4)", "no resume point"]);
+    assert_eq!(world.take_responses(), ["0 created (4)", "1 created (4)", "no resume point"]);
     world.catch_up();
     world.handle(Event::Compacted { revision: Revision(3) });
-    assert_eq!(world.said(), ["0 put a@2 (4)"], "the stream has not subscribed");
+    assert_eq!(world.take_responses(), ["0 put a@2 (4)"], "the stream has not subscribed");
     world.handle(Event::ResumePointsAfterCompactions { stream: STREAM });
     world.handle(Event::Compacted { revision: Revision(4) });
-    assert_eq!(world.said(), ["resume after 4"]);
+    assert_eq!(world.take_responses(), ["resume after 4"]);
 }
 
 #[test]
 fn the_released_form_marks_receipts_and_resume_points_with_flags() {
     let released = |item| {
         let lazy = LazyResponse::from(item);
-        (words(&lazy.response), lazy.is_receipt, lazy.is_resume_point)
+        (format_response(&lazy.response), lazy.is_receipt, lazy.is_resume_point)
     };
     assert_eq!(released(StreamItem::Receipt), ("-1 progress (0)".into(), true, false));
     assert_eq!(released(StreamItem::ResumePoint(None)), ("-1 progress (0)".into(), false, true));
@@ -497,21 +502,24 @@ fn periodic_progress_goes_to_idle_watchers_that_asked_for_it() {
     world.create(Create { progress: true, ..create("a", "", 0) });
     world.create(Create { progress: true, ..create("b", "", 0) });
     world.create(create("c", "", 0));
-    world.said();
+    world.take_responses();
     let tick = |world: &mut World| {
         let at = world.hub.deadline().unwrap();
         world.hub.handle_timeout(at);
         world.drain();
-        (at, world.said())
+        (at, world.take_responses())
     };
     world.put("a");
-    world.said();
-    let (first, said) = tick(&mut world);
-    assert!(first.since(Time::ZERO) >= EVERY && first.since(Time::ZERO) <= EVERY * 11 / 10);
-    assert_eq!(said, ["1 progress (2)"]);
-    let (second, said) = tick(&mut world);
-    assert!(second.since(first) >= EVERY);
-    assert_eq!(said, ["0 progress (2)", "1 progress (2)"]);
+    world.take_responses();
+    let (first, responses) = tick(&mut world);
+    assert!(
+        first.since(Time::ZERO) >= PROGRESS_INTERVAL
+            && first.since(Time::ZERO) <= PROGRESS_INTERVAL * 11 / 10
+    );
+    assert_eq!(responses, ["1 progress (2)"]);
+    let (second, responses) = tick(&mut world);
+    assert!(second.since(first) >= PROGRESS_INTERVAL);
+    assert_eq!(responses, ["0 progress (2)", "1 progress (2)"]);
 }
 
 #[test]
@@ -520,7 +528,7 @@ fn after_a_snapshot_watchers_read_missed_changes_from_the_engine() {
     world.create(create("a", "", 0));
     world.create(create("a", "", 9));
     world.put("a");
-    world.said();
+    world.take_responses();
     // Revisions 3 to 6 arrive in a snapshot.
     for revision in 3..=6 {
         let events = vec![event("a", Put)];
@@ -529,11 +537,11 @@ fn after_a_snapshot_watchers_read_missed_changes_from_the_engine() {
     world.handle(Event::Restored { revision: Revision(6), compacted: Revision(-1) });
     world.catch_up();
     world.put("a");
-    assert_eq!(world.said(), ["0 put a@3 put a@4 put a@5 put a@6 (6)", "0 put a@7 (7)"]);
+    assert_eq!(world.take_responses(), ["0 put a@3 put a@4 put a@5 put a@6 (6)", "0 put a@7 (7)"]);
 }
 
 #[test]
-fn an_answer_for_a_watcher_that_went_is_dropped() {
+fn a_read_result_for_a_canceled_watcher_is_dropped() {
     let mut world = World::with_ring(0);
     world.put("a");
     world.create(create("a", "", 2));
@@ -541,11 +549,11 @@ fn an_answer_for_a_watcher_that_went_is_dropped() {
     world.drain();
     world.cancel(0);
     world.create(Create { id: WatchId(5), ..create("a", "", 2) });
-    world.said();
-    world.answer();
-    assert_eq!(world.said(), [""; 0]);
+    world.take_responses();
+    world.complete_reads();
+    assert_eq!(world.take_responses(), [""; 0]);
     world.catch_up();
-    assert_eq!(world.said(), ["5 put a@2 (2)"]);
+    assert_eq!(world.take_responses(), ["5 put a@2 (2)"]);
 }
 
 #[test]
@@ -557,7 +565,7 @@ fn a_closed_stream_leaves_nothing_behind() {
     world.put("a");
     let nothing = WatcherCounts { streams: 0, watchers: 0, behind: 0 };
     assert_eq!((world.hub.counts(), world.hub.deadline()), (nothing, None));
-    assert_eq!(world.said(), ["0 created (1)", "1 created (1)"]);
+    assert_eq!(world.take_responses(), ["0 created (1)", "1 created (1)"]);
 }
 
 /// Random watchers, writes and pauses: every watcher receives the events that a simple search of
@@ -584,14 +592,14 @@ fn random_watchers_receive_exactly_their_history() {
                     wanted.push((WatchId(wanted.len() as i64), interval, from));
                     world.create(create);
                 }
-                1 => world.take(),
+                1 => world.dequeue_all(),
                 2 => world.catch_up(),
                 _ => world.put(key(&mut random)),
             }
         }
         world.catch_up();
         while !world.costs.is_empty() {
-            world.take();
+            world.dequeue_all();
             world.catch_up();
         }
         for (id, interval, from) in wanted {
@@ -602,15 +610,15 @@ fn random_watchers_receive_exactly_their_history() {
                 .map(|one| format!("{}@{}", one.events[0].key.escape_ascii(), one.revision))
                 .collect();
             let prefix = format!("{} put ", id.0);
-            let heard: Vec<String> = world
-                .said
+            let received: Vec<String> = world
+                .take_responses
                 .iter()
-                .filter(|(_, words)| words.starts_with(&prefix))
-                .flat_map(|(_, words)| words.split(' '))
+                .filter(|(_, text)| text.starts_with(&prefix))
+                .flat_map(|(_, text)| text.split(' '))
                 .filter(|word| word.contains('@'))
                 .map(String::from)
                 .collect();
-            assert_eq!(heard, expected, "seed {seed}, watcher {}", id.0);
+            assert_eq!(received, expected, "seed {seed}, watcher {}", id.0);
         }
     }
 }
@@ -618,7 +626,7 @@ fn random_watchers_receive_exactly_their_history() {
 #[test]
 fn watchers_that_are_behind_share_their_reads() {
     const WATCHERS: i64 = 100;
-    const REVISIONS: i64 = 3 * READ_MAX;
+    const REVISIONS: i64 = 3 * REVISIONS_PER_READ;
     let mut world = World::with_ring(0);
     world.put_each((0..REVISIONS).map(|_| "other"));
     world.put("a");
@@ -626,17 +634,17 @@ fn watchers_that_are_behind_share_their_reads() {
     for number in 0..WATCHERS {
         world.create(create("a", "", 1 + number % 7));
         world.hub.catch_up();
-        world.take();
+        world.dequeue_all();
     }
-    world.said();
+    world.take_responses();
     world.catch_up();
     let newest = REVISIONS + 2;
     let mut expected: Vec<_> =
         (0..WATCHERS).map(|id| format!("{id} put a@{newest} ({newest})")).collect();
-    let mut said = world.said();
-    said.sort();
+    let mut responses = world.take_responses();
+    responses.sort();
     expected.sort();
-    assert_eq!(said, expected);
+    assert_eq!(responses, expected);
     assert!(world.revisions_read <= 3 * REVISIONS, "{} revisions", world.revisions_read);
 }
 
@@ -646,17 +654,17 @@ fn a_revision_that_is_not_in_memory_is_read_for_the_watchers_of_its_keys() {
     for (key, range_end) in [("a", "c"), ("d", ""), ("a", "b"), ("e", "z")] {
         world.create(create(key, range_end, 0));
     }
-    world.said();
-    world.delete_unlisted();
+    world.take_responses();
+    world.apply_large_delete();
     assert_eq!(world.hub.counts().behind, 2);
     world.put("a");
-    assert_eq!(world.said(), ["2 put a@3 (3)"]);
+    assert_eq!(world.take_responses(), ["2 put a@3 (3)"]);
     world.catch_up();
-    assert_eq!(world.said(), ["0 delete b@2 (3)", "0 put a@3 (3)", "1 delete d@2 (3)"]);
+    assert_eq!(world.take_responses(), ["0 delete b@2 (3)", "0 put a@3 (3)", "1 delete d@2 (3)"]);
 }
 
 #[test]
-fn a_response_with_few_events_of_a_revision_does_not_keep_the_others() {
+fn a_response_with_few_events_does_not_retain_the_whole_revision() {
     let mut world = World::with_ring(0);
     world.create(create("a", "", 0));
     let events = ["a", "b", "c"].map(|key| event(key, Put)).into();
@@ -664,41 +672,44 @@ fn a_response_with_few_events_of_a_revision_does_not_keep_the_others() {
     world.hub.handle(Time::ZERO, Event::Changed { changes: vec![Arc::clone(&changes)] });
     assert_eq!(Arc::strong_count(&changes), 1);
     world.drain();
-    assert_eq!(world.said(), ["0 created (1)", "0 put a@2 (2)"]);
+    assert_eq!(world.take_responses(), ["0 created (1)", "0 put a@2 (2)"]);
 }
 
 #[test]
-fn a_compaction_right_after_an_unlisted_revision_ends_no_watcher_that_was_live() {
+fn a_compaction_right_after_a_large_revision_ends_no_watcher_that_was_live() {
     let mut world = World::new();
     // The read for this watcher finds the compaction while the others wait in its queue.
     world.create(create("z", "", 1));
     world.hub.catch_up();
     world.create(create("a", "c", 0));
     world.create(create("bb", "", 0));
-    let kept = world.delete_unlisted();
+    let pinned = world.apply_large_delete();
     world.hub.catch_up();
     world.put_each(["a", "a"]);
     world.compact(4);
-    world.said();
+    world.take_responses();
     world.catch_up();
-    assert_eq!(world.said(), ["0 compacted 4 (0)", "1 delete b@2 (4)", "1 put a@3 put a@4 (4)"]);
-    assert_eq!((world.hub.counts().behind, kept.strong_count()), (0, 0));
+    assert_eq!(
+        world.take_responses(),
+        ["0 compacted 4 (0)", "1 delete b@2 (4)", "1 put a@3 put a@4 (4)"]
+    );
+    assert_eq!((world.hub.counts().behind, pinned.strong_count()), (0, 0));
     world.create(create("a", "", 3));
     world.catch_up();
-    assert_eq!(world.said(), ["3 created (4)", "3 compacted 4 (0)"]);
+    assert_eq!(world.take_responses(), ["3 created (4)", "3 compacted 4 (0)"]);
 }
 
 #[test]
-fn the_snapshot_of_an_unlisted_revision_is_kept_for_a_limited_time() {
+fn the_snapshot_of_a_large_revision_is_pinned_for_a_limited_time() {
     let mut world = World::new();
     world.create(create("b", "", 0));
-    let kept = world.delete_unlisted();
+    let pinned = world.apply_large_delete();
     world.put("a");
     world.compact(3);
     world.hub.handle_timeout(world.hub.deadline().unwrap());
-    assert_eq!((kept.strong_count(), world.hub.deadline()), (0, None));
+    assert_eq!((pinned.strong_count(), world.hub.deadline()), (0, None));
     world.catch_up();
-    assert_eq!(world.said(), ["0 created (1)", "0 compacted 3 (0)"]);
+    assert_eq!(world.take_responses(), ["0 created (1)", "0 compacted 3 (0)"]);
 }
 
 #[test]
@@ -709,17 +720,17 @@ fn a_read_from_before_a_reset_does_not_compact_the_new_history() {
     world.hub.catch_up();
     world.compact(6);
     world.hub.reset(Revision(3), Revision(-1));
-    world.answer();
+    world.complete_reads();
     world.history.truncate(2);
     world.compacted = Revision(-1);
-    world.said();
+    world.take_responses();
     world.create(create("a", "", 3));
     world.catch_up();
-    assert_eq!(world.said(), ["1 created (3)", "1 put a@3 (3)"]);
+    assert_eq!(world.take_responses(), ["1 created (3)", "1 put a@3 (3)"]);
 }
 
 #[test]
-fn streams_take_turns_to_catch_up() {
+fn streams_catch_up_round_robin() {
     let (mut world, other) = (World::new(), StreamId(8));
     world.put("a");
     for _ in 0..50 {
@@ -727,14 +738,14 @@ fn streams_take_turns_to_catch_up() {
     }
     world.handle(Event::Open { stream: other });
     world.handle(Event::Create { stream: other, create: create("a", "", 2) });
-    world.said();
+    world.take_responses();
     world.catch_up();
-    assert_eq!(world.said.len(), 51);
-    assert_eq!(world.said[1], (other, "0 put a@2 (2)".into()));
+    assert_eq!(world.take_responses.len(), 51);
+    assert_eq!(world.take_responses[1], (other, "0 put a@2 (2)".into()));
 }
 
 #[test]
-fn streams_take_turns_to_read_the_engine() {
+fn engine_reads_rotate_among_streams() {
     let (mut world, other) = (World::with_ring(0), StreamId(8));
     world.put_each(repeat_n("a", 60));
     // No read serves a watcher that starts before it.
@@ -749,51 +760,52 @@ fn streams_take_turns_to_read_the_engine() {
         world.hub.catch_up();
         world.drain();
         starts.extend(world.reads.iter().map(|read| read.from.0));
-        world.answer();
+        world.complete_reads();
     }
     assert!(starts.contains(&1), "{starts:?}");
 }
 
 #[test]
-fn above_the_limit_queues_are_short_and_no_event_is_lost() {
+fn under_memory_pressure_queues_are_short_and_no_event_is_lost() {
     let key: &'static str = "k".repeat(8 << 10).leak();
     let mut world = World::with_ring(0);
     world.handle(Event::Limit { bytes: 1 });
     world.create(create(key, "", 0));
     world.put_each(repeat_n(key, 100));
-    let mut heard = 0;
+    let mut received = 0;
     while !world.costs.is_empty() {
         let queued: usize = world.costs.iter().map(|(_, cost)| cost).sum();
         assert!(queued < 256 << 10, "{queued} bytes wait");
-        heard += world.said().iter().map(|words| words.matches("put").count()).sum::<usize>();
-        world.take();
+        received +=
+            world.take_responses().iter().map(|text| text.matches("put").count()).sum::<usize>();
+        world.dequeue_all();
         world.catch_up();
     }
-    assert_eq!(heard, 100);
+    assert_eq!(received, 100);
 }
 
 #[test]
-fn progress_is_answered_again_after_the_watchers_that_prevented_it_are_canceled() {
+fn progress_requests_are_served_again_once_unsynced_watchers_are_canceled() {
     let mut world = World::new();
     world.put("a");
     for start in [0, 2, 9] {
         world.create(create("a", "", start));
     }
-    world.said();
+    world.take_responses();
     for id in [1, 2] {
         world.handle(Event::Progress { stream: STREAM });
         world.cancel(id);
     }
     world.handle(Event::Progress { stream: STREAM });
-    assert_eq!(world.said(), ["1 canceled (2)", "2 canceled (2)", "-1 progress (2)"]);
+    assert_eq!(world.take_responses(), ["1 canceled (2)", "2 canceled (2)", "-1 progress (2)"]);
 }
 
 #[test]
-fn a_receipt_follows_requests_without_an_answer() {
+fn a_receipt_confirms_requests_that_have_no_response() {
     let mut world = World::new();
     world.cancel(5);
     world.handle(Event::Receipt { stream: STREAM });
-    assert_eq!(world.said(), ["receipt"]);
+    assert_eq!(world.take_responses(), ["receipt"]);
 }
 
 #[test]
@@ -805,7 +817,7 @@ fn the_ring_keeps_old_events_only_while_there_are_watchers() {
             world.create(create("other", "", 0));
         }
         world.put_each(repeat_n(key, 30));
-        let is_kept = |at: usize| Arc::strong_count(&world.history[at]) > 1;
-        assert_eq!([is_kept(0), is_kept(29)], [is_watched, true]);
+        let is_retained = |at: usize| Arc::strong_count(&world.history[at]) > 1;
+        assert_eq!([is_retained(0), is_retained(29)], [is_watched, true]);
     }
 }

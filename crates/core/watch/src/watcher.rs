@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use mvcc::{Changes, Interval, Snapshot};
 use units::{Revision, planted};
 
-use crate::stored::contains;
-use crate::{Delivery, Filters, RevisionEvents, Span, StoredEvents, StreamId, WatchId};
+use crate::stored::has_revision;
+use crate::{Delivery, EventSpan, Filters, RevisionEvents, StoredEvents, StreamId, WatchId};
 
 /// Revisions in one catch-up response, as in etcd.
 const CATCH_UP_REVISIONS_MAX: usize = 1_000;
@@ -20,7 +20,7 @@ const STEP_EVENTS_MAX: usize = 4_096;
 pub(crate) type WatcherKey = (StreamId, WatchId);
 
 #[derive(Debug)]
-pub(crate) struct Watcher {
+pub(crate) struct WatcherState {
     pub(crate) interval: Interval,
     pub(crate) filters: Filters,
     pub(crate) previous: bool,
@@ -28,17 +28,17 @@ pub(crate) struct Watcher {
     pub(crate) fragment: bool,
     /// The requested start revision. Progress is not reported before it is reached.
     pub(crate) start: Revision,
-    pub(crate) phase: Phase,
+    pub(crate) phase: WatcherPhase,
     /// Whether the watcher has received no events since the last time at which progress was due.
-    pub(crate) quiet: bool,
+    pub(crate) is_idle: bool,
     /// The snapshots of the unlisted revisions since the watcher was last live, if the first of
     /// them made it fall behind. Otherwise empty.
-    pub(crate) kept: Vec<Weak<Snapshot>>,
+    pub(crate) pinned: Vec<Weak<Snapshot>>,
 }
 
 /// The progress of a watcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum WatcherPhase {
     /// The watcher has received all events before `next`, but not all up to the newest revision.
     Behind {
         /// The first revision that the watcher has not received.
@@ -59,20 +59,20 @@ pub(crate) enum Phase {
     },
 }
 
-impl Phase {
+impl WatcherPhase {
     pub(crate) fn is_live(self) -> bool {
         matches!(self, Self::Live { .. })
     }
 }
 
-impl Watcher {
+impl WatcherState {
     /// Selects the events of a revision that concern the watcher. Returns `None` if there are none.
-    pub(crate) fn pick(&self, changes: &Arc<Changes>) -> Option<RevisionEvents> {
-        let concerns = |event: &mvcc::Event| {
-            self.interval.contains(&event.key) && self.filters.pass(event.kind)
+    pub(crate) fn select_events(&self, changes: &Arc<Changes>) -> Option<RevisionEvents> {
+        let is_match = |event: &mvcc::Event| {
+            self.interval.contains(&event.key) && self.filters.allows(event.kind)
         };
-        let concerning = || (0..).zip(&changes.events).filter(|(_, event)| concerns(event));
-        let (count, bytes) = concerning()
+        let matching = || (0..).zip(&changes.events).filter(|(_, event)| is_match(event));
+        let (count, bytes) = matching()
             .fold((0, 0), |(count, bytes), (_, event)| (count + 1, bytes + event.memory()));
         if count == 0 {
             return None;
@@ -81,18 +81,18 @@ impl Watcher {
             return Some(RevisionEvents { changes: changes.clone(), places: None });
         }
         if 2 * bytes >= changes.events.iter().map(mvcc::Event::memory).sum() {
-            let places = concerning().map(|(place, _)| place).collect::<Vec<u32>>();
+            let places = matching().map(|(index, _)| index).collect::<Vec<u32>>();
             return Some(RevisionEvents { changes: changes.clone(), places: Some(places) });
         }
         // A response that waits must not keep many more events in memory than it counts.
-        let events = concerning().map(|(_, event)| event.clone()).collect();
+        let events = matching().map(|(_, event)| event.clone()).collect();
         let changes = Arc::new(Changes { revision: changes.revision, events });
         Some(RevisionEvents { changes, places: None })
     }
 
     /// Selects the events for one step of catching up. If the step ends before the last of the
     /// changes, also returns the last revision that it has read.
-    pub(crate) fn pick_step<'a>(
+    pub(crate) fn select_step<'a>(
         &self,
         all: impl Iterator<Item = &'a Arc<Changes>>,
         bytes_max: usize,
@@ -104,9 +104,9 @@ impl Watcher {
                 return (picked, Some(Revision(changes.revision.0 - 1)));
             }
             examined += changes.events.len().max(1);
-            if let Some(one) = self.pick(changes) {
-                bytes += one.events().map(|event| event.encoded.len()).sum::<usize>();
-                picked.push(one);
+            if let Some(selected) = self.select_events(changes) {
+                bytes += selected.events().map(|event| event.encoded.len()).sum::<usize>();
+                picked.push(selected);
             }
         }
         (picked, None)
@@ -124,16 +124,17 @@ impl Watcher {
     }
 
     /// Events that stay in the engine.
-    pub(crate) fn stored_events(&self, revision: Revision, span: Span) -> StoredEvents {
+    pub(crate) fn stored_events(&self, revision: Revision, span: EventSpan) -> StoredEvents {
         let (interval, filters) = (self.interval.clone(), self.filters);
-        let kept = self.kept_with(revision).unwrap_or_default();
-        StoredEvents { revision, span, interval, filters, kept }
+        let pinned = self.pinned_snapshot_with(revision).unwrap_or_default();
+        StoredEvents { revision, span, interval, filters, pinned }
     }
 
     /// A snapshot that is kept for the watcher and contains this revision.
-    pub(crate) fn kept_with(&self, revision: Revision) -> Option<Weak<Snapshot>> {
-        let has_it =
-            |kept: &&Weak<Snapshot>| kept.upgrade().is_some_and(|it| contains(&it, revision));
-        self.kept.iter().find(has_it).cloned()
+    pub(crate) fn pinned_snapshot_with(&self, revision: Revision) -> Option<Weak<Snapshot>> {
+        let contains_revision = |pinned: &&Weak<Snapshot>| {
+            pinned.upgrade().is_some_and(|it| has_revision(&it, revision))
+        };
+        self.pinned.iter().find(contains_revision).cloned()
     }
 }

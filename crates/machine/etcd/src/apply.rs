@@ -13,15 +13,17 @@ use machine::{Snapshot, StateMachine, Verdicts};
 use mvcc::Budget;
 use node::{Marker, Ticket, Verdict};
 use scheduler::{Pacer, Priority, Turn};
-use state::{Applied, Export, Halt, Machine, Published, Renewal, RoutineWrite, TokenChange};
+use state::{
+    AppliedGroup, Halt, Machine, Published, RenewalOutcome, RoutineWrite, StateExport, TokenChange,
+};
 use units::{Entry, Index, LeaseId, NodeId, Position, Term, Time, planted};
 use upkeep::{Mark, Output, TaskError};
 use watch::Hub;
 
-use crate::context::{Context, Effect};
-use crate::reported::ClusterFacts;
-use crate::request::{Answer, Request};
-use crate::step_size::StepSize;
+use crate::context::{Effect, MachineContext};
+use crate::request::{MachineRequest, MachineResponse};
+use crate::step_size::CompactionStepSize;
+use crate::upkeep_filter::UpkeepTriggers;
 
 /// If applying a group takes at least this long, leases get more time, because clients could not
 /// renew them. This is half of the shortest TTL that clients can get.
@@ -37,34 +39,34 @@ pub struct EtcdMachine<S> {
     term: Term,
     /// Keep-alives that wait for the revocation of an expired lease, or for the removal of a
     /// checkpoint. They are answered once that is applied or this member stops being the leader.
-    held: Vec<(Ticket, LeaseId)>,
+    blocked_keep_alives: Vec<(Ticket, LeaseId)>,
     /// The limit for one step of a compaction.
     compaction_budget: Budget,
     /// `None` if all steps have that limit.
-    compaction_growth: Option<StepSize>,
+    compaction_growth: Option<CompactionStepSize>,
     /// When the next step may begin.
     compaction_due: Time,
     /// Without it, steps follow each other at once.
     pacer: Option<Arc<dyn Pacer>>,
-    compaction_rest: Option<Duration>,
+    compaction_pause: Option<Duration>,
     /// Whether watchers have to catch up.
-    is_behind: bool,
+    has_lagging_watchers: bool,
     /// The index that upkeep waits for.
-    awaited: Option<Index>,
+    awaited_index: Option<Index>,
     stop_reason: PhantomData<fn() -> S>,
 }
 
 /// Changes that are written to the engine, but not published yet.
-pub struct Unpublished {
+pub struct UnpublishedChanges {
     /// `None` after a snapshot.
     entries: Option<AppliedEntries>,
 }
 
 struct AppliedEntries {
-    applied: Applied,
-    began: Time,
+    applied: AppliedGroup,
+    started_at: Time,
     /// The facts before the entries.
-    former: ClusterFacts,
+    facts_before: UpkeepTriggers,
     /// The mark in the last entry.
     mark: Option<Mark>,
 }
@@ -78,14 +80,14 @@ impl<S> EtcdMachine<S> {
             cache_bytes_max: None,
             hub,
             term: Term(0),
-            held: Vec::new(),
+            blocked_keep_alives: Vec::new(),
             compaction_budget,
             compaction_growth: None,
             compaction_due: Time::ZERO,
             pacer: None,
-            compaction_rest: None,
-            is_behind: true,
-            awaited: None,
+            compaction_pause: None,
+            has_lagging_watchers: true,
+            awaited_index: None,
             stop_reason: PhantomData,
         }
     }
@@ -93,7 +95,7 @@ impl<S> EtcdMachine<S> {
     /// Limits the state's cache of the newest versions of keys, also after a snapshot or a repair.
     #[must_use]
     pub fn with_cache_bytes_max(mut self, cache_bytes_max: usize) -> Self {
-        self.machine.limit_cache(cache_bytes_max);
+        self.machine.set_cache_limit(cache_bytes_max);
         Self { cache_bytes_max: Some(cache_bytes_max), ..self }
     }
 
@@ -105,35 +107,37 @@ impl<S> EtcdMachine<S> {
 
     /// Sets the rest between two steps of a compaction. With `None`, the scheduler decides it.
     #[must_use]
-    pub fn with_compaction_rest(self, compaction_rest: Option<Duration>) -> Self {
-        Self { compaction_rest, ..self }
+    pub fn with_compaction_pause(self, compaction_pause: Option<Duration>) -> Self {
+        Self { compaction_pause, ..self }
     }
 
     /// Lets the steps of a compaction exceed their budget under a heavy load, and if they are fast.
     #[must_use]
     pub fn with_growing_steps(self) -> Self {
-        Self { compaction_growth: Some(StepSize::new()), ..self }
+        Self { compaction_growth: Some(CompactionStepSize::new()), ..self }
     }
 
     /// Whether watchers have to catch up.
     #[must_use]
-    pub fn is_behind(&self) -> bool {
-        self.is_behind
+    pub fn has_lagging_watchers(&self) -> bool {
+        self.has_lagging_watchers
     }
 
     /// Renews a lease without any I/O, and returns its TTL in seconds. After `None`, the caller
     /// must send [`Request::KeepAlive`], which can wait and tells the reasons apart.
     pub fn try_renew(&mut self, now: Time, id: LeaseId) -> Option<i64> {
-        let Renewal::Renewed { ttl_s } = self.machine.keep_alive(now, id) else { return None };
+        let RenewalOutcome::Renewed { ttl_s } = self.machine.keep_alive(now, id) else {
+            return None;
+        };
         Some(ttl_s)
     }
 }
 
 impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
-    type Context = dyn Context<S>;
+    type Context = dyn MachineContext<S>;
     type Error = S;
-    type Group = Unpublished;
-    type Request = Request;
+    type Group = UnpublishedChanges;
+    type Request = MachineRequest;
 
     const TABLES: &'static [Table] = &state::TABLES;
 
@@ -154,7 +158,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         context: &Self::Context,
         entries: &[Entry],
         verdicts: &mut Verdicts,
-    ) -> Result<Unpublished, S> {
+    ) -> Result<UnpublishedChanges, S> {
         self.apply_with_urgent(context, entries, verdicts, &mut Vec::new)
     }
 
@@ -165,39 +169,47 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         context: &Self::Context,
         entries: &[Entry],
         verdicts: &mut Verdicts,
-        take_urgent: &mut dyn FnMut() -> Vec<Request>,
-    ) -> Result<Unpublished, S> {
-        let marked = entries.iter().position(|entry| Mark::of(entry).is_some());
-        let entries = marked.map_or(entries, |place| &entries[..=place]);
-        let (began, former) = (context.time(), ClusterFacts::of(self.machine.published()));
-        let (is_awaited, mut failure) = (&|id| context.awaits_answer(id), None);
-        let applied = self.machine.apply_group_renewing(began, entries, is_awaited, |renew| {
-            for request in take_urgent() {
-                let Request::KeepAlive { ticket, id } = request else {
-                    unreachable!("only keep-alives are urgent")
-                };
-                let renewal = renew(context.time(), id);
-                if let Err(reason) = respond_or_hold(context, &mut self.held, (ticket, id), renewal)
-                {
-                    failure = Some(reason);
+        take_urgent: &mut dyn FnMut() -> Vec<MachineRequest>,
+    ) -> Result<UnpublishedChanges, S> {
+        let mark_position = entries.iter().position(|entry| Mark::of(entry).is_some());
+        let entries = mark_position.map_or(entries, |position| &entries[..=position]);
+        let (started_at, facts_before) =
+            (context.time(), UpkeepTriggers::capture(self.machine.published()));
+        let (is_awaited, mut failure) = (&|id| context.awaits_response(id), None);
+        let applied =
+            self.machine.apply_group_renewing(started_at, entries, is_awaited, |renew| {
+                for request in take_urgent() {
+                    let MachineRequest::KeepAlive { ticket, id } = request else {
+                        unreachable!("only keep-alives are urgent")
+                    };
+                    let renewal = renew(context.time(), id);
+                    if let Err(reason) = respond_or_block(
+                        context,
+                        &mut self.blocked_keep_alives,
+                        (ticket, id),
+                        renewal,
+                    ) {
+                        failure = Some(reason);
+                    }
                 }
-            }
-        })?;
+            })?;
         failure.map_or(Ok(()), Err)?;
         let last = applied.published.applied.index;
         let entries = &entries[..entries.partition_point(|entry| entry.index <= last)];
-        let ended = context.time();
-        let took = ended.since(began);
-        context.carry_out(Effect::Applied { entries, applied: &applied, took })?;
-        if took >= PAUSE_MIN {
-            self.machine.paused(began, ended);
+        let ended_at = context.time();
+        let elapsed = ended_at.since(started_at);
+        context.execute(Effect::Applied { entries, applied: &applied, took: elapsed })?;
+        if elapsed >= PAUSE_MIN {
+            self.machine.record_pause(started_at, ended_at);
         }
-        verdicts.extend(applied.changes.iter().map(|&(at, accepted)| (at, verdict(accepted))));
+        verdicts.extend(applied.conf_changes.iter().map(|&(at, accepted)| (at, verdict(accepted))));
         let mark = entries.last().and_then(Mark::of);
-        Ok(Unpublished { entries: Some(AppliedEntries { applied, began, former, mark }) })
+        Ok(UnpublishedChanges {
+            entries: Some(AppliedEntries { applied, started_at, facts_before, mark }),
+        })
     }
 
-    fn publish(&mut self, context: &Self::Context, group: Unpublished) -> Result<(), S> {
+    fn publish(&mut self, context: &Self::Context, group: UnpublishedChanges) -> Result<(), S> {
         match group.entries {
             Some(entries) => self.publish_entries(context, entries),
             None => self.publish_snapshot(context),
@@ -205,75 +217,82 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
     }
 
     fn snapshot(&self) -> Snapshot {
-        Box::new(Export::new(self.machine.published()))
+        Box::new(StateExport::new(self.machine.published()))
     }
 
     fn snapshot_for(&self, context: &Self::Context, to: NodeId) -> Snapshot {
         let state = self.machine.published();
         context.snapshot_taken(to, state);
-        Box::new(PinnedExport { records: Export::new(state), _state: Arc::clone(state) })
+        Box::new(PinnedExport { records: StateExport::new(state), _state: Arc::clone(state) })
     }
 
     fn install(
         &mut self,
         context: &Self::Context,
         records: &mut dyn Records,
-    ) -> Result<Unpublished, S> {
+    ) -> Result<UnpublishedChanges, S> {
         self.machine = context.install(records)?;
         if let Some(bytes) = self.cache_bytes_max {
-            self.machine.limit_cache(bytes);
+            self.machine.set_cache_limit(bytes);
         }
-        Ok(Unpublished { entries: None })
+        Ok(UnpublishedChanges { entries: None })
     }
 
-    fn handle(&mut self, context: &Self::Context, request: Request) -> Result<(), S> {
+    fn handle(&mut self, context: &Self::Context, request: MachineRequest) -> Result<(), S> {
         let now = context.time();
-        let answer = |ticket, answer| context.carry_out(Effect::Answer { ticket, answer });
+        let respond =
+            |ticket, respond| context.execute(Effect::Respond { ticket, response: respond });
         match request {
-            Request::AwaitIndex(index) => {
-                self.awaited = Some(index);
+            MachineRequest::AwaitIndex(index) => {
+                self.awaited_index = Some(index);
                 self.report_state(context);
             }
-            Request::Barrier { ticket } => answer(ticket, Answer::BarrierReached)?,
-            Request::KeepAlive { ticket, id } => self.renew(context, now, ticket, id)?,
-            Request::Leases { ticket } => answer(ticket, Answer::Leases(self.machine.leases()))?,
-            Request::LeaveService(id, why) => {
-                self.machine.leave_service(now, why)?;
+            MachineRequest::Barrier { ticket } => respond(ticket, MachineResponse::BarrierReached)?,
+            MachineRequest::KeepAlive { ticket, id } => self.renew(context, now, ticket, id)?,
+            MachineRequest::Leases { ticket } => {
+                respond(ticket, MachineResponse::Leases(self.machine.leases()))?
+            }
+            MachineRequest::LeaveService(id, reason) => {
+                self.machine.leave_service(now, reason)?;
                 self.publish_state(context, &Arc::clone(self.machine.published()))?;
                 self.report_state(context);
-                self.renew_again(context)?;
+                self.retry_keep_alives(context)?;
                 context.notify_upkeep(upkeep::Event::Finished { id, result: Ok(Output::Done) });
             }
-            Request::OpenForFounder(version) => {
-                self.machine.open_for_founder(now, version)?;
+            MachineRequest::BootstrapAsMixed(version) => {
+                self.machine.bootstrap_as_mixed(now, version)?;
                 self.publish_state(context, &Arc::clone(self.machine.published()))?;
                 self.report_state(context);
             }
-            Request::Replace(id) => {
-                let result = self.replace(context)?.map(|()| Output::Done);
+            MachineRequest::Replace(id) => {
+                let result = self.switch_to_repaired_copy(context)?.map(|()| Output::Done);
                 context.notify_upkeep(upkeep::Event::Finished { id, result });
             }
-            Request::ReportState(id) => {
+            MachineRequest::ReportState(id) => {
                 self.report_state(context);
                 context.notify_upkeep(upkeep::Event::Finished { id, result: Ok(Output::Done) });
             }
-            Request::TimeToLive { ticket, id } => {
-                let known = self.machine.is_primary();
-                let left = known.then(|| self.machine.time_to_live(now, id));
-                answer(ticket, Answer::Remaining(left))?;
+            MachineRequest::TimeToLive { ticket, id } => {
+                let is_leader = self.machine.is_primary();
+                let remaining = is_leader.then(|| self.machine.time_to_live(now, id));
+                respond(ticket, MachineResponse::Remaining(remaining))?;
             }
-            Request::Watch(event) => {
+            MachineRequest::Watch(event) => {
                 self.hub.handle(now, event);
-                self.tell_watchers(context)?;
+                self.flush_watch_effects(context)?;
             }
-            Request::Watchers { ticket } => answer(ticket, Answer::Watchers(self.hub.counts()))?,
-            Request::Withdraw { ticket } => self.held.retain(|(waiting, _)| *waiting != ticket),
+            MachineRequest::Watchers { ticket } => {
+                respond(ticket, MachineResponse::Watchers(self.hub.counts()))?
+            }
+            MachineRequest::CancelKeepAlive { ticket } => {
+                self.blocked_keep_alives.retain(|(waiting, _)| *waiting != ticket)
+            }
         }
         Ok(())
     }
 
-    fn is_urgent(request: &Request) -> bool {
-        matches!(request, Request::KeepAlive { .. })
+    fn is_urgent(request: &MachineRequest) -> bool {
+        matches!(request, MachineRequest::KeepAlive { .. })
     }
 
     /// Writes of keys change no lease. A keep-alive must not overtake a revocation, because a
@@ -284,8 +303,8 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
     }
 
     /// Grants and revocations concern only their own lease.
-    fn can_overtake(request: &Request, entry: &Entry) -> bool {
-        let Request::KeepAlive { id, .. } = request else { return false };
+    fn can_overtake(request: &MachineRequest, entry: &Entry) -> bool {
+        let MachineRequest::KeepAlive { id, .. } = request else { return false };
         RoutineWrite::of(entry) == Some(RoutineWrite::Lease)
             && state::decode(entry.data.clone()).is_ok_and(|command| {
                 command.lease_grant.is_none_or(|grant| grant.id != id.0)
@@ -304,17 +323,17 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
             None if self.machine.is_primary() => self.machine.demote(),
             None => return Ok(()),
         }
-        self.renew_again(context)
+        self.retry_keep_alives(context)
     }
 
     /// Advances one watcher that is behind by one step.
     fn end_batch(&mut self, context: &Self::Context) -> Result<(), S> {
-        self.is_behind = self.hub.catch_up();
-        self.tell_watchers(context)
+        self.has_lagging_watchers = self.hub.catch_up();
+        self.flush_watch_effects(context)
     }
 
     fn deadline(&self) -> Option<Time> {
-        if self.is_behind {
+        if self.has_lagging_watchers {
             return Some(Time::ZERO);
         }
         let compaction = self.machine.has_compaction().then_some(self.compaction_due);
@@ -329,7 +348,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
             let by_leader_of = Some(self.term);
             for command in self.machine.handle_timeout(now) {
                 let command = Box::new(command);
-                context.carry_out(Effect::Propose { command, by_leader_of })?;
+                context.execute(Effect::Propose { command, leader_term: by_leader_of })?;
             }
         }
         if self.hub.deadline().is_some_and(|deadline| deadline <= now) {
@@ -344,146 +363,152 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
 
 impl<S> EtcdMachine<S> {
     /// Does one step of a compaction, if one is running, and decides when the next step is due.
-    fn compact(&mut self, context: &dyn Context<S>) -> Result<(), S>
+    fn compact(&mut self, context: &dyn MachineContext<S>) -> Result<(), S>
     where
         S: From<Fault>,
     {
-        let (began, least) = (context.time(), self.compaction_budget);
+        let (started_at, base_budget) = (context.time(), self.compaction_budget);
         let (budget, priority) = match &mut self.compaction_growth {
-            Some(growth) => growth.next(least),
-            None => (least, Priority::Background),
+            Some(growth) => growth.next_budget(base_budget),
+            None => (base_budget, Priority::Background),
         };
         let Some(compacted) = self.machine.compaction_step(budget)? else { return Ok(()) };
-        let took = context.time().since(began);
-        context.carry_out(Effect::Compacted { step: &compacted, took })?;
-        context.carry_out(Effect::Publish(&compacted.published))?;
+        let elapsed = context.time().since(started_at);
+        context.execute(Effect::Compacted { step: &compacted, took: elapsed })?;
+        context.execute(Effect::Publish(&compacted.published))?;
         if compacted.finished.is_some() {
-            context.carry_out(Effect::MergeSoon)?;
+            context.execute(Effect::MergeSoon)?;
         }
-        let ended = context.time();
-        let worked = ended.since(began);
-        let turn = self.pacer.as_ref().map_or(Turn::FREE, |pacer| {
-            pacer.turn(priority.max(pacer.compaction_priority()), worked)
+        let ended_at = context.time();
+        let step_time = ended_at.since(started_at);
+        let slice = self.pacer.as_ref().map_or(Turn::FREE, |pacer| {
+            pacer.turn(priority.max(pacer.compaction_priority()), step_time)
         });
         if let Some(growth) = &mut self.compaction_growth {
-            growth.stepped(worked, turn.stretch);
+            growth.record_step(step_time, slice.stretch);
         }
-        let configured = self.compaction_rest.filter(|_| compacted.finished.is_none());
-        self.compaction_due = ended + configured.unwrap_or(turn.rest);
+        let configured = self.compaction_pause.filter(|_| compacted.finished.is_none());
+        self.compaction_due = ended_at + configured.unwrap_or(slice.rest);
         Ok(())
     }
 
     fn publish_entries(
         &mut self,
-        context: &dyn Context<S>,
+        context: &dyn MachineContext<S>,
         entries: AppliedEntries,
     ) -> Result<(), S> {
-        let AppliedEntries { applied, began, former, mark } = entries;
-        let Applied {
+        let AppliedEntries { applied, started_at, facts_before, mark } = entries;
+        let AppliedGroup {
             completions,
-            changes: _,
+            conf_changes: _,
             events,
-            unlisted,
+            large_revision: unlisted,
             published,
             compacted,
             compacted_before,
             proposals,
-            tokens,
-            doubts,
-            managed: _,
-            tally: _,
+            token_changes: tokens,
+            divergence_risks: doubts,
+            auth_reports: _,
+            stats: _,
         } = applied;
         if let Some(growth) = &mut self.compaction_growth {
             let versions = events.iter().filter(|_| published.is_compacting());
-            growth.applied(versions.flat_map(|all| &all.events).map(|one| one.encoded.len()));
+            growth.record_writes(
+                versions.flat_map(|all| &all.events).map(|event| event.encoded.len()),
+            );
         }
         if !events.is_empty() {
-            self.hub.handle(began, watch::Event::Changed { changes: events });
+            self.hub.handle(started_at, watch::Event::Changed { changes: events });
         }
         if let Some(unlisted) = unlisted {
             let snapshot = published.snapshot.clone();
-            self.hub.handle(began, watch::Event::Unlisted { unlisted, snapshot });
+            self.hub.handle(started_at, watch::Event::ChangedLarge { summary: unlisted, snapshot });
         }
         if let Some(revision) = compacted {
-            self.hub.handle(began, watch::Event::Compacted { revision });
+            self.hub.handle(started_at, watch::Event::Compacted { revision });
         }
-        if let Some(former) = compacted_before {
+        if let Some(facts_before) = compacted_before {
             let published = &published;
-            context.carry_out(Effect::CompactionScheduled { published, former })?;
+            context.execute(Effect::CompactionScheduled { published, previous: facts_before })?;
         }
         if !tokens.is_empty() {
-            context.carry_out(Effect::Tokens(tokens))?;
+            context.execute(Effect::Tokens(tokens))?;
         }
         if planted!(AnswerBeforePublish) {
-            context.carry_out(Effect::Completed(completions.clone()))?;
+            context.execute(Effect::Completed(completions.clone()))?;
         }
         self.publish_state(context, &published)?;
-        self.report_group(context, mark, &former);
+        self.report_group(context, mark, &facts_before);
         if !doubts.is_empty() {
             context.notify_upkeep(upkeep::Event::Doubted);
         }
         // A client that has its answer must find its write in the published state.
-        context.carry_out(Effect::Completed(completions))?;
+        context.execute(Effect::Completed(completions))?;
         for command in proposals {
             let command = Box::new(command);
-            context.carry_out(Effect::Propose { command, by_leader_of: None })?;
+            context.execute(Effect::Propose { command, leader_term: None })?;
         }
-        self.renew_again(context)
+        self.retry_keep_alives(context)
     }
 
-    fn publish_snapshot(&mut self, context: &dyn Context<S>) -> Result<(), S> {
+    fn publish_snapshot(&mut self, context: &dyn MachineContext<S>) -> Result<(), S> {
         let published = Arc::clone(self.machine.published());
         let (revision, compacted) = (published.snapshot.revision(), published.snapshot.compacted());
         self.hub.handle(context.time(), watch::Event::Restored { revision, compacted });
         // One of the entries that the snapshot replaces may have ended a token.
-        context.carry_out(Effect::Tokens(alloc::vec![TokenChange::AllEnded]))?;
+        context.execute(Effect::Tokens(alloc::vec![TokenChange::AllEnded]))?;
         self.publish_state(context, &published)?;
         context.notify_upkeep(upkeep::Event::Replaced(published));
-        self.renew_again(context)
+        self.retry_keep_alives(context)
     }
 
     /// Continues with the copy of a repair, at the same applied position. The context applies
     /// the last entries to the copy, replaces the engine's content with it atomically, and opens a
     /// new state machine. After an inner error, nothing has changed.
-    fn replace(&mut self, context: &dyn Context<S>) -> Result<Result<(), TaskError>, S> {
-        let mut machine = match context.replace_with_copy(&marker(self.machine.published()))? {
+    fn switch_to_repaired_copy(
+        &mut self,
+        context: &dyn MachineContext<S>,
+    ) -> Result<Result<(), TaskError>, S> {
+        let mut machine = match context.install_repaired_copy(&marker(self.machine.published()))? {
             Ok(machine) => machine,
             Err(error) => return Ok(Err(error)),
         };
         machine.continue_term_of(context.time(), &self.machine);
         if let Some(bytes) = self.cache_bytes_max {
-            machine.limit_cache(bytes);
+            machine.set_cache_limit(bytes);
         }
         let published = Arc::clone(machine.published());
         self.machine = machine;
         self.hub.reset(published.snapshot.revision(), published.snapshot.compacted());
         // A token may have been granted by a wrong password.
-        context.carry_out(Effect::Tokens(alloc::vec![TokenChange::AllEnded]))?;
+        context.execute(Effect::Tokens(alloc::vec![TokenChange::AllEnded]))?;
         self.publish_state(context, &published)?;
         context.notify_upkeep(upkeep::Event::Replaced(published));
-        self.renew_again(context).map(Ok)
+        self.retry_keep_alives(context).map(Ok)
     }
 
     /// Reports the state after a group to upkeep, if that acts on it.
     fn report_group(
         &mut self,
-        context: &dyn Context<S>,
+        context: &dyn MachineContext<S>,
         mark: Option<Mark>,
-        former: &ClusterFacts,
+        facts_before: &UpkeepTriggers,
     ) {
         let state = self.machine.published();
-        let is_awaited = self.awaited.is_some_and(|awaited| awaited <= state.applied.index);
+        let is_awaited =
+            self.awaited_index.is_some_and(|awaited_index| awaited_index <= state.applied.index);
         if let Some(mark) = mark {
             context.notify_upkeep(upkeep::Event::Marked { mark, state: Arc::clone(state) });
-        } else if is_awaited || former.is_outdated_by(state) {
+        } else if is_awaited || facts_before.has_changed_in(state) {
             self.report_state(context);
         }
     }
 
     /// Reports the published state to upkeep.
-    fn report_state(&mut self, context: &dyn Context<S>) {
+    fn report_state(&mut self, context: &dyn MachineContext<S>) {
         let published = self.machine.published();
-        self.awaited.take_if(|awaited| *awaited <= published.applied.index);
+        self.awaited_index.take_if(|awaited_index| *awaited_index <= published.applied.index);
         context.notify_upkeep(upkeep::Event::Applied(Arc::clone(published)));
     }
 
@@ -491,50 +516,58 @@ impl<S> EtcdMachine<S> {
     /// could read a revision, start to watch after it, and miss an event.
     fn publish_state(
         &mut self,
-        context: &dyn Context<S>,
+        context: &dyn MachineContext<S>,
         published: &Arc<Published>,
     ) -> Result<(), S> {
         // A member with wrong leases must neither renew nor revoke them.
         if published.out_of_service().is_some() && self.machine.is_primary() {
             self.machine.demote();
         }
-        let reads = self.deliver(context)?;
-        context.carry_out(Effect::Publish(published))?;
-        reads.into_iter().try_for_each(|read| context.carry_out(Effect::ReadChanges(read)))
+        let reads = self.deliver_watch_responses(context)?;
+        context.execute(Effect::Publish(published))?;
+        reads.into_iter().try_for_each(|read| context.execute(Effect::ReadChanges(read)))
     }
 
     fn renew(
         &mut self,
-        context: &dyn Context<S>,
+        context: &dyn MachineContext<S>,
         now: Time,
         ticket: Ticket,
         id: LeaseId,
     ) -> Result<(), S> {
-        respond_or_hold(context, &mut self.held, (ticket, id), self.machine.keep_alive(now, id))
+        respond_or_block(
+            context,
+            &mut self.blocked_keep_alives,
+            (ticket, id),
+            self.machine.keep_alive(now, id),
+        )
     }
 
     /// Tries held keep-alives again, because their commands may be applied or this member may not
     /// be the leader any more.
-    fn renew_again(&mut self, context: &dyn Context<S>) -> Result<(), S> {
+    fn retry_keep_alives(&mut self, context: &dyn MachineContext<S>) -> Result<(), S> {
         let now = context.time();
-        for (ticket, id) in mem::take(&mut self.held) {
+        for (ticket, id) in mem::take(&mut self.blocked_keep_alives) {
             self.renew(context, now, ticket, id)?;
         }
         Ok(())
     }
 
-    fn tell_watchers(&mut self, context: &dyn Context<S>) -> Result<(), S> {
-        let reads = self.deliver(context)?;
-        reads.into_iter().try_for_each(|read| context.carry_out(Effect::ReadChanges(read)))
+    fn flush_watch_effects(&mut self, context: &dyn MachineContext<S>) -> Result<(), S> {
+        let reads = self.deliver_watch_responses(context)?;
+        reads.into_iter().try_for_each(|read| context.execute(Effect::ReadChanges(read)))
     }
 
     /// Sends responses to watchers. Returns the reads that other watchers need.
-    fn deliver(&mut self, context: &dyn Context<S>) -> Result<Vec<watch::ReadRequest>, S> {
+    fn deliver_watch_responses(
+        &mut self,
+        context: &dyn MachineContext<S>,
+    ) -> Result<Vec<watch::ReadRequest>, S> {
         let mut reads = Vec::new();
         while let Some(effect) = self.hub.poll() {
             match effect {
                 watch::Effect::Deliver { stream, item } => {
-                    context.carry_out(Effect::Deliver { stream, item })?;
+                    context.execute(Effect::Deliver { stream, item })?;
                 }
                 watch::Effect::Read(read) => reads.push(read),
             }
@@ -545,7 +578,7 @@ impl<S> EtcdMachine<S> {
 
 /// The records of a state. They keep the state alive for [`Context::snapshot_taken`].
 struct PinnedExport {
-    records: Export,
+    records: StateExport,
     _state: Arc<Published>,
 }
 
@@ -556,17 +589,17 @@ impl Records for PinnedExport {
 }
 
 /// Responds to a keep-alive, or holds it until a command about its lease is applied.
-fn respond_or_hold<S>(
-    context: &dyn Context<S>,
-    held: &mut Vec<(Ticket, LeaseId)>,
+fn respond_or_block<S>(
+    context: &dyn MachineContext<S>,
+    blocked: &mut Vec<(Ticket, LeaseId)>,
     (ticket, id): (Ticket, LeaseId),
-    renewal: Renewal,
+    renewal: RenewalOutcome,
 ) -> Result<(), S> {
-    if matches!(renewal, Renewal::Expired | Renewal::NeedsCheckpoint) {
-        held.push((ticket, id));
+    if matches!(renewal, RenewalOutcome::Expired | RenewalOutcome::NeedsCheckpoint) {
+        blocked.push((ticket, id));
         return Ok(());
     }
-    context.carry_out(Effect::Answer { ticket, answer: Answer::Renewal(renewal) })
+    context.execute(Effect::Respond { ticket, response: MachineResponse::Renewal(renewal) })
 }
 
 fn verdict(is_accepted: bool) -> Verdict {

@@ -7,22 +7,24 @@ use core::time::Duration;
 
 use backend::Records;
 use node::{Marker, Ticket};
-use state::{Applied, Command, Compacted, Completion, Machine, Published, TokenChange};
+use state::{
+    AppliedGroup, Command, CompactionProgress, Completion, Machine, Published, TokenChange,
+};
 use units::{Entry, NodeId, Revision, Term, Time};
 use upkeep::TaskError;
 use watch::{ReadRequest, StreamId, StreamItem};
 
-use crate::request::Answer;
+use crate::request::MachineResponse;
 
 /// The context of one member's state machine: its clock, its engine, and the implementation of each
 /// [`Effect`]. `S` is the reason why a member must stop.
-pub trait Context<S> {
+pub trait MachineContext<S> {
     /// The time by this member's clock.
     fn time(&self) -> Time;
 
     /// Whether a client of this member waits for the answer to the command with this request id.
     /// Records are read only for such answers.
-    fn awaits_answer(&self, _request: u64) -> bool {
+    fn awaits_response(&self, _request: u64) -> bool {
         true
     }
 
@@ -32,7 +34,7 @@ pub trait Context<S> {
     /// # Errors
     ///
     /// When the member must stop.
-    fn carry_out(&self, effect: Effect<'_>) -> Result<(), S>;
+    fn execute(&self, effect: Effect<'_>) -> Result<(), S>;
 
     /// Durably replaces the engine's content with a snapshot, and opens the state again.
     ///
@@ -56,7 +58,7 @@ pub trait Context<S> {
     /// # Errors
     ///
     /// When the member must stop.
-    fn replace_with_copy(&self, current: &Marker) -> Result<Result<Machine, TaskError>, S>;
+    fn install_repaired_copy(&self, current: &Marker) -> Result<Result<Machine, TaskError>, S>;
 
     /// A snapshot of this state was taken for a peer, which may need it in another format. The
     /// snapshot's records keep this `Arc` alive, so a `Weak` reference suffices to find the state.
@@ -67,11 +69,11 @@ pub trait Context<S> {
 /// them.
 pub enum Effect<'a> {
     /// Send this answer to the request with the ticket, if the request is still waiting.
-    Answer {
+    Respond {
         /// The request.
         ticket: Ticket,
         /// Its answer.
-        answer: Answer,
+        response: MachineResponse,
     },
     /// A group of entries was applied, but its result cannot be read yet. This is for log lines and
     /// metrics.
@@ -79,7 +81,7 @@ pub enum Effect<'a> {
         /// The entries.
         entries: &'a [Entry],
         /// The result of applying them.
-        applied: &'a Applied,
+        applied: &'a AppliedGroup,
         /// How long applying them took.
         took: Duration,
     },
@@ -88,7 +90,7 @@ pub enum Effect<'a> {
     /// A step of a compaction has removed old versions. This is for metrics.
     Compacted {
         /// The result of the step.
-        step: &'a Compacted,
+        step: &'a CompactionProgress,
         /// How long it took. Other work of the state machine has waited for it.
         took: Duration,
     },
@@ -98,7 +100,7 @@ pub enum Effect<'a> {
         /// The published state at that time.
         published: &'a Published,
         /// The revision of the previous compaction.
-        former: Revision,
+        previous: Revision,
     },
     /// Send a response to a watch stream.
     Deliver {
@@ -114,7 +116,7 @@ pub enum Effect<'a> {
         /// The command.
         command: Box<Command>,
         /// If set, propose the command only while this member leads that term.
-        by_leader_of: Option<Term>,
+        leader_term: Option<Term>,
     },
     /// Make this state visible to reads.
     Publish(&'a Arc<Published>),

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! This crate decides in which order the state, the watchers, the steps of a compaction and a
-//! repair take their turns. `host` implements the [`Context`] with threads and sockets, and `sim`
+//! repair take their turns. `host` implements the [`MachineContext`] with threads and sockets, and `sim`
 //! with a seeded simulation.
 //!
 //! # Invariants
@@ -29,12 +29,12 @@ extern crate alloc;
 
 mod apply;
 mod context;
-mod reported;
 mod request;
 mod step_size;
-mod upkeeper;
+mod upkeep_driver;
+mod upkeep_filter;
 
-pub use apply::{EtcdMachine, Unpublished, marker};
-pub use context::{Context, Effect};
-pub use request::{Answer, Request};
-pub use upkeeper::{replay, run_upkeep, upkeep_event};
+pub use apply::{EtcdMachine, UnpublishedChanges, marker};
+pub use context::{Effect, MachineContext};
+pub use request::{MachineRequest, MachineResponse};
+pub use upkeep_driver::{replay, run_upkeep, upkeep_event};

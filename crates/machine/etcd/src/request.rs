@@ -4,13 +4,13 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use node::Ticket;
-use state::{Remaining, Renewal};
+use state::{RemainingTtl, RenewalOutcome};
 use units::{Index, LeaseId};
 use upkeep::TaskId;
 
 /// Work for the state machine that does not go through the log.
 #[derive(Debug)]
-pub enum Request {
+pub enum MachineRequest {
     /// See [`upkeep::Effect::AwaitIndex`].
     AwaitIndex(Index),
     /// Respond without doing anything. The state machine handles its work in order, so the response
@@ -33,8 +33,8 @@ pub enum Request {
     },
     /// See [`upkeep::Task::LeaveService`].
     LeaveService(TaskId, String),
-    /// See [`state::Machine::open_for_founder`].
-    OpenForFounder(state::Version),
+    /// See [`state::Machine::bootstrap_as_mixed`].
+    BootstrapAsMixed(state::Version),
     /// See [`upkeep::Task::Replace`].
     Replace(TaskId),
     /// See [`upkeep::Task::ReportState`].
@@ -54,25 +54,25 @@ pub enum Request {
         ticket: Ticket,
     },
     /// Forget the keep-alive with this ticket, because the request has ended.
-    Withdraw {
+    CancelKeepAlive {
         /// The request.
         ticket: Ticket,
     },
 }
 
-/// The answer to a [`Request`].
+/// The answer to a [`MachineRequest`].
 #[derive(Debug)]
-pub enum Answer {
-    /// The response to [`Request::Barrier`].
+pub enum MachineResponse {
+    /// The response to [`MachineRequest::Barrier`].
     BarrierReached,
     /// All leases that this member knows.
     Leases(Vec<LeaseId>),
     /// The remaining time of a lease. The outer `None` means that this member is not the leader,
     /// the inner `None` that the lease does not exist.
-    Remaining(Option<Option<Remaining>>),
+    Remaining(Option<Option<RemainingTtl>>),
     /// The result of a keep-alive. It is never `Expired` or `NeedsCheckpoint`, because the state
     /// machine holds such keep-alives until it can answer them.
-    Renewal(Renewal),
+    Renewal(RenewalOutcome),
     /// The numbers of watch streams and watchers.
     Watchers(watch::WatcherCounts),
 }

@@ -10,17 +10,18 @@ use backend::{Backend, MemBackend, MemDisk, Records};
 use bytes::Bytes;
 use machine::suite::{self, Subject};
 use machine::{Marker, Snapshot, StateMachine};
-use machine_etcd::{Answer, Context, Effect, EtcdMachine, Request};
+use machine_etcd::{Effect, EtcdMachine, MachineContext, MachineRequest, MachineResponse};
 use mvcc::Budget;
 use node::{SpoolTicket, Ticket};
 use pipeline::{
-    Applier, Environment, Inline, LogWriter, Orderer, Owner, Queue, StateWork, run_applier,
+    Applier, Environment, Inline, LogWriter, Orderer, Owner, OwnerQueue, StateWork, run_applier,
 };
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
 };
 use state::{
-    Command, CommonVersion, Halt, LeaseConfig, Level, Machine, Member, Published, Renewal, Version,
+    Command, CommonVersion, Halt, LeaseConfig, Level, Machine, Member, Published, RenewalOutcome,
+    Version,
 };
 use units::{Entry, EntryKind, Index, LeaseId, NodeId, Term, Time};
 use upkeep::{Digest, TaskError};
@@ -48,42 +49,42 @@ const COMPACTION_BUDGET: Budget = Budget { versions_max: 2, bytes_max: 1 << 10 }
 const SYNC_EVERY: u64 = 6;
 
 #[derive(Default)]
-struct InMemory {
+struct InMemoryMember {
     disk: MemDisk,
     engine: Option<Arc<dyn Backend>>,
     published: RefCell<Option<Arc<Published>>>,
-    answers: RefCell<Vec<(u64, Bytes)>>,
+    responses: RefCell<Vec<(u64, Bytes)>>,
     durable: Cell<Index>,
-    taken: RefCell<Vec<(NodeId, Weak<Published>)>>,
+    snapshots: RefCell<Vec<(NodeId, Weak<Published>)>>,
     now: Cell<Time>,
     proposed: RefCell<Vec<Command>>,
-    renewals: RefCell<Vec<Renewal>>,
+    renewals: RefCell<Vec<RenewalOutcome>>,
     /// The published index at the last of them.
     renewed_at: Cell<Index>,
 }
 
-impl InMemory {
+impl InMemoryMember {
     fn engine(&self) -> Arc<dyn Backend> {
         self.engine.clone().expect("the engine is open")
     }
 }
 
-impl Context<Halt> for InMemory {
+impl MachineContext<Halt> for InMemoryMember {
     fn time(&self) -> Time {
         self.now.get()
     }
 
-    fn carry_out(&self, effect: Effect<'_>) -> Result<(), Halt> {
+    fn execute(&self, effect: Effect<'_>) -> Result<(), Halt> {
         if let Effect::Completed(completions) = &effect {
             for completion in completions {
                 let outcome = Bytes::from(format!("{:?}", completion.result));
-                self.answers.borrow_mut().push((completion.request, outcome));
+                self.responses.borrow_mut().push((completion.request, outcome));
             }
         }
         if let Effect::Propose { command, .. } = &effect {
             self.proposed.borrow_mut().push(Command::clone(command));
         }
-        if let Effect::Answer { answer: Answer::Renewal(renewal), .. } = &effect {
+        if let Effect::Respond { response: MachineResponse::Renewal(renewal), .. } = &effect {
             self.renewals.borrow_mut().push(*renewal);
             let published = self.published.borrow();
             self.renewed_at.set(published.as_ref().expect("the engine is open").applied.index);
@@ -109,16 +110,16 @@ impl Context<Halt> for InMemory {
         unreachable!("no upkeep runs that could request {effect:?}");
     }
 
-    fn replace_with_copy(&self, _: &Marker) -> Result<Result<Machine, TaskError>, Halt> {
+    fn install_repaired_copy(&self, _: &Marker) -> Result<Result<Machine, TaskError>, Halt> {
         unreachable!("no upkeep runs that could request a repair");
     }
 
     fn snapshot_taken(&self, to: NodeId, published: &Arc<Published>) {
-        self.taken.borrow_mut().push((to, Arc::downgrade(published)));
+        self.snapshots.borrow_mut().push((to, Arc::downgrade(published)));
     }
 }
 
-impl Subject for InMemory {
+impl Subject for InMemoryMember {
     type Machine = EtcdMachine<Halt>;
     type State = Digest;
 
@@ -148,13 +149,14 @@ impl Subject for InMemory {
         let machine = Machine::open(self.engine(), CONFIG).expect("no faults");
         let published = Arc::clone(machine.published());
         let progress_every = Duration::from_secs(600);
-        let watching = watch::Config { ring_bytes_max: 1 << 10, progress_every, seed: 0 };
-        let hub = Hub::new(watching, published.snapshot.revision(), published.snapshot.compacted());
+        let watch_config = watch::Config { ring_bytes_max: 1 << 10, progress_every, seed: 0 };
+        let hub =
+            Hub::new(watch_config, published.snapshot.revision(), published.snapshot.compacted());
         self.published.replace(Some(published));
         EtcdMachine::new(machine, hub, COMPACTION_BUDGET)
     }
 
-    fn context(&self) -> &(dyn Context<Halt> + 'static) {
+    fn context(&self) -> &(dyn MachineContext<Halt> + 'static) {
         self
     }
 
@@ -164,7 +166,7 @@ impl Subject for InMemory {
     }
 
     fn take_answers(&self) -> Vec<(u64, Bytes)> {
-        self.answers.take()
+        self.responses.take()
     }
 
     fn durable(&self) -> Index {
@@ -175,8 +177,8 @@ impl Subject for InMemory {
         self.disk.unsynced()
     }
 
-    fn crash(&mut self, machine: Self::Machine, survivors: usize) {
-        self.disk.crash(survivors);
+    fn crash(&mut self, machine: Self::Machine, surviving_batches: usize) {
+        self.disk.crash(surviving_batches);
         drop((machine, self.published.take(), self.engine.take()));
     }
 }
@@ -211,12 +213,12 @@ fn commands() -> Vec<Command> {
 
 #[test]
 fn etcds_machine_passes_the_suite() {
-    suite::run::<InMemory>();
+    suite::run::<InMemoryMember>();
 }
 
 #[test]
-fn a_snapshot_keeps_its_state_for_the_context() {
-    let mut member = InMemory::create();
+fn a_snapshot_keeps_its_published_state_alive() {
+    let mut member = InMemoryMember::create();
     let machine = member.open();
     let version = Version { major: 3, minor: 6, patch: 0 };
     state::open::seed(&*member.engine(), version).unwrap();
@@ -224,13 +226,13 @@ fn a_snapshot_keeps_its_state_for_the_context() {
     let machine = member.open();
     let records = machine.snapshot_for(member.context(), NodeId(2));
     drop((machine, member.published.take()));
-    let (to, state) = member.taken.take().remove(0);
+    let (to, state) = member.snapshots.take().remove(0);
     assert_eq!((to, state.upgrade().unwrap().open_version()), (NodeId(2), Some(version)));
     drop(records);
     assert!(state.upgrade().is_none());
 }
 
-fn apply(member: &InMemory, machine: &mut EtcdMachine<Halt>, command: &Command) {
+fn apply(member: &InMemoryMember, machine: &mut EtcdMachine<Halt>, command: &Command) {
     let (index, data) = (machine.applied().next(), state::encode(command));
     let entry = Entry { kind: EntryKind::Normal, term: Term(2), index, data };
     let group = machine.apply(member.context(), &[entry], &mut Vec::new()).expect("no faults");
@@ -238,8 +240,8 @@ fn apply(member: &InMemory, machine: &mut EtcdMachine<Halt>, command: &Command) 
 }
 
 /// A new leader that has proposed a checkpoint, and has then received a keep-alive for that lease.
-fn with_held_keep_alive() -> (InMemory, EtcdMachine<Halt>) {
-    let mut member = InMemory::create();
+fn with_blocked_keep_alive() -> (InMemoryMember, EtcdMachine<Halt>) {
+    let mut member = InMemoryMember::create();
     let mut machine = member.open();
     let version = Version { major: 3, minor: 7, patch: 0 };
     apply(&member, &mut machine, &CommonVersion { version, level: Level::NEWEST }.command());
@@ -248,46 +250,46 @@ fn with_held_keep_alive() -> (InMemory, EtcdMachine<Halt>) {
     machine.set_leading(member.context(), Some(Term(2))).expect("no faults");
     member.now.set(Time(Duration::from_secs(1)));
     machine.handle_timeout(member.context()).expect("no faults");
-    let request = Request::KeepAlive { ticket: Ticket(1), id: LeaseId(7) };
+    let request = MachineRequest::KeepAlive { ticket: Ticket(1), id: LeaseId(7) };
     machine.handle(member.context(), request).expect("no faults");
     machine.handle_timeout(member.context()).expect("no faults");
     (member, machine)
 }
 
 #[test]
-fn a_keep_alive_is_answered_when_the_checkpoint_before_it_is_removed() {
-    let (member, mut machine) = with_held_keep_alive();
+fn a_keep_alive_completes_once_the_earlier_checkpoint_is_removed() {
+    let (member, mut machine) = with_blocked_keep_alive();
     let proposed = member.proposed.take();
     assert_eq!(proposed[1..], [Machine::clear_checkpoint(LeaseId(7))]);
     for command in &proposed {
         assert!(member.renewals.borrow().is_empty());
         apply(&member, &mut machine, command);
     }
-    assert_eq!(member.renewals.take(), [Renewal::Renewed { ttl_s: 60 }]);
+    assert_eq!(member.renewals.take(), [RenewalOutcome::Renewed { ttl_s: 60 }]);
 }
 
 #[test]
-fn a_held_keep_alive_is_refused_when_the_leadership_ends() {
-    let (member, mut machine) = with_held_keep_alive();
+fn a_blocked_keep_alive_is_refused_when_the_leader_steps_down() {
+    let (member, mut machine) = with_blocked_keep_alive();
     machine.set_leading(member.context(), None).unwrap();
-    assert_eq!(member.renewals.take(), [Renewal::NotPrimary]);
+    assert_eq!(member.renewals.take(), [RenewalOutcome::NotPrimary]);
 }
 
-type Work = StateWork<Request>;
+type Work = StateWork<MachineRequest>;
 
 /// A queue without a thread. Its work arrives after its owner has looked for work so many times.
-struct LateQueue<O: Owner> {
+struct DelayedQueue<O: Owner> {
     work: RefCell<VecDeque<O::Work>>,
-    empty_looks: Cell<usize>,
+    empty_polls: Cell<usize>,
 }
 
-impl<O: Owner> LateQueue<O> {
-    fn new(work: Vec<O::Work>, empty_looks: usize) -> Self {
-        Self { work: RefCell::new(work.into()), empty_looks: Cell::new(empty_looks) }
+impl<O: Owner> DelayedQueue<O> {
+    fn new(work: Vec<O::Work>, empty_polls: usize) -> Self {
+        Self { work: RefCell::new(work.into()), empty_polls: Cell::new(empty_polls) }
     }
 }
 
-impl<O: Owner> Queue<O> for LateQueue<O> {
+impl<O: Owner> OwnerQueue<O> for DelayedQueue<O> {
     fn push_all(&self, work: &mut Vec<O::Work>) {
         self.work.borrow_mut().extend(work.drain(..));
     }
@@ -297,7 +299,7 @@ impl<O: Owner> Queue<O> for LateQueue<O> {
     }
 
     fn take_selected(&self, select: &mut dyn FnMut(&O::Work) -> bool) -> Vec<O::Work> {
-        if self.empty_looks.replace(self.empty_looks.get().saturating_sub(1)) > 0 {
+        if self.empty_polls.replace(self.empty_polls.get().saturating_sub(1)) > 0 {
             return Vec::new();
         }
         let (selected, others): (Vec<_>, _) = self.work.take().into_iter().partition(select);
@@ -315,30 +317,30 @@ impl<O: Owner> Queue<O> for LateQueue<O> {
 }
 
 /// The environment of an applier that runs alone.
-struct Alone {
-    member: InMemory,
-    applier: LateQueue<Applier<EtcdMachine<Halt>>>,
-    orderer: LateQueue<Orderer<EtcdMachine<Halt>>>,
+struct ApplierOnlyEnvironment {
+    member: InMemoryMember,
+    applier: DelayedQueue<Applier<EtcdMachine<Halt>>>,
+    orderer: DelayedQueue<Orderer<EtcdMachine<Halt>>>,
 }
 
-impl Environment for Alone {
+impl Environment for ApplierOnlyEnvironment {
     type StopReason = Box<dyn std::error::Error>;
     type Machine = EtcdMachine<Halt>;
-    type Queue<O: Owner> = LateQueue<O>;
+    type Queue<O: Owner> = DelayedQueue<O>;
 
-    fn orderer(&self) -> &LateQueue<Orderer<Self::Machine>> {
+    fn orderer(&self) -> &DelayedQueue<Orderer<Self::Machine>> {
         &self.orderer
     }
 
-    fn log_writer(&self) -> &LateQueue<LogWriter> {
+    fn log_writer(&self) -> &DelayedQueue<LogWriter> {
         unreachable!("the applier writes no log")
     }
 
-    fn applier(&self) -> &LateQueue<Applier<Self::Machine>> {
+    fn applier(&self) -> &DelayedQueue<Applier<Self::Machine>> {
         &self.applier
     }
 
-    fn machine_context(&self) -> &(dyn Context<Halt> + 'static) {
+    fn machine_context(&self) -> &(dyn MachineContext<Halt> + 'static) {
         &self.member
     }
 
@@ -368,20 +370,26 @@ impl Environment for Alone {
 }
 
 /// Runs a batch on a leader that has granted lease 7 at index 1. `queued` arrives when the applier
-/// has looked for it `empty_looks` times. Returns the one renewal, and the index at that time.
-fn renewal_among(batch: Vec<Work>, queued: Vec<Work>, empty_looks: usize) -> (Renewal, u64) {
-    let mut member = InMemory::create();
+/// has looked for it `empty_polls` times. Returns the one renewal, and the index at that time.
+fn run_with_keep_alive(
+    batch: Vec<Work>,
+    queued: Vec<Work>,
+    empty_polls: usize,
+) -> (RenewalOutcome, u64) {
+    let mut member = InMemoryMember::create();
     let mut machine = member.open();
     let lease_grant = Some(LeaseGrantRequest { id: 7, ttl: 60 });
     apply(&member, &mut machine, &Command { lease_grant, ..Command::default() });
     machine.set_leading(member.context(), Some(Term(2))).expect("no faults");
-    let (applier, orderer) = (LateQueue::new(queued, empty_looks), LateQueue::new(Vec::new(), 0));
-    let (alone, mut applier) = (Alone { member, applier, orderer }, Applier::new(machine));
-    run_applier(&alone, &mut applier, batch).expect("no faults");
-    run_applier(&alone, &mut applier, alone.applier.work.take()).expect("no faults");
-    let renewals = alone.member.renewals.take();
+    let (applier, orderer) =
+        (DelayedQueue::new(queued, empty_polls), DelayedQueue::new(Vec::new(), 0));
+    let (environment, mut applier) =
+        (ApplierOnlyEnvironment { member, applier, orderer }, Applier::new(machine));
+    run_applier(&environment, &mut applier, batch).expect("no faults");
+    run_applier(&environment, &mut applier, environment.applier.work.take()).expect("no faults");
+    let renewals = environment.member.renewals.take();
     assert_eq!(renewals.len(), 1);
-    (renewals[0], alone.member.renewed_at.get().0)
+    (renewals[0], environment.member.renewed_at.get().0)
 }
 
 fn entries(indexes: RangeInclusive<u64>, command: &Command) -> Work {
@@ -398,24 +406,27 @@ fn puts(indexes: RangeInclusive<u64>) -> Work {
 }
 
 fn keep_alive() -> Work {
-    Work::Request(Request::KeepAlive { ticket: Ticket(1), id: LeaseId(7) })
+    Work::Request(MachineRequest::KeepAlive { ticket: Ticket(1), id: LeaseId(7) })
 }
 
 #[test]
 fn a_keep_alive_overtakes_puts_and_other_requests() {
-    let listing = Work::Request(Request::Leases { ticket: Ticket(2) });
-    let batch = vec![puts(2..=3), listing, puts(4..=5), keep_alive()];
-    assert_eq!(renewal_among(batch, Vec::new(), 0), (Renewal::Renewed { ttl_s: 60 }, 1));
+    let list_leases = Work::Request(MachineRequest::Leases { ticket: Ticket(2) });
+    let batch = vec![puts(2..=3), list_leases, puts(4..=5), keep_alive()];
+    assert_eq!(
+        run_with_keep_alive(batch, Vec::new(), 0),
+        (RenewalOutcome::Renewed { ttl_s: 60 }, 1)
+    );
 }
 
 #[test]
 fn a_keep_alive_that_arrives_during_a_batch_waits_for_one_group() {
-    let found = renewal_among(vec![puts(2..=100)], vec![puts(101..=102), keep_alive()], 1);
-    assert_eq!(found, (Renewal::Renewed { ttl_s: 60 }, 33));
+    let actual = run_with_keep_alive(vec![puts(2..=100)], vec![puts(101..=102), keep_alive()], 1);
+    assert_eq!(actual, (RenewalOutcome::Renewed { ttl_s: 60 }, 33));
 }
 
 #[test]
-fn a_keep_alive_is_answered_during_a_large_deletion_unless_its_own_lease_ends_next() {
+fn a_keep_alive_completes_during_a_large_delete_unless_its_lease_is_revoked_next() {
     // So many long keys are deleted in several pieces.
     let put = |index: u64| {
         let key = format!("a{index:020000}").into();
@@ -425,34 +436,43 @@ fn a_keep_alive_is_answered_during_a_large_deletion_unless_its_own_lease_ends_ne
     let mut deletion = Command::default();
     let range = deletion.delete_range.get_or_insert_default();
     (range.key, range.range_end) = ("a".into(), "b".into());
-    for (id, expected) in [(8, (Renewal::Renewed { ttl_s: 60 }, 200)), (7, (Renewal::Unknown, 202))]
+    for (id, expected) in
+        [(8, (RenewalOutcome::Renewed { ttl_s: 60 }, 200)), (7, (RenewalOutcome::Unknown, 202))]
     {
         let revoke =
             Command { lease_revoke: Some(LeaseRevokeRequest { id }), ..Command::default() };
         let mut batch = Vec::from_iter((2..=200).map(put));
-        batch.push(Work::Request(Request::Leases { ticket: Ticket(2) }));
+        batch.push(Work::Request(MachineRequest::Leases { ticket: Ticket(2) }));
         batch.push(entries(201..=201, &deletion));
         let queued = vec![entries(202..=202, &revoke), keep_alive()];
-        assert_eq!(renewal_among(batch, queued, 0), expected);
+        assert_eq!(run_with_keep_alive(batch, queued, 0), expected);
     }
 }
 
 #[test]
-fn a_keep_alive_overtakes_no_revocation_and_no_change_of_leadership() {
+fn a_keep_alive_does_not_overtake_a_revocation_or_a_leader_change() {
     let revoke = Command { lease_revoke: Some(LeaseRevokeRequest { id: 7 }), ..Command::default() };
     let cases = [
-        (vec![puts(2..=50), entries(51..=51, &revoke)], vec![keep_alive()], Renewal::Unknown),
-        (vec![puts(2..=50)], vec![entries(51..=51, &revoke), keep_alive()], Renewal::Unknown),
-        (vec![puts(2..=51), Work::Follow], vec![keep_alive()], Renewal::NotPrimary),
-        (vec![puts(2..=51)], vec![Work::Follow, keep_alive()], Renewal::NotPrimary),
+        (
+            vec![puts(2..=50), entries(51..=51, &revoke)],
+            vec![keep_alive()],
+            RenewalOutcome::Unknown,
+        ),
+        (
+            vec![puts(2..=50)],
+            vec![entries(51..=51, &revoke), keep_alive()],
+            RenewalOutcome::Unknown,
+        ),
+        (vec![puts(2..=51), Work::StopLeading], vec![keep_alive()], RenewalOutcome::NotPrimary),
+        (vec![puts(2..=51)], vec![Work::StopLeading, keep_alive()], RenewalOutcome::NotPrimary),
     ];
     for (batch, queued, renewal) in cases {
-        assert_eq!(renewal_among(batch, queued, 0), (renewal, 51));
+        assert_eq!(run_with_keep_alive(batch, queued, 0), (renewal, 51));
     }
 }
 
 #[test]
-fn only_writes_of_keys_can_be_overtaken() {
+fn only_key_writes_can_be_overtaken() {
     let mut txn = Command::default();
     txn.txn.get_or_insert_default();
     for mut command in commands().into_iter().chain([txn]) {

@@ -4,7 +4,7 @@
 use std::collections::vec_deque::{Drain, VecDeque};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use pipeline::{Next, Owner, Queue, Rejected, WorkQueue};
+use pipeline::{NextAction, Owner, OwnerQueue, RejectedWork, WorkQueue};
 use units::Time;
 
 use crate::clock::Clock;
@@ -59,7 +59,7 @@ impl<O: Owner> BlockingQueue<O> {
     }
 
     /// Adds work from outside unless so much waits already. Never blocks.
-    pub fn offer(&self, work: O::Work, waiting_max: usize) -> Result<(), Rejected<O::Work>> {
+    pub fn offer(&self, work: O::Work, waiting_max: usize) -> Result<(), RejectedWork<O::Work>> {
         let mut state = self.state.lock();
         state.queue.offer(work, waiting_max)?;
         self.notify(state);
@@ -73,7 +73,7 @@ impl<O: Owner> BlockingQueue<O> {
         &self,
         work: O::Work,
         waiting_max: usize,
-    ) -> Result<bool, Rejected<O::Work>> {
+    ) -> Result<bool, RejectedWork<O::Work>> {
         let mut state = self.state.lock();
         let is_first = state.asleep.is_some() && !state.queue.has_work();
         state.queue.offer(work, waiting_max)?;
@@ -98,13 +98,13 @@ impl<O: Owner> BlockingQueue<O> {
         loop {
             let now = self.clock.now();
             let until = match state.queue.next(now, work) {
-                Next::Run(owner) => return Some(owner),
-                Next::End(owner) => {
+                NextAction::Run(owner) => return Some(owner),
+                NextAction::Exit(owner) => {
                     drop(state);
                     drop(owner);
                     return None;
                 }
-                Next::Wait(until) => until,
+                NextAction::Wait(until) => until,
             };
             state.asleep = Some(until);
             match until {
@@ -162,7 +162,7 @@ impl<O: Owner> BlockingQueue<O> {
     }
 }
 
-impl<O: Owner> Queue<O> for BlockingQueue<O> {
+impl<O: Owner> OwnerQueue<O> for BlockingQueue<O> {
     fn push_all(&self, work: &mut Vec<O::Work>) {
         if work.is_empty() {
             return;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use node::Ticket;
 use parking_lot::{Mutex, MutexGuard};
-use pipeline::Rejected;
+use pipeline::RejectedWork;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::oneshot;
 
@@ -60,18 +60,18 @@ impl<T> Waiters<T> {
     }
 
     /// Adds a request, and returns the channel for its answer. Each ticket may be used once.
-    pub fn register(&self, ticket: Ticket) -> Result<oneshot::Receiver<T>, Rejected<()>> {
+    pub fn register(&self, ticket: Ticket) -> Result<oneshot::Receiver<T>, RejectedWork<()>> {
         // No lock covers this check, so simultaneous requests can exceed the limit by a few. That
         // is harmless.
         let waiting = self.len();
         if waiting >= REQUESTS_MAX {
-            return Err(Rejected::Full(()));
+            return Err(RejectedWork::Full(()));
         }
         let (answer, answered) = oneshot::channel();
         let runtime = if waiting > GROUPS_ABOVE { Runtime::try_current().ok() } else { None };
         let waiter = Waiter { answer, runtime };
         let mut shard = self.shard(ticket);
-        let former = shard.as_mut().ok_or(Rejected::Closed(()))?.insert(ticket, waiter);
+        let former = shard.as_mut().ok_or(RejectedWork::Closed(()))?.insert(ticket, waiter);
         assert!(former.is_none(), "two requests wait with {ticket:?}");
         self.count.fetch_add(1, Ordering::Relaxed);
         Ok(answered)
@@ -241,7 +241,7 @@ mod tests {
             .map(|ticket| waiters.register(Ticket(ticket)).expect("there is room"))
             .collect();
         let next = Ticket(REQUESTS_MAX as u64);
-        assert!(matches!(waiters.register(next), Err(Rejected::Full(()))));
+        assert!(matches!(waiters.register(next), Err(RejectedWork::Full(()))));
         waiters.answer(Ticket(5), ());
         assert!(waiters.register(next).is_ok());
         drop(waiting);
@@ -253,7 +253,7 @@ mod tests {
         let mut waiting = waiters.register(Ticket(1)).expect("there is room");
         waiters.close(|| "over");
         assert_eq!(waiting.try_recv(), Ok("over"));
-        assert!(matches!(waiters.register(Ticket(2)), Err(Rejected::Closed(()))));
+        assert!(matches!(waiters.register(Ticket(2)), Err(RejectedWork::Closed(()))));
         waiters.answer(Ticket(1), "late");
     }
 }

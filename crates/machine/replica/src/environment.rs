@@ -8,10 +8,10 @@ use bytes::Bytes;
 use hosting::{BlockingQueue, CLIENT_WORK_MAX, Clock, Export, Ids, Spool, Waiters, on_the_wire};
 use machine::kit::Command;
 use machine::{BasicContext, Snapshot, StateMachine};
-use node::{Event, Marker, SpoolTicket, Ticket, Urgency};
+use node::{Event, Marker, ProposalPriority, SpoolTicket, Ticket};
 use parking_lot::Mutex;
 use pipeline::{
-    Answer, Applier, Effect, Environment, Inline, LogWriter, OrderWork, Orderer, Owner,
+    Applier, Effect, Environment, Inline, LogWriter, NodeResponse, OrderWork, Orderer, Owner,
 };
 use raftlog::LogReader;
 use tokio::sync::watch;
@@ -127,10 +127,10 @@ impl<M: BasicMachine> Environment for Shared<M> {
 
     fn perform(&self, effect: Effect<'_>) -> Result<(), StopReason> {
         match effect {
-            Effect::Answer { ticket, answer: Answer::Readable } => {
+            Effect::Respond { ticket, response: NodeResponse::Readable } => {
                 self.waiters.answer(ticket, Ok(Bytes::new()));
             }
-            Effect::Answer { ticket, answer: Answer::Rejected(why) } => {
+            Effect::Respond { ticket, response: NodeResponse::Rejected(why) } => {
                 self.waiters.answer(ticket, Err(RequestError::of_refusal(why)));
             }
             Effect::DiscardSnapshot { spool } => self.spool.discard(spool),
@@ -163,7 +163,7 @@ impl<M: BasicMachine> Environment for Shared<M> {
             }
             // This member asks for no status, measures no timers and logs nothing. The pipeline
             // tells the state machine when it leads.
-            Effect::Answer { answer: Answer::Status(_), .. }
+            Effect::Respond { response: NodeResponse::Status(_), .. }
             | Effect::HandingOver { .. }
             | Effect::LeaderReady { .. }
             | Effect::StatusReported { .. }
@@ -193,8 +193,9 @@ impl<M: BasicMachine> BasicContext for Shared<M> {
             return;
         }
         let ticket = Ticket(self.ids.draw());
-        let (command, urgency) = (Command::encode(ticket.0, command), Urgency::Ordinary);
-        let event = Event::Propose { ticket, command, urgency, by_leader_of: Some(term) };
+        let (command, urgency) = (Command::encode(ticket.0, command), ProposalPriority::Normal);
+        let event =
+            Event::Propose { ticket, command, priority: urgency, required_term: Some(term) };
         // If too much work waits, the command is lost. The contract allows that.
         drop(self.orderer.offer(OrderWork::Event(event), CLIENT_WORK_MAX));
     }

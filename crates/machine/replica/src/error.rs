@@ -1,6 +1,6 @@
 //! Why a request has failed, and why a member has stopped.
 
-use pipeline::Rejected;
+use pipeline::RejectedWork;
 use units::{Index, NodeId};
 
 /// Why a request has failed, or why its outcome is unknown.
@@ -9,7 +9,7 @@ use units::{Index, NodeId};
 pub enum RequestError {
     /// The request had no effect, and can be repeated.
     #[error(transparent)]
-    Refused(node::Refusal),
+    Refused(node::NodeRejection),
     /// This member has stopped. A command may still be applied.
     #[error("the member has stopped")]
     Stopped,
@@ -25,19 +25,19 @@ pub enum RequestError {
 impl RequestError {
     /// The error for a refusal of the node. [`Refused`](Self::Refused) promises that the request
     /// had no effect, so it cannot stand for an unknown outcome.
-    pub(crate) fn of_refusal(refusal: node::Refusal) -> Self {
+    pub(crate) fn of_refusal(refusal: node::NodeRejection) -> Self {
         match refusal {
-            node::Refusal::OutcomeUnknown => Self::TimedOut,
+            node::NodeRejection::OutcomeUnknown => Self::TimedOut,
             refusal => Self::Refused(refusal),
         }
     }
 }
 
-impl<W> From<Rejected<W>> for RequestError {
-    fn from(rejected: Rejected<W>) -> Self {
+impl<W> From<RejectedWork<W>> for RequestError {
+    fn from(rejected: RejectedWork<W>) -> Self {
         match rejected {
-            Rejected::Closed(_) => Self::Stopped,
-            Rejected::Full(_) => Self::Refused(node::Refusal::TooManyRequests),
+            RejectedWork::Closed(_) => Self::Stopped,
+            RejectedWork::Full(_) => Self::Refused(node::NodeRejection::TooManyRequests),
         }
     }
 }
@@ -114,15 +114,15 @@ impl StopReason {
 
 #[cfg(test)]
 mod tests {
-    use node::Refusal;
+    use node::NodeRejection;
 
     use super::RequestError;
 
     #[test]
     fn an_unknown_outcome_is_not_reported_as_refused() {
-        let unknown = RequestError::of_refusal(Refusal::OutcomeUnknown);
+        let unknown = RequestError::of_refusal(NodeRejection::OutcomeUnknown);
         assert!(matches!(unknown, RequestError::TimedOut));
-        let refused = RequestError::of_refusal(Refusal::NoSpace);
-        assert!(matches!(refused, RequestError::Refused(Refusal::NoSpace)));
+        let refused = RequestError::of_refusal(NodeRejection::NoSpace);
+        assert!(matches!(refused, RequestError::Refused(NodeRejection::NoSpace)));
     }
 }

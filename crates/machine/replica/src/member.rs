@@ -11,7 +11,7 @@ use hosting::{
     entropy, read_entries,
 };
 use machine::kit::{Command, founding_entries};
-use node::{Event, Intake, Marker, Node, ReadTicket, Ticket, Urgency, decode_change};
+use node::{Event, Intake, Marker, Node, ProposalPriority, ReadTicket, Ticket, decode_change};
 use parking_lot::Mutex;
 use pipeline::{
     Applier, LogWriter, OrderWork, Orderer, StateWork, run_applier, run_log_writer, run_orderer,
@@ -70,11 +70,11 @@ impl<M: BasicMachine> Replica<M> {
         assert!(!consensus.has_journal(), "a replica cannot run a consensus with a journal");
         let mut node = Node::new(
             node::Config { id, first_read: ReadTicket(ids.draw()), trim: config.trim },
-            node::Start { applied, log: log.marker.position },
+            node::StartPositions { applied, log: log.marker.position },
             Box::new(consensus),
         );
         if let Some(position) = machine.floor() {
-            node.handle(clock.now(), Event::Floor { position });
+            node.handle(clock.now(), Event::ReplicationFloor { position });
         }
         let shared = Arc::new(Shared {
             clock,
@@ -112,8 +112,9 @@ impl<M: BasicMachine> Replica<M> {
             return Err(RequestError::TooLarge);
         }
         let ticket = Ticket(self.shared.ids.draw());
-        let (command, urgency) = (Command::encode(ticket.0, command), Urgency::Ordinary);
-        self.ask(ticket, Event::Propose { ticket, command, urgency, by_leader_of: None }).await
+        let (command, urgency) = (Command::encode(ticket.0, command), ProposalPriority::Normal);
+        self.ask(ticket, Event::Propose { ticket, command, priority: urgency, required_term: None })
+            .await
     }
 
     /// Waits until this member's state machine has published every command that was answered

@@ -26,10 +26,10 @@ const BUFFER_BYTES_MAX: usize = 4 << 20;
 
 /// The bytes per second for the records of one user's refused calls. Any client can cause those. At
 /// this rate, one user needs three days to fill a gigabyte of rotated files.
-const REFUSAL_BYTES_PER_SECOND: f64 = 4096.0;
+const REJECTION_BYTES_PER_SECOND: f64 = 4096.0;
 
 /// How much of that rate a user can save up: a mebibyte, or about 5,000 records.
-const REFUSAL_BURST: Duration = Duration::from_secs(256);
+const REJECTION_BURST: Duration = Duration::from_secs(256);
 
 /// Which calls are audited, besides logins, denials and administrative calls.
 #[derive(Clone, Debug, Default)]
@@ -47,7 +47,7 @@ pub struct AuditLog {
     pub(crate) filter: AuditFilter,
     queues: Vec<Arc<AuditQueue>>,
     /// For each user with recent refusals, the time at which its budget is full again.
-    refusal_budgets: Mutex<BTreeMap<String, Instant>>,
+    rejection_budgets: Mutex<BTreeMap<String, Instant>>,
 }
 
 /// The records that one output has not taken yet.
@@ -62,7 +62,7 @@ impl AuditLog {
     /// A log that puts each record into all of these queues.
     #[must_use]
     pub fn new(filter: AuditFilter, queues: Vec<Arc<AuditQueue>>) -> Self {
-        Self { filter, queues, refusal_budgets: Mutex::default() }
+        Self { filter, queues, rejection_budgets: Mutex::default() }
     }
 
     pub(crate) fn push(&self, line: &[u8]) {
@@ -70,20 +70,20 @@ impl AuditLog {
     }
 
     /// Adds the record of a call that had no effect, unless its user has had too many of those.
-    pub(crate) fn push_refusal(&self, user: &str, line: &[u8], now: Instant) {
-        let mut budgets = self.refusal_budgets.lock();
+    pub(crate) fn push_rejection(&self, user: &str, line: &[u8], now: Instant) {
+        let mut budgets = self.rejection_budgets.lock();
         let full_at = budgets.get(user).map_or(now, |time| now.max(*time));
-        if full_at > now + REFUSAL_BURST {
+        if full_at > now + REJECTION_BURST {
             return self.queues.iter().for_each(|queue| queue.count_dropped(1));
         }
-        let cost = Duration::from_secs_f64(line.len() as f64 / REFUSAL_BYTES_PER_SECOND);
+        let cost = Duration::from_secs_f64(line.len() as f64 / REJECTION_BYTES_PER_SECOND);
         if budgets.insert(user.to_owned(), full_at + cost).is_none() {
             budgets.retain(|_, time| *time > now);
         }
         self.push(line);
     }
 
-    pub(crate) fn show(&self, page: &mut Page) {
+    pub(crate) fn add_metrics(&self, page: &mut Page) {
         let dropped: u64 = self.queues.iter().map(|queue| queue.dropped()).sum();
         page.add("etcdd_audit_records_dropped_total", &[], dropped);
     }
@@ -134,14 +134,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_of_refusals_drops_only_the_refusals_of_its_user() {
+    fn a_flood_of_rejected_calls_drops_only_that_users_rejection_records() {
         let (queue, start) = (Arc::<AuditQueue>::default(), Instant::now());
         let log = AuditLog::new(AuditFilter::default(), vec![Arc::clone(&queue)]);
-        (0..1_000).for_each(|_| log.push_refusal("al", &[b'x'; 4_096], start));
+        (0..1_000).for_each(|_| log.push_rejection("al", &[b'x'; 4_096], start));
         assert_eq!(queue.dropped(), 743);
-        log.push_refusal("bo", b"bo;", start);
+        log.push_rejection("bo", b"bo;", start);
         log.push(b"write;");
-        log.push_refusal("al", b"al", start + Duration::from_secs(1));
+        log.push_rejection("al", b"al", start + Duration::from_secs(1));
         let mut lines = Vec::new();
         queue.take(&mut lines, Duration::ZERO);
         assert!(lines.ends_with(b"xbo;write;al") && queue.dropped() == 743);

@@ -14,27 +14,27 @@ use services::{
 };
 use tonic::Status;
 
-use crate::admission::diversion::demand::{self, Demand};
+use crate::admission::diversion::demand::{self, RequestDemand};
 use crate::error;
-use crate::service::cluster::Cluster;
-use crate::service::compat::{self, Actions};
-use crate::service::health::Health;
-use crate::service::history::History;
-use crate::service::inspect::Inspect;
-use crate::service::kv::Kv;
-use crate::service::lease::Lease;
-use crate::service::maintenance::Maintenance;
-use crate::service::repair::Repair;
+use crate::service::cluster::ClusterService;
+use crate::service::compat::{self, DowngradeDispatcher};
+use crate::service::health::HealthService;
+use crate::service::history::HistoryService;
+use crate::service::inspect::InspectService;
+use crate::service::kv::KvService;
+use crate::service::lease::LeaseService;
+use crate::service::maintenance::MaintenanceService;
+use crate::service::repair::RepairService;
 use crate::service::secrets::SecretFilter;
-use crate::service::snapshot::Snapshots;
-use crate::service::upgrade::Upgrade;
-use crate::service::users::Users;
-use crate::service::watch::Watch;
-use crate::shared::Shared;
+use crate::service::snapshot::SnapshotService;
+use crate::service::upgrade::UpgradeService;
+use crate::service::users::AuthService;
+use crate::service::watch::WatchService;
+use crate::shared::ApiContext;
 
 /// What a caller needs if authentication is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Permission {
+pub enum RequiredPermission {
     /// The state machine checks the permission when it applies the command. Questions about users
     /// and roles are checked like commands.
     Applied,
@@ -52,30 +52,30 @@ pub enum Permission {
 }
 
 /// The member as an implementation of the contract. The other fields have the handlers.
-pub(crate) struct Table {
-    pub(crate) origin: Origin,
-    pub(crate) shared: Shared,
-    pub(crate) actions: Actions,
-    pub(crate) cluster: Cluster,
-    pub(crate) health: Health,
-    pub(crate) history: History,
-    pub(crate) inspect: Inspect,
-    pub(crate) kv: Kv,
-    pub(crate) lease: Lease,
+pub(crate) struct RpcTable {
+    pub(crate) origin: CallOrigin,
+    pub(crate) shared: ApiContext,
+    pub(crate) downgrade_actions: DowngradeDispatcher,
+    pub(crate) cluster: ClusterService,
+    pub(crate) health: HealthService,
+    pub(crate) history: HistoryService,
+    pub(crate) inspect: InspectService,
+    pub(crate) kv: KvService,
+    pub(crate) lease: LeaseService,
     /// The locks, the elections and the autopilot that the program has added.
-    pub(crate) added: Services,
-    pub(crate) maintenance: Maintenance,
-    pub(crate) repair: Repair,
+    pub(crate) extensions: Services,
+    pub(crate) maintenance: MaintenanceService,
+    pub(crate) repair: RepairService,
     pub(crate) secrets: SecretFilter,
-    pub(crate) snapshots: Snapshots,
-    pub(crate) upgrade: Upgrade,
-    pub(crate) users: Users,
-    pub(crate) watch: Watch,
+    pub(crate) snapshots: SnapshotService,
+    pub(crate) upgrade: UpgradeService,
+    pub(crate) users: AuthService,
+    pub(crate) watch: WatchService,
 }
 
-/// Where the calls of a [`Table`] come from. Permissions are checked for both.
+/// Where the calls of a [`RpcTable`] come from. Permissions are checked for both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum CallOrigin {
     /// A front end or an embedded client.
     Client,
     /// A call for a lock or an election, which has passed the gate. Its requests wait for a leader,
@@ -84,30 +84,31 @@ pub(crate) enum Origin {
 }
 
 /// What a call needs from the member. Every learner answers some methods.
-pub(crate) fn need(method: Method, caller: &Caller) -> Need {
+pub(crate) fn requirements(method: Method, caller: &Caller) -> Need {
     Need { voter: !is_for_learners(method), leader: caller.requires_leader, ..Need::DATA }
 }
 
 /// What keeps the member from serving a client's call.
-pub(crate) fn obstacle(shared: &Shared, method: Method, caller: &Caller) -> Option<Obstacle> {
+pub(crate) fn obstacle(shared: &ApiContext, method: Method, caller: &Caller) -> Option<Obstacle> {
     // The stream may replace one that etcd would have kept, so it gets `no leader` no earlier.
-    let may_have_moved =
-        || caller.moves_streams && shared.probing.is_some() && !shared.terminator.is_leader_lost();
-    let obstacle = shared.obstacle(need(method, caller));
+    let may_have_moved = || {
+        caller.moves_streams && shared.health_probe.is_some() && !shared.terminator.is_leader_lost()
+    };
+    let obstacle = shared.obstacle(requirements(method, caller));
     obstacle.filter(|obstacle| *obstacle != Obstacle::NoLeader || !may_have_moved())
 }
 
-impl Table {
+impl RpcTable {
     /// The checks that come before each handler.
     async fn admit(
         &self,
         method: Method,
         caller: &Caller,
-        demand: Option<Demand>,
+        demand: Option<RequestDemand>,
     ) -> Result<(), Status> {
         let obstacle = match self.origin {
-            Origin::Client => obstacle(&self.shared, method, caller),
-            Origin::Locks => self.shared.obstacle(Need::DATA),
+            CallOrigin::Client => obstacle(&self.shared, method, caller),
+            CallOrigin::Locks => self.shared.obstacle(Need::DATA),
         };
         match obstacle {
             // No user can log in at such a member, and its status says how to replace it.
@@ -120,31 +121,39 @@ impl Table {
             let timeout = self.shared.handle.config().request_timeout;
             Box::pin(self.shared.diversion.admit(method, caller, demand, timeout)).await?;
         }
-        if self.is_counted(method) {
-            Box::pin(self.shared.count_call(caller)).await?;
+        if self.is_rate_limited(method) {
+            Box::pin(self.shared.check_caller_rate(caller)).await?;
         }
-        self.permit(needed(method), caller).await
+        self.check_permission(needed(method), caller).await
     }
 
     /// The permission for keys is checked where they are read or written.
-    async fn permit(&self, permission: Permission, caller: &Caller) -> Result<(), Status> {
+    async fn check_permission(
+        &self,
+        permission: RequiredPermission,
+        caller: &Caller,
+    ) -> Result<(), Status> {
         match permission {
-            Permission::Nothing | Permission::Keys | Permission::Applied => Ok(()),
-            Permission::Identity => self.shared.require_user(caller).await.map(drop),
-            Permission::Root => self.shared.require_root(caller).await,
-            Permission::VerifiedRoot => Box::pin(self.shared.require_verified_root(caller)).await,
+            RequiredPermission::Nothing
+            | RequiredPermission::Keys
+            | RequiredPermission::Applied => Ok(()),
+            RequiredPermission::Identity => self.shared.require_user(caller).await.map(drop),
+            RequiredPermission::Root => self.shared.require_root(caller).await,
+            RequiredPermission::VerifiedRoot => {
+                Box::pin(self.shared.require_verified_root(caller)).await
+            }
         }
     }
 
     /// As in etcd, a learner refuses a downgrade before it checks the caller.
-    fn refuse_change_on_learner(&self, request: &pb::DowngradeRequest) -> Result<(), Status> {
+    fn reject_change_on_learner(&self, request: &pb::DowngradeRequest) -> Result<(), Status> {
         if compat::is_for_learners(request) { Ok(()) } else { self.shared.require(Need::VOTER) }
     }
 
     /// Whether a call counts toward the rate of its user. A user at its limit keeps its leases and
     /// can release what others wait for. An administrator can change the limits, also by the
     /// actions of `Downgrade`.
-    fn is_counted(&self, method: Method) -> bool {
+    fn is_rate_limited(&self, method: Method) -> bool {
         let is_exempt = matches!(
             method,
             Method::AuthAuthenticate
@@ -157,7 +166,7 @@ impl Table {
                 | Method::LockUnlock
                 | Method::MaintenanceDowngrade
         );
-        !is_exempt && self.origin == Origin::Client && self.shared.has_user_limits()
+        !is_exempt && self.origin == CallOrigin::Client && self.shared.has_user_limits()
     }
 }
 
@@ -185,9 +194,9 @@ macro_rules! permissions {
     ($($method:ident $permission:ident;)*) => {
         /// What a caller of the method needs.
         #[must_use]
-        pub fn needed(method: Method) -> Permission {
+        pub fn needed(method: Method) -> RequiredPermission {
             match method {
-                $(Method::$method => Permission::$permission,)*
+                $(Method::$method => RequiredPermission::$permission,)*
             }
         }
     };
@@ -220,14 +229,14 @@ macro_rules! calls {
 
         $(
             #[async_trait]
-            impl services::$service for Table {
+            impl services::$service for RpcTable {
                 $(
                     async fn $function(&self, caller: &Caller, request: $request)
                         -> Result<$answer, Status>
                     {
                         $(self.$check(&request)?;)?
                         let demand = None $(.or_else(|| {
-                            let is_concerned = self.shared.diversion.concerns(caller);
+                            let is_concerned = self.shared.diversion.applies_to(caller);
                             is_concerned.then(|| demand::$demand(&request))?
                         }))?;
                         let path = Method::$method.path();
@@ -279,20 +288,20 @@ calls! {
         KvCompact voter Root kv.compact needs write:
             compact(pb::CompactionRequest) -> pb::CompactionResponse;
     } plain {
-        range(pb::RangeRequest) -> pb::RangeResponse = whole_range(range_spliced);
+        range(pb::RangeRequest) -> pb::RangeResponse = decode_range(range_spliced);
         range_stream(pb::RangeRequest) -> Messages<pb::RangeStreamResponse>
-            = chunks(range_stream_spliced);
-        put(pb::PutRequest) -> pb::PutResponse = decoded(put_spliced);
+            = decode_range_stream(range_stream_spliced);
+        put(pb::PutRequest) -> pb::PutResponse = decode_response(put_spliced);
         delete_range(pb::DeleteRangeRequest) -> pb::DeleteRangeResponse
-            = decoded(delete_range_spliced);
-        txn(pb::TxnRequest) -> pb::TxnResponse = decoded(txn_spliced);
+            = decode_response(delete_range_spliced);
+        txn(pb::TxnRequest) -> pb::TxnResponse = decode_response(txn_spliced);
     };
 
     Watch {
         WatchWatch voter Keys watch.watch:
             watch_spliced(Messages<pb::WatchRequest>) -> Messages<WatchPiece>;
     } plain {
-        watch(Messages<pb::WatchRequest>) -> Messages<pb::WatchResponse> = responses(watch_spliced);
+        watch(Messages<pb::WatchRequest>) -> Messages<pb::WatchResponse> = decode_watch_stream(watch_spliced);
     };
 
     Lease {
@@ -341,7 +350,7 @@ calls! {
             snapshot(pb::SnapshotRequest) -> Messages<pb::SnapshotResponse>;
         MaintenanceMoveLeader voter Root maintenance.move_leader:
             move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse;
-        MaintenanceDowngrade any Root actions.downgrade after refuse_change_on_learner:
+        MaintenanceDowngrade any Root downgrade_actions.downgrade after reject_change_on_learner:
             downgrade(pb::DowngradeRequest) -> pb::DowngradeResponse;
     };
 
@@ -395,22 +404,22 @@ calls! {
     };
 
     Election {
-        ElectionCampaign voter Keys added.election.campaign needs space:
+        ElectionCampaign voter Keys extensions.election.campaign needs space:
             campaign(v3electionpb::CampaignRequest) -> v3electionpb::CampaignResponse;
-        ElectionProclaim voter Keys added.election.proclaim needs space:
+        ElectionProclaim voter Keys extensions.election.proclaim needs space:
             proclaim(v3electionpb::ProclaimRequest) -> v3electionpb::ProclaimResponse;
-        ElectionLeader voter Keys added.election.leader needs read:
+        ElectionLeader voter Keys extensions.election.leader needs read:
             leader(v3electionpb::LeaderRequest) -> v3electionpb::LeaderResponse;
-        ElectionObserve voter Keys added.election.observe:
+        ElectionObserve voter Keys extensions.election.observe:
             observe(v3electionpb::LeaderRequest) -> Messages<v3electionpb::LeaderResponse>;
-        ElectionResign voter Keys added.election.resign needs write:
+        ElectionResign voter Keys extensions.election.resign needs write:
             resign(v3electionpb::ResignRequest) -> v3electionpb::ResignResponse;
     };
 
     Lock {
-        LockLock voter Keys added.lock.lock needs space:
+        LockLock voter Keys extensions.lock.lock needs space:
             lock(v3lockpb::LockRequest) -> v3lockpb::LockResponse;
-        LockUnlock voter Keys added.lock.unlock needs write:
+        LockUnlock voter Keys extensions.lock.unlock needs write:
             unlock(v3lockpb::UnlockRequest) -> v3lockpb::UnlockResponse;
     };
 
@@ -430,14 +439,14 @@ macro_rules! own_calls {
             $function:ident($request:ty) -> $answer:ty;)*
     })*) => {$(
         #[async_trait]
-        impl services::$service for Table {
+        impl services::$service for RpcTable {
             $(async fn $function(&self, caller: &Caller, request: $request)
                 -> Result<$answer, Status>
             {
                 let (voter, leader) = (!learner!($learner), caller.requires_leader);
                 self.shared.require(Need { voter, leader, ..Need::DATA })?;
                 let mut record = self.shared.audit(OwnMethod::$method.path(), caller, &request);
-                let result = match self.permit(Permission::$permission, caller).await {
+                let result = match self.check_permission(RequiredPermission::$permission, caller).await {
                     Ok(()) => self.$($field).+.$function(caller, request).await,
                     Err(status) => Err(status),
                 };
@@ -452,33 +461,33 @@ own_calls! {
     Autopilot {
         AutopilotStatus any Root secrets:
             autopilot_status(autopilotpb::StatusRequest) -> autopilotpb::StatusResponse;
-        AutopilotConfigure any Root added.autopilot:
+        AutopilotConfigure any Root extensions.autopilot:
             autopilot_configure(autopilotpb::ConfigureRequest) -> autopilotpb::Done;
-        AutopilotDrain any Root added.autopilot:
+        AutopilotDrain any Root extensions.autopilot:
             member_drain(autopilotpb::DrainRequest) -> autopilotpb::Done;
         AutopilotEvents any Root secrets:
             events(autopilotpb::EventsRequest) -> autopilotpb::EventList;
-        AutopilotTokenCreate any VerifiedRoot added.autopilot:
+        AutopilotTokenCreate any VerifiedRoot extensions.autopilot:
             token_create(autopilotpb::TokenCreateRequest) -> autopilotpb::TokenCreateResponse;
-        AutopilotTokenRevoke any VerifiedRoot added.autopilot:
+        AutopilotTokenRevoke any VerifiedRoot extensions.autopilot:
             token_revoke(autopilotpb::RevokeRequest) -> autopilotpb::RevokeResponse;
-        AutopilotCertIssue any VerifiedRoot added.autopilot:
+        AutopilotCertIssue any VerifiedRoot extensions.autopilot:
             cert_issue(autopilotpb::CertIssueRequest) -> autopilotpb::CertIssueResponse;
-        AutopilotCertRevoke any VerifiedRoot added.autopilot:
+        AutopilotCertRevoke any VerifiedRoot extensions.autopilot:
             cert_revoke(autopilotpb::RevokeRequest) -> autopilotpb::RevokeResponse;
         AutopilotBackupFacts any Root secrets:
             backup_facts(autopilotpb::BackupFactsRequest) -> autopilotpb::BackupFactsResponse;
-        CaStatus any VerifiedRoot added.autopilot:
+        CaStatus any VerifiedRoot extensions.autopilot:
             ca_status(autopilotpb::CaStatusRequest) -> autopilotpb::CaStatusResponse;
-        CaRotate any VerifiedRoot added.autopilot:
+        CaRotate any VerifiedRoot extensions.autopilot:
             ca_rotate(autopilotpb::CaRotateRequest) -> autopilotpb::CaStatusResponse;
-        ConfigGet any VerifiedRoot added.autopilot:
+        ConfigGet any VerifiedRoot extensions.autopilot:
             config_get(autopilotpb::ConfigGetRequest) -> autopilotpb::ConfigResponse;
-        ConfigSet any VerifiedRoot added.autopilot:
+        ConfigSet any VerifiedRoot extensions.autopilot:
             config_set(autopilotpb::ConfigSetRequest) -> autopilotpb::ConfigResponse;
-        ConfigPreviewGet any VerifiedRoot added.autopilot:
+        ConfigPreviewGet any VerifiedRoot extensions.autopilot:
             config_preview(autopilotpb::ConfigSetRequest) -> autopilotpb::ConfigPreviewResponse;
-        RevocationRevoke any VerifiedRoot added.autopilot:
+        RevocationRevoke any VerifiedRoot extensions.autopilot:
             revoke_with_report(autopilotpb::RevokeRequest) -> autopilotpb::RevocationReport;
     }
     History {
@@ -488,19 +497,19 @@ own_calls! {
             cached_hash(pb::HashKvRequest) -> pb::HashKvResponse;
     }
     Limits {
-        LimitsList voter Root actions.limits:
+        LimitsList voter Root downgrade_actions.limits:
             limits_list(limitspb::ListRequest) -> limitspb::LimitsResponse;
-        LimitsChange voter Root actions.limits:
+        LimitsChange voter Root downgrade_actions.limits:
             limits_change(limitspb::ChangeRequest) -> limitspb::LimitsResponse;
     }
     Migrate {
-        MigrateStatus any Root actions.migrate:
+        MigrateStatus any Root downgrade_actions.migrate:
             migrate_status(migratepb::StatusRequest) -> migratepb::StatusResponse;
-        MigrateHash any Root actions.migrate:
+        MigrateHash any Root downgrade_actions.migrate:
             migrate_hash(migratepb::HashRequest) -> migratepb::HashResponse;
-        MigrateFinish voter Root actions.migrate:
+        MigrateFinish voter Root downgrade_actions.migrate:
             migrate_finish(migratepb::FinishRequest) -> migratepb::FinishResponse;
-        MigrateReopen voter Root actions.migrate:
+        MigrateReopen voter Root downgrade_actions.migrate:
             migrate_reopen(migratepb::ReopenRequest) -> migratepb::ReopenResponse;
     }
     Upgrade {
@@ -513,20 +522,22 @@ own_calls! {
     }
 }
 
-async fn decoded<M: Message + Default>(answer: impl Message) -> Result<M, Status> {
-    recoded(&answer)
+async fn decode_response<M: Message + Default>(response: impl Message) -> Result<M, Status> {
+    recoded(&response)
 }
 
-async fn whole_range(answer: SplicedRange) -> Result<pb::RangeResponse, Status> {
-    answer.decoded().await
+async fn decode_range(response: SplicedRange) -> Result<pb::RangeResponse, Status> {
+    response.decoded().await
 }
 
-async fn chunks(
-    answers: Messages<spliced::RangeStreamResponse>,
+async fn decode_range_stream(
+    responses: Messages<spliced::RangeStreamResponse>,
 ) -> Result<Messages<pb::RangeStreamResponse>, Status> {
-    Ok(answers.map(|chunk| recoded(&chunk?)).boxed())
+    Ok(responses.map(|chunk| recoded(&chunk?)).boxed())
 }
 
-async fn responses(pieces: Messages<WatchPiece>) -> Result<Messages<pb::WatchResponse>, Status> {
-    Ok(joined(pieces))
+async fn decode_watch_stream(
+    chunks: Messages<WatchPiece>,
+) -> Result<Messages<pb::WatchResponse>, Status> {
+    Ok(joined(chunks))
 }

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 use units::NodeId;
 use urls::{Scheme, Url};
 
-use crate::policy::Policy;
+use crate::policy::ApiPolicy;
 
 /// Defines a function for each error that etcd has a name for.
 macro_rules! known {
@@ -97,7 +97,7 @@ macro_rules! others {
 
 others! {
     busy => Unavailable "etcdserver: too many requests are waiting, try again",
-    changed_meanwhile =>
+    cluster_changed =>
         FailedPrecondition "the cluster has changed while it was examined: repeat the command",
     deadline_exceeded => DeadlineExceeded "context deadline exceeded",
     leader_transfer_timed_out =>
@@ -105,7 +105,7 @@ others! {
     limits_need_upgrade =>
         FailedPrecondition "etcdd: quotas and limits need command level 8: upgrade all members, \
                             and run `etcdctl upgrade finish`",
-    needs_founders =>
+    needs_bootstrap_members =>
         FailedPrecondition "etcdserver: not capable: the cluster is new, and not all of its \
                             members have started: start or remove the others",
     needs_upgrade =>
@@ -117,7 +117,7 @@ others! {
     range_stream_filters => Unimplemented "RangeStream does not support revision filters",
     range_stream_sort => Unimplemented "RangeStream does not support custom sort orders",
     unknown_action => Unknown "etcdserver: unknown method",
-    unanswered_ranges =>
+    txn_response_missing =>
         Unknown "etcdd: the writes of the transaction were executed, but there is no answer: a \
                  range has an invalid revision or lacks a permission, or the answer is too large",
     wrong_etcd_version => InvalidArgument "etcdd: the version of etcd must look like 3.6",
@@ -127,10 +127,10 @@ others! {
 
 /// The status for a peer URL that the members' transport cannot connect to. It adds the schemes
 /// that the transport supports to etcd's text.
-pub(crate) fn member_out_of_reach(url: &Url, schemes: &[Scheme]) -> Status {
-    let reached: Vec<String> = schemes.iter().map(|scheme| format!("{scheme}://")).collect();
-    let (bad_urls, reached) = (member_bad_urls(), reached.join(" or "));
-    let why = format!("{url}: this cluster needs peer URLs with {reached}");
+pub(crate) fn unsupported_peer_url(url: &Url, schemes: &[Scheme]) -> Status {
+    let supported: Vec<String> = schemes.iter().map(|scheme| format!("{scheme}://")).collect();
+    let (bad_urls, supported) = (member_bad_urls(), supported.join(" or "));
+    let why = format!("{url}: this cluster needs peer URLs with {supported}");
     Status::new(bad_urls.code(), format!("{} ({why})", bad_urls.message()))
 }
 
@@ -159,7 +159,7 @@ pub(crate) fn outdated_etcd(member: NodeId, release: [u16; 3], rule: ApplyRule) 
 }
 
 /// The status for enabling authentication while a member of an open cluster does not answer.
-pub(crate) fn unknown_program(member: NodeId) -> Status {
+pub(crate) fn unknown_member_version(member: NodeId) -> Status {
     Status::failed_precondition(format!(
         "etcdd: cannot enable authentication, because member {member} does not answer and may run \
          an outdated etcd: start or remove it, or replace it and run `etcdctl migrate finish`"
@@ -199,44 +199,44 @@ pub(crate) fn of_refusal(refusal: Refusal) -> Status {
 }
 
 /// The status for a request that is not executed, because its answer has too many records.
-pub(crate) fn answer_too_large() -> Status {
-    exceeds_answer_limit("the answer would be")
+pub(crate) fn response_too_large() -> Status {
+    exceeds_response_limit("the answer would be")
 }
 
 /// The status for a request that was executed, and whose answer has too many records.
-pub(crate) fn answer_dropped() -> Status {
+pub(crate) fn response_dropped() -> Status {
     tracing::warn!("a request was executed, but its answer is too large");
-    exceeds_answer_limit("the request was executed, but its answer is")
+    exceeds_response_limit("the request was executed, but its answer is")
 }
 
 /// Clients do not retry after the code of this status.
-fn exceeds_answer_limit(what: &str) -> Status {
-    let limit = state::ANSWER_BYTES_MAX >> 20;
+fn exceeds_response_limit(what: &str) -> Status {
+    let limit = state::RESPONSE_BYTES_MAX >> 20;
     Status::resource_exhausted(format!(
         "etcdserver: {what} larger than {limit} MiB; read the keys with a range request"
     ))
 }
 
 /// The status for a refusal that concerns users, roles or permissions.
-fn of_auth(refusal: auth::Refusal) -> Status {
+fn of_auth(refusal: auth::AuthRefusal) -> Status {
     match refusal {
-        auth::Refusal::Denied => permission_denied(),
-        auth::Refusal::InvalidManagement => invalid_auth_management(),
-        auth::Refusal::LoginFailed => auth_failed(),
-        auth::Refusal::NoPassword => no_password(),
-        auth::Refusal::NotEnabled => auth_not_enabled(),
-        auth::Refusal::OldRevision => auth_old_revision(),
-        auth::Refusal::PermissionMissing => permission_not_given(),
-        auth::Refusal::PermissionNotGranted => permission_not_granted(),
-        auth::Refusal::RoleEmpty => role_empty(),
-        auth::Refusal::RoleExists => role_already_exists(),
-        auth::Refusal::RoleNotFound => role_not_found(),
-        auth::Refusal::RoleNotGranted => role_not_granted(),
-        auth::Refusal::RootRoleMissing => root_role_not_exist(),
-        auth::Refusal::RootUserMissing => root_user_not_exist(),
-        auth::Refusal::UserEmpty => user_empty(),
-        auth::Refusal::UserExists => user_already_exists(),
-        auth::Refusal::UserNotFound => user_not_found(),
+        auth::AuthRefusal::Denied => permission_denied(),
+        auth::AuthRefusal::InvalidManagement => invalid_auth_management(),
+        auth::AuthRefusal::LoginFailed => auth_failed(),
+        auth::AuthRefusal::NoPassword => no_password(),
+        auth::AuthRefusal::NotEnabled => auth_not_enabled(),
+        auth::AuthRefusal::OldRevision => auth_old_revision(),
+        auth::AuthRefusal::PermissionMissing => permission_not_given(),
+        auth::AuthRefusal::PermissionNotGranted => permission_not_granted(),
+        auth::AuthRefusal::RoleEmpty => role_empty(),
+        auth::AuthRefusal::RoleExists => role_already_exists(),
+        auth::AuthRefusal::RoleNotFound => role_not_found(),
+        auth::AuthRefusal::RoleNotGranted => role_not_granted(),
+        auth::AuthRefusal::RootRoleMissing => root_role_not_exist(),
+        auth::AuthRefusal::RootUserMissing => root_user_not_exist(),
+        auth::AuthRefusal::UserEmpty => user_empty(),
+        auth::AuthRefusal::UserExists => user_already_exists(),
+        auth::AuthRefusal::UserNotFound => user_not_found(),
     }
 }
 
@@ -340,17 +340,17 @@ pub(crate) fn of_obstacle(obstacle: Obstacle) -> Status {
 
 /// Like [`of_proposal`], but names a fault of the journal.
 pub(crate) fn of_write(handle: &Handle, error: host::Error) -> Status {
-    if error == host::Error::NotCapable && Policy::of(handle).has_levels {
-        let is_founding = handle.peek(state::Published::is_undecided);
-        return if is_founding { needs_founders() } else { needs_upgrade() };
+    if error == host::Error::NotCapable && ApiPolicy::of(handle).has_command_levels {
+        let is_bootstrapping = handle.peek(state::Published::is_undecided);
+        return if is_bootstrapping { needs_bootstrap_members() } else { needs_upgrade() };
     }
     of_journal(handle, error).unwrap_or_else(|| of_proposal(error))
 }
 
 /// Like [`of_read`], but names a fault of the journal.
-pub(crate) fn of_linearizing(handle: &Handle, error: host::Error) -> Status {
-    let is_late = matches!(error, host::Error::TimedOut(_));
-    let cause = if is_late { host::Error::NoLeader } else { error };
+pub(crate) fn of_linearize(handle: &Handle, error: host::Error) -> Status {
+    let is_timeout = matches!(error, host::Error::TimedOut(_));
+    let cause = if is_timeout { host::Error::NoLeader } else { error };
     of_journal(handle, cause).unwrap_or_else(|| of_read(error))
 }
 
@@ -363,7 +363,7 @@ pub(crate) fn of_transfer(error: host::Error) -> Status {
 }
 
 /// The text of an error on etcd's HTTP pages, which is the text alone.
-pub(crate) fn in_words(status: &Status) -> String {
+pub(crate) fn http_body(status: &Status) -> String {
     status.message().to_owned()
 }
 
@@ -375,7 +375,7 @@ mod tests {
     use super::{of_host, of_proposal, of_read};
 
     /// Errors that go away by themselves: too many requests, a stop, or no leader.
-    const PASSING: [Error; 9] = [
+    const TRANSIENT: [Error; 9] = [
         Error::LeaderChanged,
         Error::NoLeader,
         Error::Stopped,
@@ -391,8 +391,8 @@ mod tests {
     /// error's text, it uses the code in its own table instead. That table has another code for the
     /// text `etcdserver: too many requests`.
     #[test]
-    fn clients_repeat_what_fails_only_for_now() {
-        for error in PASSING {
+    fn transient_errors_get_a_status_that_clients_retry() {
+        for error in TRANSIENT {
             for status in [of_host(error), of_read(error)] {
                 assert_eq!(status.code(), Code::Unavailable, "{error:?}");
                 assert_ne!(status.message(), "etcdserver: too many requests", "{error:?}");
@@ -402,14 +402,14 @@ mod tests {
 
     /// etcd's answers. A command that may be in the log must not be retried.
     #[test]
-    fn commands_are_refused_as_by_etcd() {
+    fn proposal_errors_match_etcd() {
         let refused = |error| {
             let status = of_proposal(error);
             (status.code(), status.message().to_owned())
         };
         let too_many = (Code::Unknown, "etcdserver: too many requests".to_owned());
         assert_eq!(refused(Error::TooManyRequests), too_many);
-        let unled = (Code::DeadlineExceeded, "context deadline exceeded".to_owned());
-        assert_eq!(refused(Error::NoLeader), unled);
+        let leaderless = (Code::DeadlineExceeded, "context deadline exceeded".to_owned());
+        assert_eq!(refused(Error::NoLeader), leaderless);
     }
 }

@@ -65,9 +65,9 @@ mod service;
 mod shared;
 mod telemetry;
 
-pub use crate::http::metrics_page::{Feature, ProgramInfo};
+pub use crate::http::metrics_endpoint::{BuildInfo, FeatureGate};
 pub use audit::{AuditFilter, AuditLog, AuditQueue};
-pub use calls::{Permission, needed};
+pub use calls::{RequiredPermission, needed};
 pub use error::of_host as status_of;
 pub use member::Api;
 pub use proto::ETCD_VERSION as VERSION;

@@ -20,30 +20,30 @@ use tonic::Status;
 
 use crate::admission::gate;
 use crate::audit::AuditLog;
-use crate::calls::{Origin, Table, obstacle};
-use crate::http::metrics_page::{Pages, ProgramInfo, metrics_text};
+use crate::calls::{CallOrigin, RpcTable, obstacle};
+use crate::http::metrics_endpoint::{BuildInfo, HttpState, metrics_text};
 use crate::http::raft_status::raft_status;
 use crate::http::routes;
-use crate::service::cluster::Cluster;
-use crate::service::compat::Actions;
-use crate::service::downgrade::Downgrades;
-use crate::service::health::Health;
-use crate::service::history::History;
-use crate::service::inspect::Inspect;
-use crate::service::kv::Kv;
-use crate::service::lease::{Lease, Renewable};
-use crate::service::limits::Limits;
-use crate::service::maintenance::Maintenance;
-use crate::service::migrate::Migrate;
-use crate::service::repair::Repair;
+use crate::service::cluster::ClusterService;
+use crate::service::compat::DowngradeDispatcher;
+use crate::service::downgrade::DowngradeService;
+use crate::service::health::HealthService;
+use crate::service::history::HistoryService;
+use crate::service::inspect::InspectService;
+use crate::service::kv::KvService;
+use crate::service::lease::{LeaseService, RenewalPermitCache};
+use crate::service::limits::LimitsService;
+use crate::service::maintenance::MaintenanceService;
+use crate::service::migrate::MigrateService;
+use crate::service::repair::RepairService;
 use crate::service::secrets::SecretFilter;
-use crate::service::snapshot::{DOWNLOADS_MAX, Snapshots};
-use crate::service::upgrade::Upgrade;
-use crate::service::users::Users;
-use crate::service::v2::MemberStore;
-use crate::service::watch::Watch;
+use crate::service::snapshot::{DOWNLOADS_MAX, SnapshotService};
+use crate::service::upgrade::UpgradeService;
+use crate::service::users::AuthService;
+use crate::service::v2::MemberV2Store;
+use crate::service::watch::WatchService;
 use crate::shared::logins::Logins;
-use crate::shared::{Options, Shared};
+use crate::shared::{ApiContext, Options};
 use crate::telemetry::activity;
 
 /// As in etcd, a stopping member lets lock and election calls finish. The rest of the request
@@ -53,10 +53,10 @@ const LOCK_STOP_DELAY: Duration = Duration::from_secs(5);
 /// The API of a member. Cheap to clone.
 #[derive(Clone)]
 pub struct Api {
-    pages: Pages,
-    renewable: Renewable,
+    http: HttpState,
+    renewal_permits: RenewalPermitCache,
     downloads: Arc<Semaphore>,
-    added: Services,
+    extensions: Services,
     times: Arc<Mutex<TimeMap>>,
 }
 
@@ -70,30 +70,42 @@ impl Api {
         logins: Logins,
         stopping: watch::Receiver<bool>,
     ) -> Self {
-        let shared = Shared::new(handle, options, logins, stopping);
-        let (facts, more_metrics, renewable, added, times) = Default::default();
-        let pages = Pages { shared, hides_tenants: false, wait: None, facts, more_metrics };
-        Self { pages, renewable, downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)), added, times }
+        let shared = ApiContext::new(handle, options, logins, stopping);
+        let (facts, extra_metrics, renewal_permits, extensions, times) = Default::default();
+        let pages = HttpState {
+            shared,
+            hides_tenants: false,
+            startup_status: None,
+            build_info: facts,
+            extra_metrics,
+        };
+        Self {
+            http: pages,
+            renewal_permits,
+            downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)),
+            extensions,
+            times,
+        }
     }
 
     /// The same API, whose metrics show these facts.
     #[must_use]
-    pub fn with_facts(mut self, facts: ProgramInfo) -> Self {
-        self.pages.facts = Arc::new(facts);
+    pub fn with_facts(mut self, facts: BuildInfo) -> Self {
+        self.http.build_info = Arc::new(facts);
         self
     }
 
     /// The same API, whose failed health checks say what the member waits for before it serves.
     #[must_use]
     pub fn with_wait(mut self, wait: watch::Receiver<Option<String>>) -> Self {
-        self.pages.wait = Some(wait);
+        self.http.startup_status = Some(wait);
         self
     }
 
     /// The same API, whose metrics also show what this function adds.
     #[must_use]
     pub fn with_metrics(mut self, show: impl Fn(&mut Page) + Send + Sync + 'static) -> Self {
-        Arc::make_mut(&mut self.pages.more_metrics).push(Arc::new(show));
+        Arc::make_mut(&mut self.http.extra_metrics).push(Arc::new(show));
         self
     }
 
@@ -101,7 +113,7 @@ impl Api {
     /// ready. Services, hooks and pages that were made before keep refusing.
     #[must_use]
     pub fn with_serving_learner(mut self) -> Self {
-        self.pages.shared.learner_serves = true;
+        self.http.shared.learner_serves = true;
         self
     }
 
@@ -109,22 +121,22 @@ impl Api {
     /// called on a runtime.
     #[must_use]
     pub fn with_diversion(mut self) -> Self {
-        let (Shared { handle, diversion, .. }, mut task) =
-            (self.pages.shared.clone(), JoinSet::new());
-        let shown = Arc::clone(&diversion);
+        let (ApiContext { handle, diversion, .. }, mut task) =
+            (self.http.shared.clone(), JoinSet::new());
+        let metrics_source = Arc::clone(&diversion);
         task.spawn(async move {
-            let own = handle.identity().node.0;
-            let is_drained = || handle.peek(|state| state.registry().drained.contains(&own));
-            let report = |fitness| match fitness {
+            let own_id = handle.identity().node.0;
+            let is_drained = || handle.peek(|state| state.registry().drained.contains(&own_id));
+            let report = |health| match health {
                 Fitness::Fit | Fitness::LowOnSpace if is_drained() => {
-                    diversion.set(Fitness::Drained)
+                    diversion.set_health(Fitness::Drained)
                 }
-                fitness => diversion.set(fitness),
+                health => diversion.set_health(health),
             };
-            handle.probe(report).await;
+            handle.run_health_probes(report).await;
         });
-        self.pages.shared.probing = Some(Arc::new(task));
-        self.with_metrics(move |page| shown.show(page))
+        self.http.shared.health_probe = Some(Arc::new(task));
+        self.with_metrics(move |page| metrics_source.add_metrics(page))
     }
 
     /// The same API, which reports the times of revisions from this map.
@@ -137,14 +149,14 @@ impl Api {
     /// The same API, which records the calls of clients in this log.
     #[must_use]
     pub fn with_audit_log(mut self, log: Arc<AuditLog>) -> Self {
-        self.pages.shared.audit_log = Some(Arc::clone(&log));
-        self.with_metrics(move |page| log.show(page))
+        self.http.shared.audit_log = Some(Arc::clone(&log));
+        self.with_metrics(move |page| log.add_metrics(page))
     }
 
     /// The same API, whose metrics name no users and no prefixes.
     #[must_use]
     pub fn without_tenant_metrics(mut self) -> Self {
-        self.pages.hides_tenants = true;
+        self.http.hides_tenants = true;
         self
     }
 
@@ -152,15 +164,15 @@ impl Api {
     /// Without this, their calls are not supported.
     #[must_use]
     pub fn with_locks(mut self, over: impl FnOnce(Services) -> Services) -> Self {
-        let Services { election, lock, .. } = over(self.table(Origin::Locks));
-        (self.added.election, self.added.lock) = (election, lock);
+        let Services { election, lock, .. } = over(self.build_services(CallOrigin::Locks));
+        (self.extensions.election, self.extensions.lock) = (election, lock);
         self
     }
 
     /// The same API with the calls of the autopilot. They need the role `root`.
     #[must_use]
     pub fn with_autopilot(mut self, autopilot: Arc<dyn Autopilot>) -> Self {
-        self.added.autopilot = autopilot;
+        self.extensions.autopilot = autopilot;
         self
     }
 
@@ -168,104 +180,104 @@ impl Api {
     /// authentication is disabled.
     #[must_use]
     pub fn with_own_ca(mut self) -> Self {
-        self.pages.shared.has_own_ca = true;
+        self.http.shared.has_own_ca = true;
         self
     }
 
     /// The services for the member's own work. Each call is made as the user `root`.
     #[must_use]
     pub fn services_as_root(&self) -> Services {
-        let mut own = self.clone();
-        own.pages.shared.acts_as_root = true;
-        own.pages.shared.audit_log = None;
-        own.services()
+        let mut api = self.clone();
+        api.http.shared.acts_as_root = true;
+        api.http.shared.audit_log = None;
+        api.services()
     }
 
     /// The member as an implementation of the contract. It checks each call and its permission.
     #[must_use]
     pub fn services(&self) -> Services {
-        self.table(Origin::Client)
+        self.build_services(CallOrigin::Client)
     }
 
     /// The member as the store of the v2 API. It checks each call and its permission. This must be
     /// called on a runtime.
     #[must_use]
     pub fn v2_store(&self) -> Arc<dyn services::v2::Store> {
-        Arc::new(MemberStore::new(self.pages.shared.clone()))
+        Arc::new(MemberV2Store::new(self.http.shared.clone()))
     }
 
     /// The hooks for the member's front ends. They count the traffic of clients for `etcdctl top`.
     #[must_use]
     pub fn hooks(&self) -> Arc<dyn Hooks> {
-        Arc::new(self.pages.shared.clone())
+        Arc::new(self.http.shared.clone())
     }
 
     /// The pages for clients: the version, the health checks and the metrics.
-    pub fn pages(&self) -> Router {
-        routes::client_pages(self.pages.clone())
+    pub fn http(&self) -> Router {
+        routes::client_router(self.http.clone())
     }
 
     /// The pages for monitoring: the health checks and the metrics.
     pub fn checks(&self) -> Router {
-        routes::check_pages(self.pages.clone())
+        routes::monitoring_router(self.http.clone())
     }
 
     /// The pages for other members. The transport's own services are separate.
     pub fn peers(&self) -> Router {
-        routes::peer_pages(self.pages.shared.clone())
+        routes::peer_router(self.http.shared.clone())
     }
 
     /// The text of the page `/metrics`.
     pub async fn metrics_text(&self) -> String {
-        metrics_text(&self.pages).await
+        metrics_text(&self.http).await
     }
 
     /// The value of `raft.status` in `/debug/vars`. It is `null` if the node does not answer.
     pub async fn raft_status(&self) -> Value {
-        raft_status(&self.pages.shared).await.unwrap_or_default()
+        raft_status(&self.http.shared).await.unwrap_or_default()
     }
 
-    fn table(&self, origin: Origin) -> Services {
-        let mut shared = self.pages.shared.clone();
-        if origin == Origin::Locks {
+    fn build_services(&self, origin: CallOrigin) -> Services {
+        let mut shared = self.http.shared.clone();
+        if origin == CallOrigin::Locks {
             // Such a call may have written already, so its client must not repeat it.
             shared.diversion = Arc::default();
             shared.terminator.stop_delay = Some(LOCK_STOP_DELAY);
         }
         let shared = || shared.clone();
-        Services::with_history_of(Arc::new(Table {
+        Services::with_history_of(Arc::new(RpcTable {
             origin,
             shared: shared(),
-            actions: Actions {
-                downgrades: Downgrades { shared: shared() },
-                limits: Limits { shared: shared() },
-                migrate: Migrate { shared: shared() },
+            downgrade_actions: DowngradeDispatcher {
+                downgrades: DowngradeService { shared: shared() },
+                limits: LimitsService { shared: shared() },
+                migrate: MigrateService { shared: shared() },
             },
-            cluster: Cluster { shared: shared() },
-            health: Health { shared: shared() },
-            history: History { shared: shared(), times: Arc::clone(&self.times) },
-            inspect: Inspect { shared: shared() },
-            kv: Kv { shared: shared() },
-            lease: Lease { shared: shared(), renewable: self.renewable.clone() },
-            added: self.added.clone(),
-            maintenance: Maintenance { shared: shared() },
-            repair: Repair { shared: shared() },
+            cluster: ClusterService { shared: shared() },
+            health: HealthService { shared: shared() },
+            history: HistoryService { shared: shared(), times: Arc::clone(&self.times) },
+            inspect: InspectService { shared: shared() },
+            kv: KvService { shared: shared() },
+            lease: LeaseService { shared: shared(), renewal_permits: self.renewal_permits.clone() },
+            extensions: self.extensions.clone(),
+            maintenance: MaintenanceService { shared: shared() },
+            repair: RepairService { shared: shared() },
             secrets: SecretFilter {
                 shared: shared(),
-                autopilot: Arc::clone(&self.added.autopilot),
+                autopilot: Arc::clone(&self.extensions.autopilot),
             },
-            snapshots: Snapshots { shared: shared(), downloads: Arc::clone(&self.downloads) },
-            upgrade: Upgrade { shared: shared() },
-            users: Users { shared: shared() },
-            watch: Watch { shared: shared() },
+            snapshots: SnapshotService { shared: shared(), downloads: Arc::clone(&self.downloads) },
+            upgrade: UpgradeService { shared: shared() },
+            users: AuthService { shared: shared() },
+            watch: WatchService { shared: shared() },
         }))
     }
 }
 
-impl Hooks for Shared {
+impl Hooks for ApiContext {
     fn precheck(&self, method: Method, caller: &Caller, headers: &HeaderMap) -> Result<(), Status> {
         let obstacle = obstacle(self, method, caller);
-        if self.diversion.concerns(caller) {
+        if self.diversion.applies_to(caller) {
             self.diversion.redirect(caller, obstacle);
         }
         gate::admit(method, headers, obstacle)

@@ -1,7 +1,7 @@
 //! The handlers of etcd's services and of etcdd's own. `calls.rs` maps each RPC to one of them.
 //!
 //! Start with `kv.rs`. A handler validates its request, reads or proposes through
-//! [`Shared`](crate::shared::Shared), and builds etcd's response.
+//! [`ApiContext`](crate::shared::Shared), and builds etcd's response.
 
 pub(crate) mod cluster;
 pub(crate) mod compat;
@@ -15,6 +15,7 @@ pub(crate) mod limits;
 pub(crate) mod long_range;
 pub(crate) mod maintenance;
 pub(crate) mod migrate;
+pub(crate) mod poll_on_wake;
 pub(crate) mod repair;
 pub(crate) mod secrets;
 pub(crate) mod snapshot;
@@ -22,5 +23,4 @@ pub(crate) mod upgrade;
 pub(crate) mod users;
 pub(crate) mod v2;
 pub(crate) mod watch;
-pub(crate) mod woken;
-pub(crate) mod write_answers;
+pub(crate) mod write_responses;

@@ -27,15 +27,15 @@ use units::NodeId;
 use urls::Scheme;
 
 use crate::admission::diversion::Diversion;
-use crate::admission::queues::Queues;
+use crate::admission::queues::AdmissionQueues;
 use crate::admission::stream_termination::StreamTerminator;
-use crate::admission::tenants::Tenants;
+use crate::admission::tenants::TenantLimiter;
 use crate::audit::AuditLog;
 use crate::error;
-use crate::policy::Policy;
+use crate::policy::ApiPolicy;
 use crate::shared::logins::Logins;
-use crate::telemetry::activity::Activity;
-use crate::telemetry::monitor::Monitor;
+use crate::telemetry::activity::ActivityTracker;
+use crate::telemetry::api_metrics::ApiMetrics;
 
 /// The limits and timeouts of the API.
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +67,7 @@ impl Options {
 
 /// What all services and pages share. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Shared {
+pub(crate) struct ApiContext {
     pub(crate) handle: Handle,
     pub(crate) options: Options,
     /// Whether this member answers all calls while it is a learner.
@@ -79,16 +79,16 @@ pub(crate) struct Shared {
     pub(crate) terminator: StreamTerminator,
     pub(crate) diversion: Arc<Diversion>,
     /// The task that sets the fitness in `diversion`, if clients are diverted.
-    pub(crate) probing: Option<Arc<JoinSet<()>>>,
+    pub(crate) health_probe: Option<Arc<JoinSet<()>>>,
     pub(crate) logins: Arc<Logins>,
-    pub(crate) queues: Arc<Queues>,
-    pub(crate) tenants: Arc<Tenants>,
-    pub(crate) monitor: Arc<Monitor>,
-    pub(crate) activity: Arc<Activity>,
+    pub(crate) queues: Arc<AdmissionQueues>,
+    pub(crate) tenants: Arc<TenantLimiter>,
+    pub(crate) metrics: Arc<ApiMetrics>,
+    pub(crate) activity: Arc<ActivityTracker>,
     pub(crate) audit_log: Option<Arc<AuditLog>>,
 }
 
-impl Shared {
+impl ApiContext {
     pub(crate) fn new(
         handle: Handle,
         options: Options,
@@ -103,7 +103,7 @@ impl Shared {
         }
         Self {
             terminator: StreamTerminator::new(handle.clone(), options.election_timeout, stopping),
-            queues: Arc::new(Queues::new(
+            queues: Arc::new(AdmissionQueues::new(
                 handle.config().reads_max,
                 handle.config().consensus.limits.uncommitted_bytes_max,
             )),
@@ -114,9 +114,9 @@ impl Shared {
             has_own_ca: false,
             logins: Arc::new(logins),
             diversion: Arc::default(),
-            probing: None,
+            health_probe: None,
             tenants: Arc::default(),
-            monitor: Arc::new(Monitor::new()),
+            metrics: Arc::new(ApiMetrics::new()),
             activity: Arc::default(),
             audit_log: None,
         }
@@ -140,8 +140,8 @@ impl Shared {
         self.handle.peek(|state| state.conf_state.learners.contains(&id))
     }
 
-    pub(crate) fn policy(&self) -> Policy {
-        Policy::of(&self.handle)
+    pub(crate) fn policy(&self) -> ApiPolicy {
+        ApiPolicy::of(&self.handle)
     }
 
     /// The leader, if this member knows one.
@@ -174,7 +174,7 @@ impl Shared {
 
     /// Adds the ids of the cluster and this member, and the term, to a header that has only a
     /// revision.
-    pub(crate) fn complete(&self, header: &mut Option<ResponseHeader>) {
+    pub(crate) fn fill_header(&self, header: &mut Option<ResponseHeader>) {
         let revision = header.as_ref().map_or(0, |header| header.revision);
         *header = Some(ResponseHeader { revision, ..self.header_without_revision() });
     }
@@ -189,7 +189,7 @@ impl Shared {
         // An `async` block would store the proposal's future twice.
         self.handle.write(command).then(move |written| match written {
             Ok(Verdict::OverQuota(quota)) => {
-                Either::Left(ready(Err(self.tenants.refuse_write(&quota))))
+                Either::Left(ready(Err(self.tenants.reject_write(&quota))))
             }
             Ok(verdict) => Either::Left(ready(Ok(verdict))),
             // Boxed, because it happens seldom and its future is large.
@@ -202,7 +202,7 @@ impl Shared {
         match error {
             WriteError::Rejected(rejection) => {
                 if rejection == WriteRejection::BackendQuota {
-                    self.raise_no_space().await;
+                    self.raise_no_space_alarm().await;
                 }
                 error::of_rejection(rejection)
             }
@@ -217,7 +217,7 @@ impl Shared {
 
     /// Raises an alarm, so that all members know that this one is full. The client gets its refusal
     /// even if that fails.
-    async fn raise_no_space(&self) {
+    async fn raise_no_space_alarm(&self) {
         let alarm = AlarmRequest {
             member_id: self.handle.identity().node.0,
             action: AlarmAction::Activate.into(),
@@ -231,13 +231,13 @@ impl Shared {
 
     /// Waits until reads on this member see every write that was completed before.
     pub(crate) async fn linearize(&self) -> Result<(), Status> {
-        self.handle.linearize().await.map_err(|why| error::of_linearizing(&self.handle, why))
+        self.handle.linearize().await.map_err(|why| error::of_linearize(&self.handle, why))
     }
 
     /// Like [`linearize`](Self::linearize), for a call that changes nothing. Its client may be sent
     /// to another member meanwhile.
     pub(crate) async fn linearize_for(&self, caller: &Caller) -> Result<(), Status> {
-        self.diversion.read(caller, self.linearize()).await
+        self.diversion.unless_stuck(caller, self.linearize()).await
     }
 
     /// Runs a read that may wait for the disk, on a thread for blocking calls. It waits in no fair
@@ -246,12 +246,12 @@ impl Shared {
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
     ) -> Result<T, Status> {
-        let answer = self.handle.read(read).await;
-        answer.map_err(error::of_read)?.map_err(error::of_refusal)
+        let result = self.handle.read(read).await;
+        result.map_err(error::of_read)?.map_err(error::of_refusal)
     }
 
     /// Reads a few records on the calling thread.
-    pub(crate) fn glance<T>(
+    pub(crate) fn read_inline<T>(
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault>,
     ) -> Result<T, Status> {
@@ -265,7 +265,7 @@ macro_rules! expect_outcome {
     ($outcome:expr, $kind:ident) => {
         match $outcome {
             state::Verdict::$kind(answer) => answer,
-            state::Verdict::Done => return Err($crate::error::answer_dropped()),
+            state::Verdict::Done => return Err($crate::error::response_dropped()),
             other => panic!(concat!("asked for ", stringify!($kind), ", got {:?}"), other),
         }
     };

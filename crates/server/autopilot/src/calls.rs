@@ -224,7 +224,7 @@ impl Autopilot for Pilot {
         let registry = state.registry();
         Ok(message!(pb::BackupFactsResponse {
             timeline: timeline.unwrap_or_default(),
-            run: format!("{}-{}", self.run.id, self.handle.replacements()),
+            run: format!("{}-{}", self.run.id, self.handle.data_replacements()),
             peer_urls: self.running_urls(),
             ledger: ledger.encode_to_vec().into(),
             problems: self.run.backup_problems.lock().clone(),

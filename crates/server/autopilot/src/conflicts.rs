@@ -71,7 +71,7 @@ impl Pilot {
 
     /// Whether a member responds to a peer RPC within an election timeout.
     pub async fn responds(&self, member: NodeId) -> bool {
-        let asked = self.handle.ask(member, Question::Version(()));
+        let asked = self.handle.query_member(member, Question::Version(()));
         matches!(timeout(self.config.election_timeout, asked).await, Ok(Some(_)))
     }
 

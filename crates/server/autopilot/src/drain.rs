@@ -42,7 +42,7 @@ pub(crate) async fn drain(pilot: &Pilot, id: NodeId) -> Result<(), Status> {
         }
     }
     info!("member-id" = %id, "draining a member");
-    pilot.handle.note(&Incident::Drained(id), "an operator requested it");
+    pilot.handle.record_incident(&Incident::Drained(id), "an operator requested it");
     let mut leading = pilot.handle.watch_leading();
     let moved = leading.wait_for(|seen| seen.leadership.leader.is_some_and(|leader| leader != id));
     if timeout(pilot.config.request_timeout(), moved).await.is_err() {

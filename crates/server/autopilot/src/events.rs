@@ -36,7 +36,7 @@ pub(crate) async fn list(pilot: &Pilot) -> Vec<ClusterEvent> {
         }
     }
     let mut events: Vec<_> = merged.into_iter().rev().map(|(_, event)| event).collect();
-    let mut names = BTreeMap::from_iter(pilot.handle.former_names());
+    let mut names = BTreeMap::from_iter(pilot.handle.removed_member_names());
     names.extend(pilot.cluster().1.current.iter().map(|(id, it)| (*id, it.name.clone())));
     for (id, name) in names.iter().filter(|(_, name)| !name.is_empty()) {
         let (plain, named) = (format!("member {id}"), format!("member {id} ({name})"));

@@ -235,7 +235,8 @@ impl Pilot {
     /// The answers of the members that give one within an election timeout.
     pub(crate) async fn ask_all(&self, question: Question) -> BTreeMap<NodeId, Answer> {
         let ask = |id: NodeId| async move {
-            let answer = timeout(self.config.election_timeout, self.handle.ask(id, question)).await;
+            let answer =
+                timeout(self.config.election_timeout, self.handle.query_member(id, question)).await;
             Some((id, answer.ok()??))
         };
         let members: Vec<NodeId> = self.cluster().1.current.keys().copied().collect();

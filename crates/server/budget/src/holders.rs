@@ -15,11 +15,11 @@ use crate::memory::{Grant, Memory, SMALL_BYTES_MAX};
 use crate::purpose::{Exhausted, Purpose};
 
 /// How often the connections are examined.
-const ROUND: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A connection is stalled after this many rounds without progress. That is longer than a few lost
 /// packets take, and shorter than tasks wait for memory.
-const STALLED_ROUNDS: u32 = 4;
+const STALLED_CHECKS: u32 = 4;
 
 /// A connection makes progress when it transfers this fraction of the bytes that it holds. Pings
 /// and small calls therefore do not excuse megabytes of unread answers.
@@ -35,12 +35,12 @@ const UNREAD_DIVISOR: usize = 4;
 /// The memory of one connection that only its client can free, by reading or by sending. Clones
 /// share it.
 #[derive(Clone, Debug)]
-pub struct Holder(Arc<Holdings>);
+pub struct Holder(Arc<ConnectionUsage>);
 
 #[derive(Debug)]
-struct Holdings {
+struct ConnectionUsage {
     memory: Memory,
-    all: Arc<Connections>,
+    connections: Arc<TrackedConnections>,
     held: AtomicUsize,
     /// The part of `held` that has unreserved grants.
     unreserved: AtomicUsize,
@@ -60,7 +60,7 @@ struct Holdings {
 #[derive(Clone, Debug)]
 pub struct Reclaimer {
     memory: Memory,
-    all: Arc<Connections>,
+    connections: Arc<TrackedConnections>,
 }
 
 /// The memory for the bytes that arrive while a request waits for its grant.
@@ -71,14 +71,14 @@ pub struct QueuedRequest<'a> {
 }
 
 #[derive(Debug, Default)]
-struct Connections {
-    holders: Mutex<Vec<Observed>>,
+struct TrackedConnections {
+    holders: Mutex<Vec<TrackedConnection>>,
     /// The unread bytes of all connections.
     unread: AtomicUsize,
 }
 
 /// A connection, with its rounds without progress.
-type Observed = (Weak<Holdings>, u32);
+type TrackedConnection = (Weak<ConnectionUsage>, u32);
 
 impl Holder {
     /// The budget from which the connection draws.
@@ -139,18 +139,19 @@ impl Holder {
     /// bytes, so the connections with the most are evicted when all together exceed their share and
     /// memory is tight.
     pub fn set_unread(&self, bytes: usize) {
-        let Holdings { memory, all, unread, .. } = &*self.0;
+        let ConnectionUsage { memory, connections, unread, .. } = &*self.0;
         if unread.load(Relaxed) == bytes {
             return;
         }
         let (before, bytes_max) =
             (unread.swap(bytes, Relaxed), memory.shares().work / UNREAD_DIVISOR);
         if bytes < before {
-            all.unread.fetch_sub(before - bytes, Relaxed);
-        } else if all.unread.fetch_add(bytes - before, Relaxed) + (bytes - before) > bytes_max
+            connections.unread.fetch_sub(before - bytes, Relaxed);
+        } else if connections.unread.fetch_add(bytes - before, Relaxed) + (bytes - before)
+            > bytes_max
             && memory.is_tight()
         {
-            all.evict_unread_above(bytes_max);
+            connections.evict_unread_above(bytes_max);
         }
     }
 
@@ -175,16 +176,16 @@ impl Holder {
     }
 }
 
-impl Holdings {
+impl ConnectionUsage {
     fn evict(&self) {
         self.is_evicted.store(true, Relaxed);
         self.evicted.notify_waiters();
     }
 }
 
-impl Drop for Holdings {
+impl Drop for ConnectionUsage {
     fn drop(&mut self) {
-        self.all.unread.fetch_sub(self.unread.load(Relaxed), Relaxed);
+        self.connections.unread.fetch_sub(self.unread.load(Relaxed), Relaxed);
     }
 }
 
@@ -195,22 +196,22 @@ impl Drop for QueuedRequest<'_> {
     }
 }
 
-impl Connections {
+impl TrackedConnections {
     /// Connections that are already evicted do not count, because their memory is about to be free.
     fn evict_unread_above(&self, bytes_max: usize) {
         let holders = self.holders.lock();
         let mut open: Vec<_> = holders
             .iter()
-            .filter_map(|(holdings, _)| holdings.upgrade())
-            .filter(|holdings| !holdings.is_evicted.load(Relaxed))
-            .map(|holdings| (holdings.unread.load(Relaxed), holdings))
+            .filter_map(|(usage, _)| usage.upgrade())
+            .filter(|usage| !usage.is_evicted.load(Relaxed))
+            .map(|usage| (usage.unread.load(Relaxed), usage))
             .collect();
         open.sort_by_key(|(unread, _)| *unread);
-        let mut kept = 0;
-        for (unread, holdings) in open {
-            kept += unread;
-            if kept > bytes_max {
-                holdings.evict();
+        let mut retained = 0;
+        for (unread, usage) in open {
+            retained += unread;
+            if retained > bytes_max {
+                usage.evict();
             }
         }
     }
@@ -220,15 +221,15 @@ impl Reclaimer {
     /// A reclaimer without connections.
     #[must_use]
     pub fn new(memory: Memory) -> Self {
-        Self { memory, all: Arc::default() }
+        Self { memory, connections: Arc::default() }
     }
 
     /// Adds a connection. It is removed after the last clone of the result is dropped.
     #[must_use]
     pub fn holder(&self) -> Holder {
-        let holdings = Arc::new(Holdings {
+        let usage = Arc::new(ConnectionUsage {
             memory: self.memory.clone(),
-            all: Arc::clone(&self.all),
+            connections: Arc::clone(&self.connections),
             held: AtomicUsize::new(0),
             unreserved: AtomicUsize::new(0),
             unread: AtomicUsize::new(0),
@@ -239,48 +240,47 @@ impl Reclaimer {
             evicted: Notify::new(),
             dismissed: Notify::new(),
         });
-        self.all.holders.lock().push((Arc::downgrade(&holdings), 0));
-        Holder(holdings)
+        self.connections.holders.lock().push((Arc::downgrade(&usage), 0));
+        Holder(usage)
     }
 
     /// Examines the connections regularly. This never returns.
     pub async fn run(&self) {
         loop {
-            sleep(ROUND).await;
-            self.round();
+            sleep(CHECK_INTERVAL).await;
+            self.check_connections();
         }
     }
 
-    fn round(&self) {
+    fn check_connections(&self) {
         let mut stalled = Vec::new();
-        self.all.holders.lock().retain_mut(|(holdings, rounds)| {
-            let Some(holdings) = holdings.upgrade() else { return false };
-            let held = holdings.held.load(Relaxed);
+        self.connections.holders.lock().retain_mut(|(usage, rounds)| {
+            let Some(usage) = usage.upgrade() else { return false };
+            let held = usage.held.load(Relaxed);
             *rounds = rounds.saturating_add(1);
-            if held <= SMALL_BYTES_MAX
-                || holdings.transferred.load(Relaxed) >= held / PROGRESS_DIVISOR
+            if held <= SMALL_BYTES_MAX || usage.transferred.load(Relaxed) >= held / PROGRESS_DIVISOR
             {
-                holdings.transferred.store(0, Relaxed);
+                usage.transferred.store(0, Relaxed);
                 *rounds = 0;
             }
-            if *rounds >= STALLED_ROUNDS && !holdings.is_evicted.load(Relaxed) {
-                stalled.push((*rounds, held, holdings));
+            if *rounds >= STALLED_CHECKS && !usage.is_evicted.load(Relaxed) {
+                stalled.push((*rounds, held, usage));
             }
             true
         });
         let is_capped = self.memory.was_capped();
         if self.memory.was_short() || self.memory.is_tight() {
-            self.all.evict_unread_above(self.memory.shares().work / UNREAD_DIVISOR);
+            self.connections.evict_unread_above(self.memory.shares().work / UNREAD_DIVISOR);
         } else {
             // Closing any other connection would not help the tasks that wait.
-            stalled.retain(|(.., holdings)| is_capped && holdings.unreserved.load(Relaxed) > 0);
+            stalled.retain(|(.., usage)| is_capped && usage.unreserved.load(Relaxed) > 0);
         }
         stalled.sort_by_key(|(rounds, held, _)| Reverse((*rounds, *held)));
-        let mut wanted = self.memory.shares().work / RECLAIMED_DIVISOR;
-        for (_, held, holdings) in stalled {
-            holdings.evict();
-            wanted = wanted.saturating_sub(held);
-            if wanted == 0 {
+        let mut to_reclaim = self.memory.shares().work / RECLAIMED_DIVISOR;
+        for (_, held, usage) in stalled {
+            usage.evict();
+            to_reclaim = to_reclaim.saturating_sub(held);
+            if to_reclaim == 0 {
                 break;
             }
         }
@@ -303,7 +303,7 @@ mod tests {
             for _ in 0..count {
                 reading.transferred(bytes / PROGRESS_DIVISOR);
                 first.transferred(100);
-                reclaimer.round();
+                reclaimer.check_connections();
             }
         };
         let evicted = || [&idle, &reading, &later, &first].map(Holder::is_evicted);
@@ -311,13 +311,13 @@ mod tests {
         first.hold(bytes);
         rounds(1);
         later.hold(bytes);
-        rounds(2 * STALLED_ROUNDS);
+        rounds(2 * STALLED_CHECKS);
         assert_eq!(evicted(), [false; 4]);
         let _all = memory.charge(Purpose::Answer, 3 * bytes);
         rounds(1);
         assert_eq!(evicted(), [false, false, false, true]);
         assert!(first.evicted().now_or_never().is_some());
-        rounds(2 * STALLED_ROUNDS);
+        rounds(2 * STALLED_CHECKS);
         assert_eq!(evicted(), [false, false, true, true]);
     }
 
@@ -332,8 +332,8 @@ mod tests {
         writer.hold(bytes);
         writer.hold_unreserved(bytes);
         let evicted = || {
-            for _ in 0..2 * STALLED_ROUNDS {
-                reclaimer.round();
+            for _ in 0..2 * STALLED_CHECKS {
+                reclaimer.check_connections();
             }
             [&reader, &writer].map(Holder::is_evicted)
         };
@@ -350,13 +350,13 @@ mod tests {
         let [greedy, quiet] = [(); 2].map(|()| reclaimer.holder());
         greedy.set_unread(memory.shares().work / UNREAD_DIVISOR);
         quiet.set_unread(1);
-        reclaimer.round();
+        reclaimer.check_connections();
         assert!(!greedy.is_evicted());
         let _all = memory.charge(Purpose::Connection, memory.largest_grant());
         quiet.set_unread(2);
         assert!(greedy.is_evicted() && !quiet.is_evicted());
         drop(greedy);
-        assert_eq!(reclaimer.all.unread.load(Relaxed), 2);
+        assert_eq!(reclaimer.connections.unread.load(Relaxed), 2);
     }
 
     #[test]
@@ -367,7 +367,7 @@ mod tests {
         silent.set_unread(memory.shares().work / 2);
         assert!(!silent.is_evicted());
         let _all = memory.charge(Purpose::Connection, memory.largest_grant());
-        reclaimer.round();
+        reclaimer.check_connections();
         assert!(silent.is_evicted());
     }
 }

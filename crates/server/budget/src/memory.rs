@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::purpose::{Exhausted, Purpose};
-use crate::shares::{FULL_CACHES_LIMIT, PROGRAM_BYTES, Shares, USUAL_CACHES_LIMIT};
+use crate::shares::{DEFAULT_CACHES_LIMIT, FULL_CACHES_LIMIT, PROCESS_OVERHEAD_BYTES, Shares};
 
 /// Grants up to this size may use the reserve. Nearly all requests and answers are smaller.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
@@ -25,11 +25,11 @@ const WAIT_MAX: Duration = Duration::from_secs(4);
 const RESERVE_DIVISOR: usize = 8;
 
 /// The purposes whose memory stays as long as their clients want. Waiting does not free it.
-const LASTING: [Purpose; 3] = [Purpose::Connection, Purpose::Watcher, Purpose::Lease];
+const LONG_LIVED: [Purpose; 3] = [Purpose::Connection, Purpose::Watcher, Purpose::Lease];
 
 /// The memory budget of a member. Clones share it.
 #[derive(Clone)]
-pub struct Memory(Arc<Ledger>);
+pub struct Memory(Arc<BudgetState>);
 
 /// Bytes of the budget. They are returned when this is dropped. The default has none, belongs to no
 /// budget, and takes the budget of the first grant that is merged into it.
@@ -38,26 +38,26 @@ pub struct Grant {
     memory: Option<Memory>,
     bytes: usize,
     purpose: Purpose,
-    pool: Pool,
+    pool: GrantPool,
 }
 
-struct Ledger {
+struct BudgetState {
     limit: u64,
     /// The resident bytes up to which one read at a time may use memory outside the shares.
     ceiling: u64,
     shares: Shares,
-    /// The granted bytes of each [`Pool`].
+    /// The granted bytes of each [`GrantPool`].
     pools: [AtomicUsize; 4],
     /// The granted bytes of each [`Purpose`].
     purposes: [AtomicUsize; Purpose::ALL.len()],
     refusals: [AtomicU64; Purpose::ALL.len()],
     /// The smallest grant is served first, so no task waits behind a greedier one. Those of
-    /// [`Pool::Unreserved`] are served last, and in order.
-    waiters: Mutex<BTreeMap<Place, Waiter>>,
+    /// [`GrantPool::Unreserved`] are served last, and in order.
+    waiters: Mutex<BTreeMap<WaiterKey, GrantWaiter>>,
     /// The length of `waiters`. A grant that is returned reads it instead of taking the lock.
     waiting: AtomicUsize,
     /// How many tasks have waited so far.
-    waits: AtomicU64,
+    next_waiter_id: AtomicU64,
     /// Whether a task waits because the memory for work is used up, and not only its pool's cap.
     is_short: AtomicBool,
     /// Whether a task has waited or was refused for that reason since [`Memory::was_short`].
@@ -68,7 +68,7 @@ struct Ledger {
 
 /// The part of the budget in which a grant is counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Pool {
+enum GrantPool {
     Small,
     /// The beginnings of requests that wait for a grant. If they were counted with the large
     /// grants, they could occupy the memory that they wait for.
@@ -81,16 +81,16 @@ enum Pool {
 }
 
 /// The pool, the rank within it, and the number of a wait.
-type Place = (Pool, usize, u64);
+type WaiterKey = (GrantPool, usize, u64);
 
-struct Waiter {
+struct GrantWaiter {
     bytes: usize,
     purpose: Purpose,
     granted: oneshot::Sender<Grant>,
 }
 
 /// Removes a waiter when its task stops waiting.
-struct Waiting<'a>(&'a Ledger, Place);
+struct WaitGuard<'a>(&'a BudgetState, WaiterKey);
 
 impl Memory {
     /// A budget for a process that may have this many bytes resident.
@@ -110,11 +110,11 @@ impl Memory {
     #[doc(hidden)]
     #[must_use]
     pub fn with_usual_caches(limit: u64, ceiling: u64) -> Self {
-        Self::with_shares(limit, ceiling, Shares::of(limit, USUAL_CACHES_LIMIT))
+        Self::with_shares(limit, ceiling, Shares::of(limit, DEFAULT_CACHES_LIMIT))
     }
 
     fn with_shares(limit: u64, ceiling: u64, shares: Shares) -> Self {
-        Self(Arc::new(Ledger {
+        Self(Arc::new(BudgetState {
             limit,
             ceiling,
             shares,
@@ -123,7 +123,7 @@ impl Memory {
             refusals: Default::default(),
             waiters: Mutex::default(),
             waiting: AtomicUsize::new(0),
-            waits: AtomicU64::new(0),
+            next_waiter_id: AtomicU64::new(0),
             is_short: AtomicBool::new(false),
             was_short: AtomicBool::new(false),
             was_capped: AtomicBool::new(false),
@@ -154,7 +154,7 @@ impl Memory {
     ///
     /// When there is none at the moment.
     pub fn try_take(&self, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
-        self.try_take_from(Pool::of(bytes), purpose, bytes)
+        self.try_take_from(GrantPool::of(bytes), purpose, bytes)
     }
 
     /// Takes memory, and waits for some seconds if there is no room.
@@ -163,7 +163,7 @@ impl Memory {
     ///
     /// When there is no room after that time, or at once if there can never be enough.
     pub async fn take(&self, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
-        self.take_from(Pool::of(bytes), purpose, bytes).await
+        self.take_from(GrantPool::of(bytes), purpose, bytes).await
     }
 
     /// Like [`take`](Self::take), but leaves the reserve alone, for a client that already has much.
@@ -176,7 +176,7 @@ impl Memory {
         purpose: Purpose,
         bytes: usize,
     ) -> Result<Grant, Exhausted> {
-        self.take_from(Pool::Unreserved, purpose, bytes).await
+        self.take_from(GrantPool::Unreserved, purpose, bytes).await
     }
 
     /// Like [`try_take`](Self::try_take), but leaves the reserve alone.
@@ -185,7 +185,7 @@ impl Memory {
     ///
     /// As [`try_take`](Self::try_take).
     pub fn try_take_unreserved(&self, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
-        self.try_take_from(Pool::Unreserved, purpose, bytes)
+        self.try_take_from(GrantPool::Unreserved, purpose, bytes)
     }
 
     /// Takes memory for the bytes that a client can send while its request waits for a grant.
@@ -194,8 +194,9 @@ impl Memory {
     ///
     /// When too many requests wait. The request must then be refused.
     pub fn take_for_queued(&self, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
-        self.try_take_from(Pool::Queued, purpose, bytes).map_err(|_| {
-            if self.0.pools[Pool::Queued as usize].load(Relaxed) + bytes <= self.0.queued_max() {
+        self.try_take_from(GrantPool::Queued, purpose, bytes).map_err(|_| {
+            if self.0.pools[GrantPool::Queued as usize].load(Relaxed) + bytes <= self.0.queued_max()
+            {
                 return self.refuse(purpose, bytes);
             }
             self.0.was_capped.store(true, Relaxed);
@@ -206,8 +207,8 @@ impl Memory {
     /// Counts memory that exists already, even beyond the limit. It does not use the reserve.
     #[must_use]
     pub fn charge(&self, purpose: Purpose, bytes: usize) -> Grant {
-        self.0.pools[Pool::Large as usize].fetch_add(bytes, SeqCst);
-        self.grant(Pool::Large, purpose, bytes)
+        self.0.pools[GrantPool::Large as usize].fetch_add(bytes, SeqCst);
+        self.grant(GrantPool::Large, purpose, bytes)
     }
 
     /// Counts a refusal, and returns its error.
@@ -227,10 +228,10 @@ impl Memory {
     /// Clients that only wait for their own share do not make memory tight.
     #[must_use]
     pub fn is_tight(&self) -> bool {
-        let large = self.0.pools[Pool::Large as usize].load(Relaxed);
+        let large = self.0.pools[GrantPool::Large as usize].load(Relaxed);
         self.0.is_short.load(Relaxed)
-            || self.0.lasting_excess() > 0
-            || !self.0.fits(Pool::Large, large + self.0.reserve())
+            || self.0.long_lived_excess() > 0
+            || !self.0.fits(GrantPool::Large, large + self.0.reserve())
     }
 
     /// The bytes that are granted for a purpose.
@@ -253,7 +254,7 @@ impl Memory {
         let row = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
         let kib = row.and_then(|row| row.split_whitespace().next()?.parse::<u64>().ok());
         let unused = kib.map_or(0, |kib| self.0.ceiling.saturating_sub(kib << 10));
-        usize::try_from(unused).unwrap_or(usize::MAX).saturating_sub(PROGRAM_BYTES)
+        usize::try_from(unused).unwrap_or(usize::MAX).saturating_sub(PROCESS_OVERHEAD_BYTES)
     }
 
     /// The share of leases. They stay as long as their clients want, so most of the memory for work
@@ -266,7 +267,7 @@ impl Memory {
     /// The bytes that connections, watchers and leases have together.
     #[must_use]
     pub fn lasting_bytes(&self) -> usize {
-        self.0.lasting_bytes()
+        self.0.long_lived_bytes()
     }
 
     /// How many tasks wait for memory.
@@ -293,12 +294,12 @@ impl Memory {
 
     fn try_take_from(
         &self,
-        pool: Pool,
+        pool: GrantPool,
         purpose: Purpose,
         bytes: usize,
     ) -> Result<Grant, Exhausted> {
-        let may_pass = pool != Pool::Unreserved || self.waiting() == 0;
-        if may_pass && bytes <= self.largest_grant() && self.0.try_add(pool, bytes) {
+        let may_skip_queue = pool != GrantPool::Unreserved || self.waiting() == 0;
+        if may_skip_queue && bytes <= self.largest_grant() && self.0.try_add(pool, bytes) {
             return Ok(self.grant(pool, purpose, bytes));
         }
         Err(Exhausted { purpose, bytes, limit: self.0.limit })
@@ -306,7 +307,7 @@ impl Memory {
 
     async fn take_from(
         &self,
-        pool: Pool,
+        pool: GrantPool,
         purpose: Purpose,
         bytes: usize,
     ) -> Result<Grant, Exhausted> {
@@ -320,16 +321,21 @@ impl Memory {
         Box::pin(self.wait(pool, purpose, bytes)).await
     }
 
-    async fn wait(&self, pool: Pool, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
+    async fn wait(
+        &self,
+        pool: GrantPool,
+        purpose: Purpose,
+        bytes: usize,
+    ) -> Result<Grant, Exhausted> {
         let (granted, grant) = oneshot::channel();
-        let rank = if pool == Pool::Unreserved { 0 } else { bytes };
-        let place = (pool, rank, self.0.waits.fetch_add(1, Relaxed));
+        let rank = if pool == GrantPool::Unreserved { 0 } else { bytes };
+        let key = (pool, rank, self.0.next_waiter_id.fetch_add(1, Relaxed));
         {
             let mut waiters = self.0.waiters.lock();
-            waiters.insert(place, Waiter { bytes, purpose, granted });
+            waiters.insert(key, GrantWaiter { bytes, purpose, granted });
             self.0.waiting.store(waiters.len(), SeqCst);
         }
-        let _waiting = Waiting(&self.0, place);
+        let _guard = WaitGuard(&self.0, key);
         // Memory may have been returned before this task was in the queue.
         self.serve_waiters();
         match timeout(WAIT_MAX, grant).await {
@@ -340,7 +346,7 @@ impl Memory {
     }
 
     /// A grant for bytes that have been added to their pool.
-    fn grant(&self, pool: Pool, purpose: Purpose, bytes: usize) -> Grant {
+    fn grant(&self, pool: GrantPool, purpose: Purpose, bytes: usize) -> Grant {
         self.0.purposes[purpose as usize].fetch_add(bytes, Relaxed);
         Grant { memory: Some(self.clone()), bytes, purpose, pool }
     }
@@ -351,16 +357,17 @@ impl Memory {
         }
         let mut served = Vec::new();
         let mut waiters = self.0.waiters.lock();
-        for pool in [Pool::Small, Pool::Large, Pool::Unreserved] {
-            while let Some((&place, first)) = waiters.range((pool, 0, 0)..).next()
-                && place.0 == pool
+        for pool in [GrantPool::Small, GrantPool::Large, GrantPool::Unreserved] {
+            while let Some((&key, first)) = waiters.range((pool, 0, 0)..).next()
+                && key.0 == pool
                 && self.0.try_add(pool, first.bytes)
             {
-                let Waiter { bytes, purpose, granted } = waiters.remove(&place).expect("it waits");
+                let GrantWaiter { bytes, purpose, granted } =
+                    waiters.remove(&key).expect("it waits");
                 served.push((granted, self.grant(pool, purpose, bytes)));
             }
         }
-        self.0.record(&waiters);
+        self.0.publish_waiters(&waiters);
         drop(waiters);
         // If a task has stopped waiting, its grant is dropped here, and that takes the lock.
         for (granted, grant) in served {
@@ -392,7 +399,7 @@ impl Grant {
     /// Whether the grant counts in the share of the clients that already have much.
     #[must_use]
     pub fn is_unreserved(&self) -> bool {
-        self.pool == Pool::Unreserved
+        self.pool == GrantPool::Unreserved
     }
 
     /// Returns all bytes beyond this size.
@@ -406,7 +413,7 @@ impl Grant {
     /// that belongs to no budget.
     pub fn resize(&mut self, bytes: usize) {
         let Some(memory) = self.memory.as_ref().filter(|_| bytes != self.bytes) else { return };
-        let Ledger { pools, purposes, .. } = &*memory.0;
+        let BudgetState { pools, purposes, .. } = &*memory.0;
         let before = mem::replace(&mut self.bytes, bytes);
         if bytes < before {
             purposes[self.purpose as usize].fetch_sub(before - bytes, Relaxed);
@@ -415,10 +422,10 @@ impl Grant {
             return;
         }
         purposes[self.purpose as usize].fetch_add(bytes - before, Relaxed);
-        if self.pool == Pool::Small && bytes > SMALL_BYTES_MAX {
-            self.pool = Pool::Large;
-            pools[Pool::Large as usize].fetch_add(bytes, SeqCst);
-            pools[Pool::Small as usize].fetch_sub(before, SeqCst);
+        if self.pool == GrantPool::Small && bytes > SMALL_BYTES_MAX {
+            self.pool = GrantPool::Large;
+            pools[GrantPool::Large as usize].fetch_add(bytes, SeqCst);
+            pools[GrantPool::Small as usize].fetch_sub(before, SeqCst);
             memory.serve_waiters();
         } else {
             pools[self.pool as usize].fetch_add(bytes - before, SeqCst);
@@ -441,19 +448,19 @@ impl Drop for Grant {
     }
 }
 
-impl Ledger {
+impl BudgetState {
     fn reserve(&self) -> usize {
         self.shares.work / RESERVE_DIVISOR
     }
 
-    fn lasting_bytes(&self) -> usize {
-        LASTING.into_iter().map(|purpose| self.purposes[purpose as usize].load(Relaxed)).sum()
+    fn long_lived_bytes(&self) -> usize {
+        LONG_LIVED.into_iter().map(|purpose| self.purposes[purpose as usize].load(Relaxed)).sum()
     }
 
     /// The lasting bytes beyond five eighths of the memory for work. Two eighths are reserves, and
     /// the last one must stay for large grants. So these bytes do not count against other grants.
-    fn lasting_excess(&self) -> usize {
-        self.lasting_bytes().saturating_sub(self.shares.work - 3 * self.reserve())
+    fn long_lived_excess(&self) -> usize {
+        self.long_lived_bytes().saturating_sub(self.shares.work - 3 * self.reserve())
     }
 
     /// Queued requests leave room for the requests that they wait for.
@@ -461,12 +468,12 @@ impl Ledger {
         self.shares.work / 2
     }
 
-    /// Publishes how many tasks wait, and why. Those of [`Pool::Unreserved`] are the last in the
+    /// Publishes how many tasks wait, and why. Those of [`GrantPool::Unreserved`] are the last in the
     /// queue, so the first waiter decides.
-    fn record(&self, waiters: &BTreeMap<Place, Waiter>) {
+    fn publish_waiters(&self, waiters: &BTreeMap<WaiterKey, GrantWaiter>) {
         self.waiting.store(waiters.len(), SeqCst);
         let is_short = waiters.first_key_value().is_some_and(|(&(pool, ..), first)| {
-            pool != Pool::Unreserved
+            pool != GrantPool::Unreserved
                 || !self.fits(pool, self.pools[pool as usize].load(SeqCst) + first.bytes)
         });
         self.is_short.store(is_short, Relaxed);
@@ -474,10 +481,10 @@ impl Ledger {
         self.was_capped.fetch_or(!is_short && !waiters.is_empty(), Relaxed);
     }
 
-    fn try_add(&self, pool: Pool, bytes: usize) -> bool {
+    fn try_add(&self, pool: GrantPool, bytes: usize) -> bool {
         let half = self.shares.work / 2 - self.reserve();
         let add = |used: usize| {
-            let is_fair = pool != Pool::Unreserved || used == 0 || used + bytes <= half;
+            let is_fair = pool != GrantPool::Unreserved || used == 0 || used + bytes <= half;
             (is_fair && self.fits(pool, used + bytes)).then_some(used + bytes)
         };
         self.pools[pool as usize].fetch_update(SeqCst, SeqCst, add).is_ok()
@@ -485,31 +492,33 @@ impl Ledger {
 
     /// Whether a pool may grow to this size. Threads that take from different pools at the same
     /// moment can exceed the budget by one grant each.
-    fn fits(&self, pool: Pool, bytes: usize) -> bool {
+    fn fits(&self, pool: GrantPool, bytes: usize) -> bool {
         let (reserve, work) = (self.reserve(), self.shares.work);
-        if matches!(pool, Pool::Small | Pool::Queued) && bytes <= reserve {
+        if matches!(pool, GrantPool::Small | GrantPool::Queued) && bytes <= reserve {
             return true;
         }
-        let size = |of: Pool| if of == pool { bytes } else { self.pools[of as usize].load(SeqCst) };
-        let (small, queued) = (size(Pool::Small).max(reserve), size(Pool::Queued).max(reserve));
+        let size =
+            |of: GrantPool| if of == pool { bytes } else { self.pools[of as usize].load(SeqCst) };
+        let (small, queued) =
+            (size(GrantPool::Small).max(reserve), size(GrantPool::Queued).max(reserve));
         queued <= self.queued_max()
-            && small + queued + size(Pool::Large) + size(Pool::Unreserved)
-                <= work + self.lasting_excess()
+            && small + queued + size(GrantPool::Large) + size(GrantPool::Unreserved)
+                <= work + self.long_lived_excess()
     }
 }
 
-impl Pool {
+impl GrantPool {
     fn of(bytes: usize) -> Self {
         if bytes <= SMALL_BYTES_MAX { Self::Small } else { Self::Large }
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
-        let Self(ledger, place) = *self;
-        let mut waiters = ledger.waiters.lock();
-        waiters.remove(&place);
-        ledger.record(&waiters);
+        let Self(state, key) = *self;
+        let mut waiters = state.waiters.lock();
+        waiters.remove(&key);
+        state.publish_waiters(&waiters);
     }
 }
 

@@ -5,19 +5,19 @@
 pub const LIMIT_BYTES_MIN: u64 = 256 << 20;
 
 /// Shares do not shrink below this limit, at which one request of the largest default size fits.
-const SHRUNK_BYTES_MIN: u64 = 64 << 20;
+const LIMIT_BYTES_FLOOR: u64 = 64 << 20;
 
 /// The program's code, its threads, and its small structures.
-pub(crate) const PROGRAM_BYTES: usize = 24 << 20;
+pub(crate) const PROCESS_OVERHEAD_BYTES: usize = 24 << 20;
 
 /// The usual size of the cache of heads in `mvcc`. It can only be doubled or halved.
-const HEADS_BYTES: usize = 46 << 20;
+const HEAD_CACHE_BYTES: usize = 46 << 20;
 
 /// The limit at which the caches have their usual sizes.
-pub(crate) const USUAL_CACHES_LIMIT: u64 = 768 << 20;
+pub(crate) const DEFAULT_CACHES_LIMIT: u64 = 768 << 20;
 
 /// The limit at which the caches stop growing. They then hold the heads of ten million keys.
-pub(crate) const FULL_CACHES_LIMIT: u64 = 64 * USUAL_CACHES_LIMIT;
+pub(crate) const FULL_CACHES_LIMIT: u64 = 64 * DEFAULT_CACHES_LIMIT;
 
 /// The parts of a member's limit, in bytes.
 ///
@@ -45,16 +45,17 @@ impl Shares {
     /// The caches grow with the limit until that reaches `caches_limit`.
     pub(crate) fn of(limit: u64, caches_limit: u64) -> Self {
         // Sums of shares and grants must not overflow.
-        let limit = usize::try_from(limit.max(SHRUNK_BYTES_MIN)).unwrap_or(usize::MAX);
+        let limit = usize::try_from(limit.max(LIMIT_BYTES_FLOOR)).unwrap_or(usize::MAX);
         let limit = limit.min(usize::MAX / 4);
-        let share = |divisor: usize, usual_mib: usize| (limit / divisor).min(usual_mib << 20);
+        let share = |divisor: usize, max_mib: usize| (limit / divisor).min(max_mib << 20);
         let for_caches = caches_limit.min(limit as u64);
         let (engine_cache, memtables) = (for_caches as usize / 12, share(8, 128));
         let full_mib = (LIMIT_BYTES_MIN >> 20) as usize;
-        let shrunk = |bytes: usize| bytes / full_mib * full_mib.min(limit >> 20);
-        let heads = shrunk(HEADS_BYTES) << (for_caches / USUAL_CACHES_LIMIT).max(1).ilog2();
+        let scaled = |bytes: usize| bytes / full_mib * full_mib.min(limit >> 20);
+        let heads = scaled(HEAD_CACHE_BYTES) << (for_caches / DEFAULT_CACHES_LIMIT).max(1).ilog2();
         let (watch_ring, log) = (share(64, 16), share(8, 512));
-        let fixed = shrunk(PROGRAM_BYTES) + engine_cache + memtables + heads + watch_ring + log;
+        let fixed =
+            scaled(PROCESS_OVERHEAD_BYTES) + engine_cache + memtables + heads + watch_ring + log;
         Self { engine_cache, memtables, heads, watch_ring, log, work: limit / 5 * 4 - fixed }
     }
 }
@@ -64,18 +65,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_small_limit_leaves_room_for_work() {
+    fn a_small_limit_still_leaves_working_memory() {
         let of = |limit: u64| Shares::of(limit, FULL_CACHES_LIMIT);
         assert!(of(LIMIT_BYTES_MIN).work > 40 << 20);
         assert!((16 << 20..18 << 20).contains(&of(96 << 20).work));
-        assert_eq!(of(0), of(SHRUNK_BYTES_MIN));
+        assert_eq!(of(0), of(LIMIT_BYTES_FLOOR));
         assert!(of(512 << 20).work > 160 << 20);
     }
 
     #[test]
     fn caches_grow_up_to_their_limit() {
         let mib = |shares: Shares| (shares.engine_cache >> 20, shares.heads >> 20);
-        assert_eq!(mib(Shares::of(3 << 30, USUAL_CACHES_LIMIT)), (64, 46));
+        assert_eq!(mib(Shares::of(3 << 30, DEFAULT_CACHES_LIMIT)), (64, 46));
         assert_eq!(mib(Shares::of(3 << 30, FULL_CACHES_LIMIT)), (256, 184));
         assert_eq!(mib(Shares::of(1 << 40, FULL_CACHES_LIMIT)), (4096, 2944));
     }

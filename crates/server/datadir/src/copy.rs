@@ -9,9 +9,9 @@ use std::path::Path;
 use bolt::digest;
 use home::Lockable;
 use raftlog::Identity;
-use state::database::{CONSISTENT_INDEX, META, OpenState, TERM, set_members};
+use state::database::{CONSISTENT_INDEX, META, MixedClusterState, TERM, set_members};
 use state::open::V2Content;
-use state::read::{former_hash_kv, hash_kv};
+use state::read::{hash_kv, legacy_hash_kv};
 use state::{Machine, Members, Version};
 use units::{Index, Position, Revision, Term};
 
@@ -59,7 +59,7 @@ impl StateCopy {
         let buckets = database.file();
         let number = |key: &[u8]| {
             let parse = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
-            buckets.value(META, key, parse).map(Option::unwrap_or_default)
+            buckets.read_value(META, key, parse).map(Option::unwrap_or_default)
         };
         let applied =
             Position { term: Term(number(TERM)?), index: Index(number(CONSISTENT_INDEX)?) };
@@ -85,7 +85,7 @@ impl StateCopy {
         let mut machine = Self::load(parts, file, scratch)?.machine;
         machine::compact(&mut machine)?;
         let state = machine.published();
-        let hashes = [hash_kv(state, Revision(0))?, former_hash_kv(state, Revision(0))?];
+        let hashes = [hash_kv(state, Revision(0))?, legacy_hash_kv(state, Revision(0))?];
         Ok(hashes.into_iter().flatten().any(|response| response.hash == hash))
     }
 
@@ -97,7 +97,7 @@ impl StateCopy {
     pub fn beside_etcd(parts: &Parts, file: &Path, scratch: &Path) -> Result<Self, Error> {
         let database = Database::open(file)?;
         let version = database.file().cluster_version()?;
-        let state = OpenState {
+        let state = MixedClusterState {
             members: Members::default(),
             applied: Position::default(),
             version,

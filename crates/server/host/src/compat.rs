@@ -8,7 +8,7 @@ use upkeep::{RepairError, RequestError};
 #[error("{0}")]
 pub struct Unrepaired(pub String);
 
-macro_rules! caused_by {
+macro_rules! impl_from {
     ($($cause:ty),*) => {$(
         impl From<$cause> for Unrepaired {
             fn from(cause: $cause) -> Self {
@@ -18,5 +18,5 @@ macro_rules! caused_by {
     )*};
 }
 
-caused_by!(RequestError, RepairError, backend::Fault, raftlog::Fault, state::Halt);
-caused_by!(tokio::task::JoinError);
+impl_from!(RequestError, RepairError, backend::Fault, raftlog::Fault, state::Halt);
+impl_from!(tokio::task::JoinError);

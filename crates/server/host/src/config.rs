@@ -14,7 +14,7 @@ use upkeep::Checks;
 use crate::disks::{OpenJournal, Scratch};
 use crate::removal_claims::RemovalClaims;
 
-/// The default of [`Journaling::checkpoint_bytes_min`]. A new member reads and applies this much in
+/// The default of [`JournalingConfig::checkpoint_bytes_min`]. A new member reads and applies this much in
 /// about a second.
 pub const CHECKPOINT_BYTES_MIN: u64 = 32 << 20;
 
@@ -87,7 +87,7 @@ pub struct Config {
 /// How a member shares its memory and its time.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Resources {
+pub struct MemberResources {
     /// The budget from which requests, answers and buffers draw. By default, it has no limit.
     pub memory: Memory,
     /// How many times slower requests may become while background work runs. 1 is the gentlest
@@ -109,7 +109,7 @@ pub struct Resources {
     pub log_bytes: u64,
 }
 
-impl Default for Resources {
+impl Default for MemberResources {
     fn default() -> Self {
         Self {
             memory: Memory::unlimited(),
@@ -126,7 +126,7 @@ impl Default for Resources {
 /// The settings of a member whose consensus has a journal.
 #[derive(Clone)]
 #[non_exhaustive]
-pub struct Journaling {
+pub struct JournalingConfig {
     /// Makes a connection. Consensus has one, and each checkpoint has another.
     pub open: OpenJournal,
     /// The URLs at which peers reach the member. It registers them.
@@ -136,7 +136,7 @@ pub struct Journaling {
     pub checkpoint_bytes_min: u64,
 }
 
-impl Journaling {
+impl JournalingConfig {
     /// The default settings for this journal and these URLs.
     #[must_use]
     pub fn new(open: OpenJournal, peer_urls: Vec<String>) -> Self {
@@ -144,7 +144,7 @@ impl Journaling {
     }
 }
 
-impl fmt::Debug for Journaling {
+impl fmt::Debug for JournalingConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Journaling")
             .field("peer_urls", &self.peer_urls)

@@ -2,7 +2,7 @@
 
 use lifecycle::fencing::DataExtent;
 use raftlog::{LogReader, ReadError};
-use state::{Operation, Published, is_read_only};
+use state::{CommandOp, Published, is_read_only};
 use units::{Entry, EntryKind, Index};
 
 /// How many bytes of entries are read at once. This limits the memory.
@@ -26,20 +26,21 @@ pub fn data_extent(
             (last.term, last.index) = (entry.term, entry.index);
         }
     }
-    let held = if (first..=end).contains(&index) { log.read(index, index, 0)? } else { Vec::new() };
+    let at_index =
+        if (first..=end).contains(&index) { log.read(index, index, 0)? } else { Vec::new() };
     Ok(DataExtent {
         revision: state.snapshot.revision().0,
         unapplied_writes,
         last_term: last.term,
-        term_at_index: held.first().map(|entry| entry.term),
+        term_at_index: at_index.first().map(|entry| entry.term),
     })
 }
 
 fn can_change_keys(entry: &Entry) -> bool {
     entry.kind == EntryKind::Normal
-        && state::decode(entry.data.clone()).is_ok_and(|command| match Operation::of(&command) {
-            Operation::Put(_) | Operation::DeleteRange(_) | Operation::Revoke(_) => true,
-            Operation::Txn(txn) => !is_read_only(txn),
+        && state::decode(entry.data.clone()).is_ok_and(|command| match CommandOp::of(&command) {
+            CommandOp::Put(_) | CommandOp::DeleteRange(_) | CommandOp::Revoke(_) => true,
+            CommandOp::Txn(txn) => !is_read_only(txn),
             _ => false,
         })
 }

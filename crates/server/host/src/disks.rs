@@ -3,7 +3,7 @@
 
 mod checkpoints;
 mod defragment;
-mod detached;
+mod detached_journal;
 mod engine_sync;
 mod from_etcd;
 mod hashes;
@@ -18,22 +18,22 @@ pub(crate) mod space;
 mod stores;
 mod to_etcd;
 
-pub(crate) use self::checkpoints::{Checkpoints, Wanted};
+pub(crate) use self::checkpoints::{CheckpointTransfers, LatestRequest};
 pub use self::defragment::Defragmented;
 pub(crate) use self::defragment::Defragmenter;
-pub use self::detached::OpenJournal;
+pub use self::detached_journal::OpenJournal;
 pub use self::engine_sync::SYNC_GAP_MAX;
-pub(crate) use self::engine_sync::{EngineSync, raise_mark};
-pub(crate) use self::from_etcd::EtcdSnapshots;
+pub(crate) use self::engine_sync::{EngineSync, raise_high_water_mark};
+pub(crate) use self::from_etcd::EtcdSnapshotReceiver;
 pub(crate) use self::hashes::CompactionHashes;
 pub use self::hashes::KeyspaceHash;
-pub(crate) use self::images::Images;
+pub(crate) use self::images::ImageSnapshots;
 pub(crate) use self::metered::{MeteredEngine, MeteredLog};
 pub use self::pace::{AwaitedCompaction, Pace};
-pub(crate) use self::reads::Reads;
+pub(crate) use self::reads::BlockingReads;
 pub use self::reads::join_parallel;
 pub use self::second_engine::{OpenEngine, Scratch};
 pub(crate) use self::second_engine::{SecondEngine, thread_failure};
 pub use self::snapshot_file::{SnapshotChunk, send_snapshot_file};
-pub(crate) use self::stores::Stores;
+pub(crate) use self::stores::SharedStores;
 pub(crate) use self::to_etcd::snapshot_for_etcd;

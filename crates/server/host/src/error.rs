@@ -29,6 +29,6 @@ impl From<WriteError> for Error {
 }
 
 /// The reason to stop after an operation on a file has failed.
-pub(crate) fn io_failure(doing: &str, error: &std::io::Error) -> StopReason {
-    StopReason::Engine(backend::Fault::Io { doing: doing.into(), error: error.to_string() })
+pub(crate) fn io_failure(operation: &str, error: &std::io::Error) -> StopReason {
+    StopReason::Engine(backend::Fault::Io { doing: operation.into(), error: error.to_string() })
 }

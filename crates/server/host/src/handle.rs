@@ -7,13 +7,13 @@ use std::sync::Arc;
 use budget::Memory;
 use journal::FaultKind;
 use metrics::Page;
-use node::Urgency;
+use node::ProposalPriority;
 use proto::ApplyRule;
 use proto::upgradepb::StatusResponse;
 use raftlog::Identity;
 use state::open::ClusterTransition;
 use state::{
-    Command, Fault, MemberChange, Members, Operation, Outcome, Published, Quota, TimeToLive,
+    Command, CommandOp, Fault, MemberChange, Members, Outcome, Published, StorageQuota, TimeToLive,
     Verdict, Version,
 };
 use tokio::sync::watch;
@@ -27,18 +27,18 @@ use crate::error::WriteError;
 use crate::error::{Error, StopReason};
 use crate::latest::LeaderStatus;
 use crate::monitoring::Metrics;
-use crate::requests::probes::Probes;
+use crate::requests::probes::HealthProber;
 use crate::requests::{LeaseKeys, Proposer, WatchStream};
-use crate::running::Running;
+use crate::running::MemberSubsystems;
 
 /// The reason of the events that calls cause.
-const REQUESTED: &str = "an operator requested it";
+const OPERATOR_REQUEST: &str = "an operator requested it";
 
 /// A running member. All clones refer to the same member. It runs until it is
 /// [stopped](Self::stop), fails, or the last clone is dropped. Dropping the last clone has the
 /// effect of killing the process.
 #[derive(Clone)]
-pub struct Handle(pub(crate) Arc<Running>);
+pub struct Handle(pub(crate) Arc<MemberSubsystems>);
 
 impl Handle {
     /// The ids of this member and its cluster.
@@ -68,13 +68,13 @@ impl Handle {
     /// The current leader, as far as this member knows.
     #[must_use]
     pub fn leading(&self) -> LeaderStatus {
-        self.0.latest.leading()
+        self.0.latest.leader_status()
     }
 
     /// The current leader, and all later changes.
     #[must_use]
     pub fn watch_leading(&self) -> watch::Receiver<LeaderStatus> {
-        self.0.latest.watch_leading()
+        self.0.latest.watch_leader_status()
     }
 
     /// The state that this member has applied. It may be behind what the cluster has committed; see
@@ -148,7 +148,7 @@ impl Handle {
     /// Adds all metrics of this member to the page. They can be shown at any time, also while the
     /// member waits for its cluster.
     pub async fn show(&self, page: &mut Page) {
-        self.0.page.show(page).await;
+        self.0.collector.collect(page).await;
     }
 
     /// For how long this member has been connected to the peer; `None` if it is not connected.
@@ -182,15 +182,15 @@ impl Handle {
     /// Like [`linearize`](Self::linearize), but retries until it succeeds, and counts neither in
     /// metrics nor as load.
     #[doc(hidden)]
-    pub async fn catch_up(&self) {
+    pub async fn wait_until_caught_up(&self) {
         self.0.requests.probe().await;
     }
 
     /// Reports this member's fitness again and again, from when it is ready until it stops.
     #[doc(hidden)]
-    pub async fn probe(&self, report: impl Fn(lifecycle::Fitness)) {
+    pub async fn run_health_probes(&self, report: impl Fn(lifecycle::Fitness)) {
         if self.ready().await.is_ok() {
-            let probes = Probes { requests: &self.0.requests, report };
+            let probes = HealthProber { requests: &self.0.requests, report };
             self.0.shutdown.unless_stopped(probes.run()).await;
         }
     }
@@ -208,7 +208,7 @@ impl Handle {
     }
 
     /// Proposes a command, and waits until it is applied. Sets the id in the command's header and
-    /// keeps the other fields. If the response would exceed [`state::ANSWER_BYTES_MAX`], the
+    /// keeps the other fields. If the response would exceed [`state::RESPONSE_BYTES_MAX`], the
     /// command takes effect, and its verdict is [`Verdict::Done`].
     ///
     /// # Errors
@@ -228,15 +228,15 @@ impl Handle {
         &self,
         command: Command,
     ) -> impl Future<Output = Result<Verdict, WriteError>> + Send {
-        let quota = Quota { bytes_max: self.config().state.quota_bytes };
+        let quota = StorageQuota { bytes_max: self.config().state.quota_bytes };
         let urgency = self.urgency(&command);
         self.0.requests.write(command, urgency, Proposer::AnyLeader, Some(quota))
     }
 
-    fn urgency(&self, command: &Command) -> Urgency {
-        let is_urgent = matches!(Operation::of(command), Operation::Revoke(_))
+    fn urgency(&self, command: &Command) -> ProposalPriority {
+        let is_urgent = matches!(CommandOp::of(command), CommandOp::Revoke(_))
             && self.config().urgent_revocations;
-        if is_urgent { Urgency::Urgent } else { Urgency::Ordinary }
+        if is_urgent { ProposalPriority::Urgent } else { ProposalPriority::Normal }
     }
 
     /// Proposes a change of members if it is safe, and waits until it is applied.
@@ -252,7 +252,7 @@ impl Handle {
             MemberChange::Update { .. } => None,
         };
         let members = self.0.members.change(change).await?;
-        incident.inspect(|incident| self.note(incident, REQUESTED));
+        incident.inspect(|incident| self.record_incident(incident, OPERATOR_REQUEST));
         Ok(members)
     }
 
@@ -271,7 +271,7 @@ impl Handle {
             .members
             .promote(id, token)
             .await
-            .inspect(|_| self.note(&Incident::Promoted(id), REQUESTED))
+            .inspect(|_| self.record_incident(&Incident::Promoted(id), OPERATOR_REQUEST))
     }
 
     /// Makes a learner a voter, without asking another member.
@@ -280,7 +280,7 @@ impl Handle {
     ///
     /// [`Error::NotLeader`] unless this member leads; otherwise like [`change`](Self::change).
     pub async fn promote_here(&self, id: NodeId) -> Result<Arc<Members>, Error> {
-        self.0.members.promote_here(id).await
+        self.0.members.promote_as_leader(id).await
     }
 
     /// Closes the cluster for etcd, or opens it. The inner error lists the reasons that prevent
@@ -293,7 +293,7 @@ impl Handle {
         &self,
         transition: ClusterTransition,
     ) -> Result<Result<(), Vec<String>>, Error> {
-        self.0.answers.migrate(transition).await
+        self.0.peer_rpc.migrate(transition).await
     }
 
     /// Asks all members for their releases. With [`UpgradeAction::Finish`], also raises the command
@@ -303,12 +303,12 @@ impl Handle {
     ///
     /// When the request is refused, or when its outcome is unknown.
     pub async fn upgrade(&self, action: UpgradeAction) -> Result<StatusResponse, Error> {
-        self.0.answers.upgrade(action).await
+        self.0.peer_rpc.upgrade(action).await
     }
 
     /// Sets what this member tells its peers about its program.
     pub fn introduce(&self, introduction: Introduction) {
-        self.0.answers.queues.upkeep.post(Event::Introduced(introduction));
+        self.0.peer_rpc.queues.upkeep.post(Event::Introduced(introduction));
     }
 
     /// In an open cluster, waits until this member has compared its data with that of the others.
@@ -318,7 +318,7 @@ impl Handle {
     ///
     /// [`Error::Stopped`].
     pub async fn compare_beside_etcd(&self) -> Result<(), Error> {
-        self.0.answers.ask_upkeep(Event::Compare).await.map(drop)
+        self.0.peer_rpc.query_upkeep(Event::Compare).await.map(drop)
     }
 
     /// Whether the data of this member must not be served: see [`Published::out_of_service`].
@@ -330,14 +330,14 @@ impl Handle {
     /// Asks all members which program they run: `etcdd`, `etcd 3.5.33` or `unreachable`. The
     /// members are in the order of their ids.
     pub async fn programs(&self) -> Vec<(NodeId, String)> {
-        self.0.peers.programs().await
+        self.0.peers.server_names().await
     }
 
     /// A current member whose last known program is a release of etcd without the rule, and that
     /// release. Always `None` in a closed cluster.
     #[must_use]
     pub fn etcd_without(&self, rule: ApplyRule) -> Option<(NodeId, [u16; 3])> {
-        self.0.peers.etcd_without(rule)
+        self.0.peers.find_etcd_without(rule)
     }
 
     /// Waits until the [published](Self::published) state contains every write that was completed
@@ -391,7 +391,7 @@ impl Handle {
     ///
     /// [`Error::Stopped`], when the read met a fault of the engine.
     pub fn glance<T>(&self, read: impl FnOnce(&Published) -> Result<T, Fault>) -> Result<T, Error> {
-        self.pace().short_read(|| read(&self.published())).map_err(|fault| self.fault(fault))
+        self.pace().run_short_read(|| read(&self.published())).map_err(|fault| self.fault(fault))
     }
 
     /// Stops the member, because a read of the published state met a fault. Returns the error for
@@ -455,14 +455,14 @@ impl Handle {
     ///
     /// [`Error::NotLeader`], [`Error::BadTransferee`], or [`Error::TimedOut`].
     pub async fn transfer(&self, to: NodeId) -> Result<(), Error> {
-        if !self.0.latest.leads() {
+        if !self.0.latest.is_leader() {
             return Err(Error::NotLeader);
         }
         self.0
             .handover
             .transfer(to)
             .await
-            .inspect(|()| self.note(&Incident::Elected(to), REQUESTED))
+            .inspect(|()| self.record_incident(&Incident::Elected(to), OPERATOR_REQUEST))
     }
 
     /// Returns the space of dropped history to the file system, and waits until that is done.
@@ -501,7 +501,7 @@ impl Handle {
     ///
     /// When the member does not answer, or cannot read the revision.
     pub async fn hash(&self, of: NodeId, revision: Revision) -> Result<KeyspaceHash, Error> {
-        self.0.answers.hash(of, revision).await
+        self.0.peer_rpc.hash(of, revision).await
     }
 
     /// Like [`hash`](Self::hash) for this member, but reads only what has changed since the
@@ -511,7 +511,7 @@ impl Handle {
     ///
     /// When the member cannot read the revision.
     pub async fn cached_hash(&self, revision: Revision) -> Result<KeyspaceHash, Error> {
-        self.0.answers.cached_hash(revision).await
+        self.0.peer_rpc.cached_hash(revision).await
     }
 
     /// The version of etcd that a member implements; `None` if it does not answer.
@@ -533,14 +533,14 @@ impl Handle {
         // The channel of published states stays open after the member has stopped, because this
         // handle keeps its sender.
         let (node, Config { name, client_urls, .. }) = (self.identity().node, self.config());
-        let known = async {
+        let published_self = async {
             published
                 .wait_for(|seen| is_published(seen, node, name, client_urls))
                 .await
                 .ok()
                 .map(drop)
         };
-        self.0.shutdown.unless_stopped(known).await.flatten().ok_or(Error::Stopped)
+        self.0.shutdown.unless_stopped(published_self).await.flatten().ok_or(Error::Stopped)
     }
 
     /// Whether a disk has no room for further entries.
@@ -550,16 +550,19 @@ impl Handle {
         self.0.requests.free_space.intake() == node::Intake::Closed
     }
 
-    /// Lets a founder that [distrusts its peers](crate::Resources) follow this one, or all.
+    /// Lets a founder that [distrusts its peers](crate::MemberResources) follow this one, or all.
     #[doc(hidden)]
     pub fn trust(&self, peer: Option<NodeId>) {
-        self.0.answers.queues.post(node::Event::Trust { peer });
+        self.0.peer_rpc.queues.post(node::Event::Trust { peer });
     }
 
-    /// See [`state::Machine::open_for_founder`].
+    /// See [`state::Machine::bootstrap_as_mixed`].
     #[doc(hidden)]
-    pub fn open_for_founder(&self, version: Version) {
-        self.0.answers.queues.post_request(machine_etcd::Request::OpenForFounder(version));
+    pub fn bootstrap_as_mixed(&self, version: Version) {
+        self.0
+            .peer_rpc
+            .queues
+            .post_request(machine_etcd::MachineRequest::BootstrapAsMixed(version));
     }
 
     /// Stops the member at once, unless it has stopped before.

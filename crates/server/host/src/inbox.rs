@@ -8,7 +8,7 @@ use bytes::Bytes;
 use consensus::Body;
 use hosting::{FRAME_WORK_MAX, Spool};
 use node::{Event, Ticket, frame};
-use pipeline::OrderWork as Work;
+use pipeline::OrderWork;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::Semaphore;
 use tracing::warn;
@@ -19,22 +19,22 @@ use units::{EntryKind, NodeId};
 use upkeep::question::{Question, is_copy};
 
 use crate::disks::space::FreeSpace;
-use crate::disks::{EtcdSnapshots, Images};
-use crate::latest::Latest;
+use crate::disks::{EtcdSnapshotReceiver, ImageSnapshots};
+use crate::latest::LatestState;
 use crate::monitoring::Metrics;
-use crate::peers::{Peers, SnapshotPurpose};
-use crate::queues::Queues;
+use crate::peers::{PeerNetwork, SnapshotPurpose};
+use crate::queues::WorkQueues;
 use crate::removal_claims::RemovalClaims;
-use crate::requests::Answers;
+use crate::requests::PeerRpcService;
 use crate::shutdown::Shutdown;
-use crate::threads::Effects;
+use crate::threads::EffectExecutor;
 
 /// Frames up to this size may be handled on the transport's thread, because that takes a fraction
 /// of a millisecond.
-const SHORT_BYTES_MAX: usize = 64 << 10;
+const INLINE_FRAME_BYTES_MAX: usize = 64 << 10;
 
 /// Questions of other members that are answered at the same time. Further questions get no answer.
-pub(crate) const QUESTIONS_MAX: usize = 256;
+pub(crate) const PEER_REQUESTS_MAX: usize = 256;
 
 /// Receives what a transport delivers to a member. The transport is created before the member.
 /// Everything that it delivers before the member has started is dropped, because raft tolerates
@@ -42,35 +42,35 @@ pub(crate) const QUESTIONS_MAX: usize = 256;
 #[derive(Default)]
 pub struct Inbox {
     /// A weak reference, because the member owns the transport, and the transport owns this.
-    member: OnceLock<Weak<Recipients>>,
+    member: OnceLock<Weak<InboxRecipients>>,
 }
 
 /// The jobs that take what a transport delivers.
-pub(crate) struct Recipients {
-    pub(crate) effects: Arc<Effects>,
-    pub(crate) etcd_snapshots: EtcdSnapshots,
+pub(crate) struct InboxRecipients {
+    pub(crate) effects: Arc<EffectExecutor>,
+    pub(crate) etcd_snapshots: EtcdSnapshotReceiver,
     pub(crate) free_space: Arc<FreeSpace>,
-    pub(crate) latest: Arc<Latest>,
+    pub(crate) latest: Arc<LatestState>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) queues: Arc<Queues>,
+    pub(crate) peers: Arc<PeerNetwork>,
+    pub(crate) queues: Arc<WorkQueues>,
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) spool: Arc<Spool>,
-    pub(crate) answers: Arc<Answers>,
+    pub(crate) peer_rpc: Arc<PeerRpcService>,
     pub(crate) runtime: Runtime,
     pub(crate) node: NodeId,
     pub(crate) removal_claims: Option<Arc<RemovalClaims>>,
     /// Permits for answering questions of other members.
-    pub(crate) questions: Arc<Semaphore>,
+    pub(crate) peer_request_permits: Arc<Semaphore>,
 }
 
 impl Inbox {
     /// Delivers everything that arrives from now on to this member.
-    pub(crate) fn open(&self, member: Weak<Recipients>) {
+    pub(crate) fn open(&self, member: Weak<InboxRecipients>) {
         assert!(self.member.set(member).is_ok(), "an inbox belongs to one member");
     }
 
-    fn member(&self) -> Option<Arc<Recipients>> {
+    fn member(&self) -> Option<Arc<InboxRecipients>> {
         self.member.get()?.upgrade()
     }
 
@@ -78,7 +78,7 @@ impl Inbox {
     /// like a message that the network loses.
     fn offer(&self, event: Event) {
         if let Some(member) = self.member() {
-            drop(member.queues.orderer.offer(Work::Event(event), FRAME_WORK_MAX));
+            drop(member.queues.orderer.offer(OrderWork::Event(event), FRAME_WORK_MAX));
         }
     }
 }
@@ -92,33 +92,35 @@ impl fmt::Debug for Inbox {
 impl Sink for Inbox {
     fn frame(&self, from: NodeId, _lane: Lane, frame: Bytes) {
         let Some(member) = self.member() else { return };
-        let is_short = frame.len() <= SHORT_BYTES_MAX;
+        let is_small = frame.len() <= INLINE_FRAME_BYTES_MAX;
         // The node decodes each frame itself. To decode all of them here as well would double the
         // work, so this checks only frames with proposals.
-        if frame::proposes(&frame) && !member.admits_proposals(from, &frame) {
-            return member.refuse_frame(from);
+        if frame::is_proposal(&frame) && !member.are_proposals_valid(from, &frame) {
+            return member.record_rejected_frame(from);
         }
-        let work = Work::Event(Event::Receive { from, frame });
+        let work = OrderWork::Event(Event::Receive { from, frame });
         // If too much work waits, this is dropped like a message that the network loses.
-        if is_short {
+        if is_small {
             _ = member.effects.run_or_queue(work, FRAME_WORK_MAX);
         } else {
             drop(member.queues.orderer.offer(work, FRAME_WORK_MAX));
         }
     }
 
-    fn call(&self, _from: NodeId, request: Bytes, answer: Box<dyn Answer>) {
+    fn call(&self, _from: NodeId, request: Bytes, responder: Box<dyn Answer>) {
         let Some(member) = self.member() else { return };
         // A hash from another timeline would raise the CORRUPT alarm, or start a repair.
         if !member.latest.timeline_gate().admits(&request) {
             return;
         }
-        let Some(question) = Question::from_wire(&request) else { return };
-        let Ok(permit) = Arc::clone(&member.questions).try_acquire_owned() else { return };
+        let Some(decoded) = Question::from_wire(&request) else { return };
+        let Ok(permit) = Arc::clone(&member.peer_request_permits).try_acquire_owned() else {
+            return;
+        };
         let runtime = member.runtime.clone();
         runtime.spawn(async move {
-            if let Some(said) = member.answers.answer(question).await {
-                answer.give(said.into_wire());
+            if let Some(response) = member.peer_rpc.serve(decoded).await {
+                responder.give(response.into_wire());
             }
             drop(permit);
         });
@@ -146,14 +148,17 @@ impl Sink for Inbox {
         }
         let (began, metrics) = (Instant::now(), &member.metrics);
         metrics.snapshots_received.begin(from);
-        let received = if Images::is_image(&header) {
+        let received = if ImageSnapshots::is_image(&header) {
             member.effects.images.receive(&header, source)
         } else {
-            member.spool.receive(source, &|| member.free_space.spare()).map(|spool| (header, spool))
+            member
+                .spool
+                .receive(source, &|| member.free_space.spare_bytes())
+                .map(|spool| (header, spool))
         };
         metrics.snapshots_received.end(from, received.is_ok());
         let (header, spool) = received?;
-        metrics.spooled.took(began.elapsed());
+        metrics.snapshot_saves.took(began.elapsed());
         // The node answers by installing or discarding the snapshot. If the member stops before
         // that, its next start removes the snapshot.
         member.queues.post(Event::SnapshotReceived { from, header, spool });
@@ -162,7 +167,7 @@ impl Sink for Inbox {
 
     fn snapshot_sent(&self, to: NodeId, arrived: bool) {
         let Some(member) = self.member() else { return };
-        if let Some(SnapshotPurpose::Repair(report)) = member.peers.snapshot_ended(to) {
+        if let Some(SnapshotPurpose::Repair(report)) = member.peers.finish_snapshot(to) {
             // The task is gone if the member stops.
             _ = report.send(arrived);
             return;
@@ -211,7 +216,7 @@ impl Sink for Inbox {
     }
 }
 
-impl Recipients {
+impl InboxRecipients {
     /// Converts a snapshot of etcd, and waits until it is installed or discarded. etcd keeps the
     /// entries after the snapshot only for 30 s once it has the answer, and a large snapshot takes
     /// longer to install.
@@ -229,7 +234,7 @@ impl Recipients {
             warn!("remote-peer-id" = %from, "error" = %error, "rejected a snapshot of etcd");
             UnreadableSnapshot(error.to_string())
         })?;
-        self.metrics.spooled.took(began.elapsed());
+        self.metrics.snapshot_saves.took(began.elapsed());
         let released = self.spool.released(spool);
         self.queues.post(Event::SnapshotReceived { from, header, spool });
         let released = self.runtime.block_on(self.shutdown.unless_stopped(released));
@@ -239,11 +244,11 @@ impl Recipients {
     /// Whether the state machine can apply the commands that a frame proposes. This must be known
     /// before they enter the log: every member has to stop at a committed command that it cannot
     /// decode. A frame that is malformed itself passes, because the node rejects it.
-    fn admits_proposals(&self, from: NodeId, frame: &Bytes) -> bool {
+    fn are_proposals_valid(&self, from: NodeId, frame: &Bytes) -> bool {
         let Ok((message, _)) = frame::decode(from, self.node, frame) else { return true };
         let Body::Propose { entries } = message.body else { return true };
         let mut commands = entries.into_iter().filter(|(kind, _)| *kind == EntryKind::Normal);
-        if self.peers.checks_proposals() {
+        if self.peers.is_mixed_cluster() {
             let published = self.latest.published();
             return commands.all(|(_, data)| published.admits_proposal(&data));
         }
@@ -252,13 +257,13 @@ impl Recipients {
 
     /// Counts a rejected frame. Only counts that are a power of two are logged, so that a broken
     /// peer cannot fill the log.
-    fn refuse_frame(&self, from: NodeId) {
-        let refused = self.peers.reject_frame();
-        if refused.is_power_of_two() {
+    fn record_rejected_frame(&self, from: NodeId) {
+        let rejected_count = self.peers.count_rejected_frame();
+        if rejected_count.is_power_of_two() {
             warn!(
                 "local-member-id" = %self.node,
                 "remote-peer-id" = %from,
-                "refused-frames" = refused,
+                "refused-frames" = rejected_count,
                 "rejected proposals of a peer that cannot be decoded"
             );
         }

@@ -20,10 +20,10 @@ use tracing::info;
 use units::{NodeId, Term};
 use upkeep::question::ProbeReport;
 
-use self::events::Events;
-use self::history::History;
+use self::events::ClusterEventLog;
+use self::history::ClusterHistory;
 pub(crate) use self::journal_health::{JournalAccess, JournalHealth};
-use crate::policy::{ClusterPolicy, ConsensusPolicy};
+use crate::policy::{ClusterPolicy, HostConsensusPolicy};
 
 /// The current leader, as far as this member knows.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,7 @@ pub struct LeaderStatus {
 impl LeaderStatus {
     /// Whether a member that knew no leader at that time has known one since. A proposal may have
     /// reached that leader, even if it is lost again.
-    pub(crate) fn has_found_leader_since(&self, then: Instant) -> bool {
+    pub(crate) fn has_had_leader_since(&self, then: Instant) -> bool {
         self.leadership.leader.is_some() || self.elected.is_some_and(|elected| elected >= then)
     }
 }
@@ -57,10 +57,10 @@ pub(crate) struct ProbeState {
 
 /// The newest leader and the newest published state. Any thread can read them, and wait for their
 /// changes.
-pub(crate) struct Latest {
+pub(crate) struct LatestState {
     pub(crate) identity: Identity,
-    pub(crate) policy: ConsensusPolicy,
-    leading: watch::Sender<LeaderStatus>,
+    pub(crate) policy: HostConsensusPolicy,
+    leader_status: watch::Sender<LeaderStatus>,
     published: watch::Sender<Arc<Published>>,
     /// Whether that state is out of service. Each call reads this.
     is_out_of_service: AtomicBool,
@@ -68,8 +68,8 @@ pub(crate) struct Latest {
     pub(crate) replacements: AtomicU64,
     /// Whether the member can save backups at present; `None` if only its flags tell.
     pub(crate) saves_backups: Mutex<Option<bool>>,
-    history: Mutex<History>,
-    pub(crate) events: Events,
+    history: Mutex<ClusterHistory>,
+    pub(crate) events: ClusterEventLog,
     /// Changes with the members, the registry, the timeline and `auth enable` or `disable`.
     pub(crate) cluster_changed: watch::Sender<()>,
     pub(crate) probe: Mutex<ProbeState>,
@@ -79,7 +79,7 @@ pub(crate) struct Latest {
     pub(crate) journal: Option<Arc<JournalHealth>>,
 }
 
-impl Latest {
+impl LatestState {
     /// The state at a start, before a leader is known.
     pub(crate) fn new(
         identity: Identity,
@@ -88,21 +88,21 @@ impl Latest {
         journal: Option<Arc<JournalHealth>>,
     ) -> Self {
         let leadership = Leadership { term, leader: None, role: Role::Follower };
-        let leading = LeaderStatus { leadership, ready: false, elected: None, changes: 0 };
-        let mut history = History::default();
+        let status = LeaderStatus { leadership, ready: false, elected: None, changes: 0 };
+        let mut history = ClusterHistory::default();
         history.set_learners(Instant::now(), &published.conf_state.learners);
         let is_out_of_service = AtomicBool::new(published.out_of_service().is_some());
-        let (leading, published) = (watch::Sender::new(leading), watch::Sender::new(published));
+        let (status, published) = (watch::Sender::new(status), watch::Sender::new(published));
         Self {
             identity,
-            policy: ConsensusPolicy::of(journal.as_ref()),
-            leading,
+            policy: HostConsensusPolicy::of(journal.as_ref()),
+            leader_status: status,
             published,
             is_out_of_service,
             replacements: AtomicU64::new(0),
             saves_backups: Mutex::default(),
             history: Mutex::new(history),
-            events: Events::default(),
+            events: ClusterEventLog::default(),
             cluster_changed: watch::Sender::default(),
             probe: Mutex::default(),
             v2_changed: Notify::new(),
@@ -112,7 +112,7 @@ impl Latest {
 
     /// The fault of the journal because of which requests are refused.
     pub(crate) fn journal_refusal(&self) -> Option<FaultKind> {
-        self.journal.as_ref()?.refusal()
+        self.journal.as_ref()?.rejecting_fault()
     }
 
     /// The newest state that can be read.
@@ -144,57 +144,57 @@ impl Latest {
 
     pub(crate) fn publish(&self, published: Arc<Published>) {
         self.is_out_of_service.store(published.out_of_service().is_some(), Ordering::Release);
-        let former = self.published.send_replace(Arc::clone(&published));
-        if !published.follows(&former) {
+        let previous = self.published.send_replace(Arc::clone(&published));
+        if !published.descends_from(&previous) {
             self.replacements.fetch_add(1, Ordering::Release);
         }
-        if former.v2_summary() != published.v2_summary() {
+        if previous.v2_summary() != published.v2_summary() {
             self.v2_changed.notify_one();
         }
-        if !Arc::ptr_eq(&former.alarms, &published.alarms) {
-            self.events.alarms_changed(&former.alarms, &published.alarms);
+        if !Arc::ptr_eq(&previous.alarms, &published.alarms) {
+            self.events.record_alarm_changes(&previous.alarms, &published.alarms);
         }
-        if !Arc::ptr_eq(&former.members, &published.members)
-            || !Arc::ptr_eq(former.registry(), published.registry())
-            || !Arc::ptr_eq(former.timeline(), published.timeline())
-            || former.auth.is_enabled() != published.auth.is_enabled()
+        if !Arc::ptr_eq(&previous.members, &published.members)
+            || !Arc::ptr_eq(previous.registry(), published.registry())
+            || !Arc::ptr_eq(previous.timeline(), published.timeline())
+            || previous.auth.is_enabled() != published.auth.is_enabled()
         {
             self.history.lock().set_learners(Instant::now(), &published.conf_state.learners);
-            self.events.members_changed(&former.members, &published.members);
+            self.events.record_member_changes(&previous.members, &published.members);
             self.cluster_changed.send_replace(());
         }
     }
 
     /// Adds the recent changes of leader and the ages of learners to the page.
-    pub(crate) fn show_history(&self, page: &mut Page) {
-        self.history.lock().show(Instant::now(), page);
+    pub(crate) fn add_history_metrics(&self, page: &mut Page) {
+        self.history.lock().add_metrics(Instant::now(), page);
     }
 
-    pub(crate) fn leading(&self) -> LeaderStatus {
-        *self.leading.borrow()
+    pub(crate) fn leader_status(&self) -> LeaderStatus {
+        *self.leader_status.borrow()
     }
 
     /// Whether this member knows no leader that works.
     pub(crate) fn lacks_leader(&self) -> bool {
-        self.leading().leadership.leader.is_none() || self.probe.lock().has_lost_leader
+        self.leader_status().leadership.leader.is_none() || self.probe.lock().has_lost_leader
     }
 
     /// Whether this member leads.
-    pub(crate) fn leads(&self) -> bool {
-        self.leading().leadership.leader == Some(self.identity.node)
+    pub(crate) fn is_leader(&self) -> bool {
+        self.leader_status().leadership.leader == Some(self.identity.node)
     }
 
-    pub(crate) fn watch_leading(&self) -> watch::Receiver<LeaderStatus> {
-        self.leading.subscribe()
+    pub(crate) fn watch_leader_status(&self) -> watch::Receiver<LeaderStatus> {
+        self.leader_status.subscribe()
     }
 
     /// Waits until the leadership fulfils a condition, and returns it.
-    pub(crate) async fn until_leading(
+    pub(crate) async fn wait_for_leader_status(
         &self,
-        holds: impl FnMut(&LeaderStatus) -> bool,
+        condition: impl FnMut(&LeaderStatus) -> bool,
     ) -> LeaderStatus {
-        let mut leading = self.watch_leading();
-        *leading.wait_for(holds).await.expect("this value holds the sender")
+        let mut status = self.watch_leader_status();
+        *status.wait_for(condition).await.expect("this value holds the sender")
     }
 
     /// Changes the leadership, and logs a new role or leader.
@@ -202,42 +202,42 @@ impl Latest {
         let node = self.identity.node;
         // A member leads only after a write of the journal, and its followers make no calls.
         if let Some(journal) = self.journal.as_ref().filter(|_| leadership.leader.is_some()) {
-            journal.works(JournalAccess::Write);
+            journal.note_success(JournalAccess::Write);
         }
-        self.leading.send_modify(|leading| {
-            log_role(node, leading.leadership, leadership);
-            let Leadership { term, leader, .. } = leading.leadership;
+        self.leader_status.send_modify(|status| {
+            log_role(node, status.leadership, leadership);
+            let Leadership { term, leader, .. } = status.leadership;
             if (term, leader) != (leadership.term, leadership.leader) {
-                log_change(node, leader, leadership);
-                leading.ready = false;
+                log_leader_change(node, leader, leadership);
+                status.ready = false;
                 if let Some(elected) = leadership.leader {
-                    self.events.elected(node, elected, &self.published().registry().drained);
-                    let (now, is_other) = (Instant::now(), leader != leadership.leader);
+                    self.events.record_leader(node, elected, &self.published().registry().drained);
+                    let (now, is_new_leader) = (Instant::now(), leader != leadership.leader);
                     // The first leader after a start is no change.
-                    if is_other && leading.changes > 0 {
+                    if is_new_leader && status.changes > 0 {
                         self.history.lock().note_leader_change(now);
                     }
-                    leading.elected = Some(now);
-                    leading.changes += u64::from(is_other);
+                    status.elected = Some(now);
+                    status.changes += u64::from(is_new_leader);
                 }
             }
-            leading.leadership = leadership;
+            status.leadership = leadership;
         });
     }
 
     /// Records that this leader has applied all entries of earlier terms.
     pub(crate) fn set_ready(&self) {
-        self.leading.send_modify(|leading| leading.ready = true);
+        self.leader_status.send_modify(|status| status.ready = true);
     }
 }
 
 /// Logs a change of this member's role or term in the words of etcd's raft.
-fn log_role(node: NodeId, former: Leadership, Leadership { term, role, .. }: Leadership) {
-    if (former.term, former.role) == (term, role) {
+fn log_role(node: NodeId, previous: Leadership, Leadership { term, role, .. }: Leadership) {
+    if (previous.term, previous.role) == (term, role) {
         return;
     }
-    if former.role == Role::Follower && role != Role::Follower {
-        info!("logger" = "raft", "{node} is starting a new election at term {}", former.term);
+    if previous.role == Role::Follower && role != Role::Follower {
+        info!("logger" = "raft", "{node} is starting a new election at term {}", previous.term);
     }
     let role = match role {
         Role::Follower => "follower",
@@ -249,12 +249,12 @@ fn log_role(node: NodeId, former: Leadership, Leadership { term, role, .. }: Lea
 }
 
 /// Logs a change of leaders in the words of etcd's raft, because operators search for them.
-fn log_change(node: NodeId, former: Option<NodeId>, leadership: Leadership) {
+fn log_leader_change(node: NodeId, previous: Option<NodeId>, leadership: Leadership) {
     let term = leadership.term;
-    let change = match (former, leadership.leader) {
+    let change = match (previous, leadership.leader) {
         (None, Some(leader)) => format!("elected leader {leader}"),
-        (Some(former), Some(leader)) => format!("changed leader from {former} to {leader}"),
-        (Some(former), None) => format!("lost leader {former}"),
+        (Some(previous), Some(leader)) => format!("changed leader from {previous} to {leader}"),
+        (Some(previous), None) => format!("lost leader {previous}"),
         (None, None) => return,
     };
     info!("logger" = "raft", "raft.node: {node} {change} at term {term}");
@@ -268,16 +268,16 @@ mod tests {
 
     /// Clients repeat a write that has failed for lack of a leader.
     #[test]
-    fn a_leader_that_was_elected_and_lost_again_was_found() {
+    fn a_leader_that_was_elected_and_lost_again_still_counts() {
         let [before, began, after] = {
             let now = Instant::now();
             [0, 1, 2].map(|seconds| now + Duration::from_secs(seconds))
         };
         let leadership = Leadership { term: Term(2), leader: None, role: Role::Follower };
-        let found = [None, Some(before), Some(after)].map(|elected| {
+        let had_leader = [None, Some(before), Some(after)].map(|elected| {
             let status = LeaderStatus { leadership, ready: false, elected, changes: 1 };
-            status.has_found_leader_since(began)
+            status.has_had_leader_since(began)
         });
-        assert_eq!(found, [false, false, true]);
+        assert_eq!(had_leader, [false, false, true]);
     }
 }

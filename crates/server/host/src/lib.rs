@@ -25,7 +25,7 @@
 //! | modules | job |
 //! |---|---|
 //! | `start`, `handle`, `running` | create the jobs, offer them to the API, and stop them |
-//! | `inbox`, `metrics_page` | take what the transport delivers; collect the metrics |
+//! | `inbox`, `metrics_collector` | take what the transport delivers; collect the metrics |
 //! | `upkeep_tasks`, `rescue` | the tasks of the crate `upkeep`, with and without an engine |
 //! | `requests` | proposals, reads, leases, watches, changes of members and of the leader |
 //! | `threads` | the threads, and the pipeline's effects |
@@ -69,14 +69,14 @@ mod inbox;
 mod latest;
 mod lease_memory;
 mod log_lines;
-mod metrics_page;
+mod metrics_collector;
 mod monitoring;
+mod offline_repair;
 mod peers;
 mod policy;
 mod queues;
 mod removal_claims;
 mod requests;
-mod rescue;
 mod running;
 mod shutdown;
 mod start;
@@ -87,9 +87,9 @@ mod tokens;
 mod upkeep_tasks;
 
 pub use compat::{Ending, Unrepaired};
-pub use config::{CHECKPOINT_BYTES_MIN, Config, Journaling, Resources};
+pub use config::{CHECKPOINT_BYTES_MIN, Config, JournalingConfig, MemberResources};
 pub use data_extent::data_extent;
-pub use disks::space::{Disk, DiskSpace, MeasureSpace, Space};
+pub use disks::space::{DataDisk, DiskSpace, MeasureSpace, SpaceMonitor};
 pub use disks::{
     AwaitedCompaction, Defragmented, KeyspaceHash, OpenEngine, OpenJournal, Pace, SYNC_GAP_MAX,
     Scratch, SnapshotChunk, join_parallel, send_snapshot_file,
@@ -99,11 +99,11 @@ pub use handle::Handle;
 pub use inbox::Inbox;
 pub use latest::LeaderStatus;
 pub use monitoring::{DurationsByKind, Metrics};
-pub use pipeline::{Inline, fit_log, foreign_history};
+pub use offline_repair::OfflineRepairDriver;
+pub use pipeline::{Inline, find_history_conflict, reset_log_to_copy};
 pub use removal_claims::RemovalClaims;
 pub use requests::{LeaseKeys, WatchStream};
-pub use rescue::Rescue;
-pub use start::{MakeConsensus, Parts, bootstrap, start, start_journaled, start_with};
+pub use start::{MakeConsensus, MemberComponents, bootstrap, start, start_journaled, start_with};
 pub use upkeep::{Checks, RepairError};
 pub use upkeep::{Incident, Introduction, SteeringConfig, UpgradeAction};
 

@@ -13,22 +13,22 @@ use go::format_size;
 use node::Marker;
 use proto::ETCD_VERSION;
 use proto::etcdserverpb::{AlarmMember, AlarmType};
-use state::open::Doubt;
-use state::{Alarms, Applied, Level, Operation, Published, Refusal, Version, describe};
+use state::open::DivergenceRisk;
+use state::{Alarms, AppliedGroup, CommandOp, Level, Published, Refusal, Version, describe};
 use tracing::{error, info, warn};
 use transport::PeerProgram;
 use units::{Entry, EntryKind, NodeId};
 use upkeep::short_version;
 
-use crate::latest::Latest;
+use crate::latest::LatestState;
 
 /// etcd's default for `--quota-backend-bytes`.
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
 /// Logs the state with which a member starts.
-pub(crate) fn starting(latest: &Latest, quota_bytes: Option<u64>) {
+pub(crate) fn log_startup(latest: &LatestState, quota_bytes: Option<u64>) {
     let published = latest.published();
-    restored(latest, &published);
+    log_restored_state(latest, &published);
     match quota_bytes {
         Some(bytes) => info!(
             "quota-name" = "v3-applier",
@@ -48,17 +48,17 @@ pub(crate) fn starting(latest: &Latest, quota_bytes: Option<u64>) {
         "starting etcd server"
     );
     if let Some(version) = published.open_version() {
-        opened(version);
+        log_mixed_cluster(version);
     }
-    let term = latest.leading().leadership.term;
+    let term = latest.leader_status().leadership.term;
     info!("logger" = "raft", "{node} became follower at term {term}");
 }
 
 /// Logs a state that this member has read from its engine, at a start or from a snapshot.
-fn restored(latest: &Latest, published: &Published) {
-    members::recovered(latest.identity, &published.members);
+fn log_restored_state(latest: &LatestState, published: &Published) {
+    members::log_recovered(latest.identity, &published.members);
     if let Some(version) = published.cluster_version {
-        capabilities(version);
+        log_capabilities(version);
         info!("cluster-version" = short_version(version), "set cluster version from store");
     }
     let store = published.snapshot.store();
@@ -76,17 +76,17 @@ fn restored(latest: &Latest, published: &Published) {
 }
 
 /// Logs that the cluster's version is known or has changed.
-fn capabilities(version: Version) {
+fn log_capabilities(version: Version) {
     info!("cluster-version" = short_version(version), "enabled capabilities for version");
 }
 
 /// Logs that members can run this version of etcd.
-fn opened(version: Version) {
+fn log_mixed_cluster(version: Version) {
     info!("etcd-version" = short_version(version), "the cluster is open for etcd");
 }
 
 /// Logs that this member has decided an entry by a rule that a peer's release of etcd lacks.
-pub(crate) fn doubt(doubt: &Doubt, peer: NodeId, release: [u16; 3]) {
+pub(crate) fn log_possible_divergence(doubt: &DivergenceRisk, peer: NodeId, release: [u16; 3]) {
     warn!(
         "index" = doubt.index.0,
         "remote-peer-id" = %peer,
@@ -97,7 +97,7 @@ pub(crate) fn doubt(doubt: &Doubt, peer: NodeId, release: [u16; 3]) {
 }
 
 /// Logs whether this member is out of service.
-pub(crate) fn out_of_service(node: NodeId, published: &Published) {
+pub(crate) fn log_service_status(node: NodeId, published: &Published) {
     match published.out_of_service_notice(node) {
         Some(notice) => error!("local-member-id" = %node, "{notice}"),
         None => info!("local-member-id" = %node, "a snapshot has brought this member into service"),
@@ -105,17 +105,17 @@ pub(crate) fn out_of_service(node: NodeId, published: &Published) {
 }
 
 /// Logs that the leader's snapshot begins to replace this member's state.
-pub(crate) fn applying_snapshot(latest: &Latest, marker: &Marker) {
-    snapshot(latest, marker, "applying snapshot");
+pub(crate) fn log_applying_snapshot(latest: &LatestState, marker: &Marker) {
+    log_snapshot(latest, marker, "applying snapshot");
 }
 
 /// Logs that the leader's snapshot has replaced this member's state.
-pub(crate) fn applied_snapshot(latest: &Latest, marker: &Marker) {
-    restored(latest, &latest.published());
-    snapshot(latest, marker, "applied snapshot");
+pub(crate) fn log_applied_snapshot(latest: &LatestState, marker: &Marker) {
+    log_restored_state(latest, &latest.published());
+    log_snapshot(latest, marker, "applied snapshot");
 }
 
-fn snapshot(latest: &Latest, marker: &Marker, message: &str) {
+fn log_snapshot(latest: &LatestState, marker: &Marker, message: &str) {
     info!(
         "current-applied-index" = latest.published().applied.index.0,
         "incoming-leader-snapshot-index" = marker.position.index.0,
@@ -125,15 +125,18 @@ fn snapshot(latest: &Latest, marker: &Marker, message: &str) {
 }
 
 /// Logs that a group of entries has scheduled a compaction, or has exceeded the quota.
-pub(crate) fn space(applied: &Applied, quota_bytes: impl Fn() -> Option<u64>) {
+pub(crate) fn log_compaction_and_quota(
+    applied: &AppliedGroup,
+    quota_bytes: impl Fn() -> Option<u64>,
+) {
     if let Some(revision) = applied.compacted {
         info!("revision" = revision.0, "compact tree index");
     }
-    if applied.proposals.iter().any(|one| matches!(Operation::of(one), Operation::Alarm(_))) {
+    if applied.proposals.iter().any(|one| matches!(CommandOp::of(one), CommandOp::Alarm(_))) {
         warn!(
             "quota-size-bytes" = quota_bytes(),
             "quota-size" = quota_bytes().map(format_size),
-            "error" = refusals::words(Refusal::NoSpace),
+            "error" = refusals::etcd_log_text(Refusal::NoSpace),
             "message exceeded backend quota; raising alarm"
         );
     }
@@ -141,28 +144,28 @@ pub(crate) fn space(applied: &Applied, quota_bytes: impl Fn() -> Option<u64>) {
 
 /// Logs the alarms that were raised or cleared. The lines are those of etcd 3.5, because 3.7 has
 /// none.
-fn alarms(former: &Alarms, current: &Alarms) {
-    if former == current {
+fn log_alarm_changes(previous: &Alarms, current: &Alarms) {
+    if previous == current {
         return;
     }
-    let (former, current) = (former.of(AlarmType::None), current.of(AlarmType::None));
+    let (previous, current) = (previous.of(AlarmType::None), current.of(AlarmType::None));
     let log = |alarm: &AlarmMember, message: &str| {
         let (kind, member) = (alarm.alarm().as_str_name(), NodeId(alarm.member_id));
         warn!("alarm" = kind, "from" = %member, "{message}");
     };
-    for alarm in current.iter().filter(|alarm| !former.contains(alarm)) {
+    for alarm in current.iter().filter(|alarm| !previous.contains(alarm)) {
         log(alarm, "alarm raised");
     }
-    for alarm in former.iter().filter(|alarm| !current.contains(alarm)) {
+    for alarm in previous.iter().filter(|alarm| !current.contains(alarm)) {
         log(alarm, "alarm disarmed");
     }
 }
 
 /// Logs, in etcd's words, that the cluster uses a new version or level, or has other alarms.
-pub(crate) fn cluster_changes(latest: &Latest, published: &Published) {
-    let former = latest.published();
+pub(crate) fn log_cluster_changes(latest: &LatestState, published: &Published) {
+    let previous = latest.published();
     let (cluster, node) = (latest.identity.cluster, latest.identity.node);
-    match (former.cluster_version, published.cluster_version) {
+    match (previous.cluster_version, published.cluster_version) {
         (None, Some(version)) => info!(
             "cluster-id" = %cluster,
             "local-member-id" = %node,
@@ -179,26 +182,26 @@ pub(crate) fn cluster_changes(latest: &Latest, published: &Published) {
         _ => {}
     }
     if let Some(version) = published.cluster_version
-        && former.cluster_version != Some(version)
+        && previous.cluster_version != Some(version)
     {
-        capabilities(version);
+        log_capabilities(version);
     }
-    alarms(&former.alarms, &published.alarms);
+    log_alarm_changes(&previous.alarms, &published.alarms);
     if let Some(target) = published.downgrade
         && published.cluster_version == Some(target)
-        && former.cluster_version != Some(target)
+        && previous.cluster_version != Some(target)
     {
         info!("target-version" = %target, "The server is ready to downgrade");
     }
-    match (former.open_version(), published.open_version()) {
-        (from, Some(to)) if from != Some(to) => opened(to),
+    match (previous.open_version(), published.open_version()) {
+        (from, Some(to)) if from != Some(to) => log_mixed_cluster(to),
         (Some(_), None) => info!("cluster-id" = %cluster, "the cluster is closed"),
         _ => {}
     }
-    if former.out_of_service() != published.out_of_service() {
-        out_of_service(node, published);
+    if previous.out_of_service() != published.out_of_service() {
+        log_service_status(node, published);
     }
-    let (Level(from), Level(to)) = (former.level, published.level);
+    let (Level(from), Level(to)) = (previous.level, published.level);
     // The level falls only when the cluster is opened.
     if from < to {
         info!(
@@ -213,7 +216,7 @@ pub(crate) fn cluster_changes(latest: &Latest, published: &Published) {
 
 /// Logs, in etcd's words, that entries took longer to apply than expected. They are applied as one
 /// group, so it names the largest command.
-pub(crate) fn slow_apply(entries: &[Entry], took: Duration, expected: Duration) {
+pub(crate) fn log_slow_apply(entries: &[Entry], took: Duration, expected: Duration) {
     let commands = entries.iter().filter(|entry| entry.kind == EntryKind::Normal);
     let largest = commands.max_by_key(|entry| entry.data.len());
     let largest = largest.and_then(|entry| state::decode(entry.data.clone()).ok());

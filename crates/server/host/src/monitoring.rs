@@ -13,14 +13,14 @@ use hosting::unix_ms;
 use metrics::{Buckets, Counter, Gauge, Histogram, Page, PerThread};
 use parking_lot::Mutex;
 use raftlog::WriteCost;
-use state::{CommandKind, Compacted, Tally};
+use state::{ApplyStats, CommandKind, CompactionProgress};
 use units::NodeId;
 
 use self::journal_metrics::JournalMetrics;
 use crate::error::Error;
 
 /// The lowest bound and the number of bounds of etcd's histograms for work of the disk.
-const DISK: (Duration, usize) = (Duration::from_millis(1), 14);
+const DISK_BUCKETS: (Duration, usize) = (Duration::from_millis(1), 14);
 
 /// The metrics of a member. All threads share them.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub struct Metrics {
     pub(crate) proposals_failed: Counter,
     pub(crate) late_heartbeats: Counter,
     pub(crate) reads_failed: Counter,
-    pub(crate) reads_late: Counter,
+    pub(crate) reads_timed_out: Counter,
     pub(crate) promotions: Counter,
     /// Promotions that failed, by the reason.
     promotions_failed: Mutex<Vec<(Error, u64)>>,
@@ -50,21 +50,21 @@ pub struct Metrics {
     pub(crate) keyspace: KeyspaceMetrics,
     pub(crate) leases: LeaseMetrics,
     /// The events that were taken from the queues of watch streams.
-    pub(crate) events: Counter,
+    pub(crate) watch_events: Counter,
     /// The events that are still in these queues.
-    pub(crate) events_pending: Gauge,
+    pub(crate) watch_events_pending: Gauge,
     pub(crate) compactions: CompactionMetrics,
     /// Hashing everything that is stored.
     pub hash: Histogram,
     pub(crate) hash_kv: Histogram,
     /// The round trip to each peer.
     pub(crate) round_trips: Mutex<BTreeMap<NodeId, Histogram>>,
-    pub(crate) snapshots_sent: Transfers,
-    pub(crate) snapshots_received: Transfers,
+    pub(crate) snapshots_sent: SnapshotTransferMetrics,
+    pub(crate) snapshots_received: SnapshotTransferMetrics,
     /// Reading a snapshot from the engine and sending it.
     pub exports: Histogram,
     /// Storing a received snapshot.
-    pub(crate) spooled: Histogram,
+    pub(crate) snapshot_saves: Histogram,
     pub(crate) snapshot_installs: Gauge,
 }
 
@@ -108,10 +108,10 @@ pub(crate) struct CompactionMetrics {
     /// Old versions that were removed.
     pub(crate) dropped: Counter,
     /// When the last one has finished, in seconds since 1970; 0 if there was none.
-    pub(crate) last: Gauge,
+    pub(crate) last_finished_s: Gauge,
     /// The steps, for which other work of the state machine waits.
     pub(crate) pauses: Histogram,
-    pub(crate) totals: Histogram,
+    pub(crate) total_durations: Histogram,
     /// When the running one has begun, and how many versions it has dropped.
     running: Mutex<Option<(Instant, u64)>>,
 }
@@ -127,43 +127,47 @@ pub(crate) struct LeaseMetrics {
 }
 
 /// A histogram of durations, whose lowest bound is this many tenths of a millisecond.
-fn durations(tenths_ms: u64, count: usize) -> Histogram {
+fn seconds_histogram(tenths_ms: u64, count: usize) -> Histogram {
     Histogram::new(Buckets::seconds(Duration::from_micros(100 * tenths_ms), count))
 }
 
 /// A histogram of durations that are shown in milliseconds.
-fn milliseconds(first: u64, count: usize) -> Histogram {
+fn milliseconds_histogram(first: u64, count: usize) -> Histogram {
     Histogram::new(Buckets::milliseconds(Duration::from_millis(first), count))
 }
 
 /// A histogram with the buckets that etcd uses for work of the disk.
-pub(crate) fn of_disk() -> Histogram {
-    let (first, count) = DISK;
+pub(crate) fn disk_histogram() -> Histogram {
+    let (first, count) = DISK_BUCKETS;
     Histogram::new(Buckets::seconds(first, count))
 }
 
 impl Default for Metrics {
     fn default() -> Self {
         Self {
-            requests: DurationsByKind::new(of_disk),
-            ranges: [durations(1, 20), durations(1, 20)],
+            requests: DurationsByKind::new(disk_histogram),
+            ranges: [seconds_histogram(1, 20), seconds_histogram(1, 20)],
             slow_applies: Counter::default(),
             range_reads: Counter::default(),
             txn_reads: Counter::default(),
-            applies: DurationsByKind::new(|| durations(1, 20)),
+            applies: DurationsByKind::new(|| seconds_histogram(1, 20)),
             proposals_pending: PerThread::default(),
             proposals_failed: Counter::default(),
             late_heartbeats: Counter::default(),
             reads_failed: Counter::default(),
-            reads_late: Counter::default(),
+            reads_timed_out: Counter::default(),
             promotions: Counter::default(),
             promotions_failed: Mutex::default(),
-            log: LogMetrics { bytes: Counter::default(), writes: of_disk(), syncs: of_disk() },
-            journal: JournalMetrics::new(durations(1, 18)),
+            log: LogMetrics {
+                bytes: Counter::default(),
+                writes: disk_histogram(),
+                syncs: disk_histogram(),
+            },
+            journal: JournalMetrics::new(seconds_histogram(1, 18)),
             engine: EngineMetrics {
-                writes: of_disk(),
-                syncs: of_disk(),
-                defragmentations: durations(1_000, 13),
+                writes: disk_histogram(),
+                syncs: disk_histogram(),
+                defragmentations: seconds_histogram(1_000, 13),
                 defragmenting: Gauge::default(),
             },
             keyspace: KeyspaceMetrics::default(),
@@ -174,22 +178,22 @@ impl Default for Metrics {
                 renewed: Counter::default(),
                 expired: Counter::default(),
             },
-            events: Counter::default(),
-            events_pending: Gauge::default(),
+            watch_events: Counter::default(),
+            watch_events_pending: Gauge::default(),
             compactions: CompactionMetrics {
                 dropped: Counter::default(),
-                last: Gauge::default(),
-                pauses: milliseconds(1, 13),
-                totals: milliseconds(100, 14),
+                last_finished_s: Gauge::default(),
+                pauses: milliseconds_histogram(1, 13),
+                total_durations: milliseconds_histogram(100, 14),
                 running: Mutex::default(),
             },
-            hash: durations(100, 15),
-            hash_kv: durations(100, 15),
+            hash: seconds_histogram(100, 15),
+            hash_kv: seconds_histogram(100, 15),
             round_trips: Mutex::default(),
-            snapshots_sent: Transfers::default(),
-            snapshots_received: Transfers::default(),
-            exports: durations(100, 17),
-            spooled: durations(1_000, 10),
+            snapshots_sent: SnapshotTransferMetrics::default(),
+            snapshots_received: SnapshotTransferMetrics::default(),
+            exports: seconds_histogram(100, 17),
+            snapshot_saves: seconds_histogram(1_000, 10),
             snapshot_installs: Gauge::default(),
         }
     }
@@ -209,7 +213,7 @@ impl DurationsByKind {
 impl Metrics {
     /// Counts a group of entries that was applied. Its commands become readable together, so each
     /// of them took as long as the group.
-    pub(crate) fn applied(&self, tally: &Tally, took: Duration) {
+    pub(crate) fn note_applied(&self, tally: &ApplyStats, took: Duration) {
         for (histograms, counts) in self.applies.0.iter().zip(&tally.commands) {
             for (histogram, count) in histograms.iter().zip(counts) {
                 if *count > 0 {
@@ -217,23 +221,23 @@ impl Metrics {
                 }
             }
         }
-        let (keyspace, done) = (&self.keyspace, &tally.operations);
+        let (keyspace, operations) = (&self.keyspace, &tally.operations);
         let leases = &self.leases;
         for (counter, count) in [
-            (&keyspace.puts, done.puts),
-            (&keyspace.put_bytes, done.put_bytes),
-            (&keyspace.deletes, done.deletes),
-            (&keyspace.ranges, done.ranges),
+            (&keyspace.puts, operations.puts),
+            (&keyspace.put_bytes, operations.put_bytes),
+            (&keyspace.deletes, operations.deletes),
+            (&keyspace.ranges, operations.ranges),
             (&keyspace.transactions, tally.transactions),
-            (&leases.granted, tally.granted_s.len() as u64),
-            (&leases.revoked, tally.revoked),
+            (&leases.granted, tally.granted_ttls_s.len() as u64),
+            (&leases.revoked, tally.revoked_leases),
         ] {
             // Most groups consist of puts alone. Reading a number costs less than adding to it.
             if count > 0 {
                 counter.add(count);
             }
         }
-        for ttl_s in &tally.granted_s {
+        for ttl_s in &tally.granted_ttls_s {
             leases.ttls.note(u64::try_from(*ttl_s).unwrap_or(0));
         }
     }
@@ -241,7 +245,11 @@ impl Metrics {
     /// Counts a step of a compaction.
     /// After the last step, returns how long the compaction has taken and how many versions it has
     /// dropped.
-    pub(crate) fn compacted(&self, step: &Compacted, took: Duration) -> Option<(Duration, u64)> {
+    pub(crate) fn note_compaction_step(
+        &self,
+        step: &CompactionProgress,
+        took: Duration,
+    ) -> Option<(Duration, u64)> {
         let compactions = &self.compactions;
         compactions.dropped.add(step.dropped);
         compactions.pauses.took(took);
@@ -251,14 +259,14 @@ impl Metrics {
         *dropped += step.dropped;
         let (began, dropped) = running.take_if(|_| step.finished.is_some())?;
         let total = began.elapsed();
-        compactions.totals.took(total);
+        compactions.total_durations.took(total);
         let seconds = unix_ms() / 1_000;
-        compactions.last.set(i64::try_from(seconds).unwrap_or(i64::MAX));
+        compactions.last_finished_s.set(i64::try_from(seconds).unwrap_or(i64::MAX));
         Some((total, dropped))
     }
 
     /// Counts a write of the log.
-    pub(crate) fn logged(&self, cost: WriteCost) {
+    pub(crate) fn note_log_write(&self, cost: WriteCost) {
         self.log.bytes.add(cost.bytes);
         self.log.syncs.took(cost.syncing);
         if let Some(writing) = cost.writing {
@@ -269,11 +277,11 @@ impl Metrics {
     /// Counts a round trip to a peer.
     pub(crate) fn note_round_trip(&self, peer: NodeId, took: Duration) {
         let mut peers = self.round_trips.lock();
-        peers.entry(peer).or_insert_with(|| durations(1, 16)).took(took);
+        peers.entry(peer).or_insert_with(|| seconds_histogram(1, 16)).took(took);
     }
 
     /// Counts an attempt to promote a learner.
-    pub(crate) fn promoted(&self, failure: Option<Error>) {
+    pub(crate) fn note_promotion(&self, failure: Option<Error>) {
         let Some(error) = failure else { return self.promotions.add(1) };
         let mut failed = self.promotions_failed.lock();
         match failed.iter_mut().find(|(known, _)| *known == error) {
@@ -291,31 +299,35 @@ impl Metrics {
 
 /// The snapshots in one direction, by peer.
 #[derive(Debug, Default)]
-pub(crate) struct Transfers(Mutex<BTreeMap<NodeId, PeerTransfers>>);
+pub(crate) struct SnapshotTransferMetrics(Mutex<BTreeMap<NodeId, PeerTransferMetrics>>);
 
 #[derive(Debug)]
-struct PeerTransfers {
+struct PeerTransferMetrics {
     /// When the transfer has begun that is in progress. There is one at a time.
-    began: Option<Instant>,
+    started_at: Option<Instant>,
     succeeded: u64,
     failed: u64,
-    took: Histogram,
+    durations: Histogram,
 }
 
-impl Transfers {
+impl SnapshotTransferMetrics {
     /// A transfer begins.
     pub(crate) fn begin(&self, peer: NodeId) {
-        let new =
-            || PeerTransfers { began: None, succeeded: 0, failed: 0, took: durations(1_000, 10) };
-        self.0.lock().entry(peer).or_insert_with(new).began = Some(Instant::now());
+        let new = || PeerTransferMetrics {
+            started_at: None,
+            succeeded: 0,
+            failed: 0,
+            durations: seconds_histogram(1_000, 10),
+        };
+        self.0.lock().entry(peer).or_insert_with(new).started_at = Some(Instant::now());
     }
 
     /// The peer's transfer has ended. Returns how long it took.
     pub(crate) fn end(&self, peer: NodeId, is_ok: bool) -> Option<Duration> {
         let mut peers = self.0.lock();
         let known = peers.get_mut(&peer)?;
-        let took = known.began.take()?.elapsed();
-        known.took.took(took);
+        let took = known.started_at.take()?.elapsed();
+        known.durations.took(took);
         let count = if is_ok { &mut known.succeeded } else { &mut known.failed };
         *count += 1;
         Some(took)
@@ -323,15 +335,15 @@ impl Transfers {
 
     /// Adds the metrics of all peers. `direction` is the word in the families' names, and `label`
     /// the name of the label for the peer.
-    fn show(&self, page: &mut Page, direction: &str, label: &str) {
+    fn add_metrics(&self, page: &mut Page, direction: &str, label: &str) {
         for (peer, known) in &*self.0.lock() {
             let family = |what| format!("etcd_network_snapshot_{direction}_{what}");
             let peer = peer.to_string();
             let labels = [(label, &*peer)];
             page.add(&family("success"), &labels, known.succeeded);
             page.add(&family("failures"), &labels, known.failed);
-            page.add(&family("inflights_total"), &labels, known.began.is_some());
-            page.histogram(&family("total_duration_seconds"), &labels, &known.took);
+            page.add(&family("inflights_total"), &labels, known.started_at.is_some());
+            page.histogram(&family("total_duration_seconds"), &labels, &known.durations);
         }
     }
 }

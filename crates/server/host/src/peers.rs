@@ -2,8 +2,8 @@
 
 pub(crate) mod first_election;
 pub(crate) mod probing;
-mod programs;
-mod questions;
+mod rpc;
+mod server_names;
 mod snapshots;
 
 use std::collections::BTreeMap;
@@ -23,19 +23,19 @@ use transport::{CallError, Peer, Source, Standing, Transport};
 use units::{Index, NodeId};
 use upkeep::question::PeerFeatures;
 
-use crate::latest::Latest;
+use crate::latest::LatestState;
 use crate::policy::ClusterPolicy;
 
 /// How often the connections of a transport are compared that does not report their changes.
-const COMPARE_EVERY: Duration = Duration::from_millis(20);
+const CONNECTION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The peers of a member, and how they are reached.
-pub(crate) struct Peers {
+pub(crate) struct PeerNetwork {
     /// This member, which is no peer of itself.
     pub(crate) node: NodeId,
-    latest: Arc<Latest>,
+    latest: Arc<LatestState>,
     ids: Arc<Ids>,
-    routes: Mutex<Routes>,
+    routes: Mutex<TransportState>,
     /// Has a receiver until the transport is dropped.
     in_use: watch::Sender<()>,
     /// Changes whenever a peer may have connected or disconnected.
@@ -44,13 +44,13 @@ pub(crate) struct Peers {
     pub(crate) calls: Waiters<Result<Bytes, CallError>>,
     /// The snapshots that are being sent.
     snapshots: Mutex<BTreeMap<NodeId, (SnapshotPurpose, Arc<SnapshotTransfer>)>>,
-    transfer_began: Notify,
+    transfer_started: Notify,
     /// The last response of each member about its features.
     features: Mutex<BTreeMap<NodeId, Option<PeerFeatures>>>,
     /// How many frames of peers were rejected before they reached the node.
     frames_rejected: AtomicU64,
     /// Whether the cluster is open for etcd, for threads that must not wait for a lock.
-    checks_proposals: AtomicBool,
+    is_mixed_cluster: AtomicBool,
 }
 
 /// What a snapshot is sent for.
@@ -75,7 +75,7 @@ impl Deref for SharedTransport {
 }
 
 #[derive(Default)]
-struct Routes {
+struct TransportState {
     /// `None` before the member has started, and once it has stopped.
     transport: Option<Arc<SharedTransport>>,
     /// Every peer that was named and not removed. One that is missing in the applied list of
@@ -83,7 +83,7 @@ struct Routes {
     peers: BTreeMap<NodeId, Peer>,
     members: Option<Arc<Members>>,
     /// The standing that the transport knows.
-    standing: Standing,
+    local_status: Standing,
 }
 
 /// A snapshot that is being sent.
@@ -103,8 +103,8 @@ impl SnapshotTransfer {
     }
 }
 
-impl Peers {
-    pub(crate) fn new(latest: Arc<Latest>, ids: Arc<Ids>) -> Self {
+impl PeerNetwork {
+    pub(crate) fn new(latest: Arc<LatestState>, ids: Arc<Ids>) -> Self {
         Self {
             node: latest.identity.node,
             latest,
@@ -114,10 +114,10 @@ impl Peers {
             connections: watch::Sender::new(()),
             calls: Waiters::new(),
             snapshots: Mutex::default(),
-            transfer_began: Notify::new(),
+            transfer_started: Notify::new(),
             features: Mutex::default(),
             frames_rejected: AtomicU64::new(0),
-            checks_proposals: AtomicBool::new(false),
+            is_mixed_cluster: AtomicBool::new(false),
         }
     }
 
@@ -128,15 +128,15 @@ impl Peers {
 
     /// Starts to use the transport, with these peers.
     pub(crate) fn connect(&self, transport: Arc<dyn Transport>, peers: Vec<Peer>) {
-        let standing = standing(&self.latest.published());
+        let local_status = local_status(&self.latest.published());
         let mut routes = self.routes.lock();
         assert!(routes.transport.is_none(), "member {} already has a transport", self.node);
-        peers.iter().for_each(|peer| self.log(None, peer));
+        peers.iter().for_each(|peer| self.log_peer_change(None, peer));
         routes.peers = peers.into_iter().map(|peer| (peer.id, peer)).collect();
         routes.transport =
             Some(Arc::new(SharedTransport { transport, _in_use: self.in_use.subscribe() }));
-        self.set_standing(&mut routes, standing);
-        routes.announce();
+        self.set_local_status(&mut routes, local_status);
+        routes.update_transport();
     }
 
     /// Stops using the transport: nothing is sent or received any more.
@@ -148,21 +148,21 @@ impl Peers {
     }
 
     /// After [`disconnect`](Self::disconnect), waits until no thread has the transport.
-    pub(crate) async fn released(&self) {
+    pub(crate) async fn wait_for_transport_drop(&self) {
         self.in_use.closed().await;
     }
 
     /// Whether the cluster is open for etcd.
-    pub(crate) fn checks_proposals(&self) -> bool {
-        self.checks_proposals.load(Ordering::Relaxed)
+    pub(crate) fn is_mixed_cluster(&self) -> bool {
+        self.is_mixed_cluster.load(Ordering::Relaxed)
     }
 
     /// Tells the transport if the standing has changed, or if members were added, moved or removed.
     pub(crate) fn update(&self, published: &Published) {
-        let (members, standing) = (&published.members, standing(published));
+        let (members, local_status) = (&published.members, local_status(published));
         let mut routes = self.routes.lock();
-        if routes.standing != standing {
-            self.set_standing(&mut routes, standing);
+        if routes.local_status != local_status {
+            self.set_local_status(&mut routes, local_status);
         }
         // This function runs after each group of entries, but members seldom change.
         if routes.members.as_ref().is_some_and(|known| Arc::ptr_eq(known, members)) {
@@ -172,7 +172,7 @@ impl Peers {
         for (id, member) in &members.current {
             if *id != self.node {
                 let peer = Peer { id: *id, urls: member.peer_urls.clone() };
-                self.log(routes.peers.get(id), &peer);
+                self.log_peer_change(routes.peers.get(id), &peer);
                 routes.peers.insert(*id, peer);
             }
         }
@@ -183,7 +183,7 @@ impl Peers {
                 "removed remote peer"
             );
         }
-        routes.announce();
+        routes.update_transport();
         self.note_connection_change();
     }
 
@@ -205,16 +205,16 @@ impl Peers {
 
     /// Finds the changes of connections for a transport that does not
     /// [report](Transport::reports_connections) them. Returns at once for all others.
-    pub(crate) async fn compare_connections(&self) {
-        let mut former = Vec::new();
+    pub(crate) async fn poll_connections(&self) {
+        let mut previous = Vec::new();
         while self.transport().is_some_and(|transport| !transport.reports_connections()) {
             let mut connected: Vec<NodeId> = self.routes.lock().peers.keys().copied().collect();
             connected.retain(|id| self.is_connected(*id));
-            if connected != former {
-                former = connected;
+            if connected != previous {
+                previous = connected;
                 self.note_connection_change();
             }
-            sleep(COMPARE_EVERY).await;
+            sleep(CONNECTION_POLL_INTERVAL).await;
         }
     }
 
@@ -225,22 +225,22 @@ impl Peers {
 
     /// Whether the member is connected. This member counts as connected.
     pub(crate) fn is_connected(&self, member: NodeId) -> bool {
-        self.connected(&[member], Duration::ZERO) > 0
+        self.count_connected(&[member], Duration::ZERO) > 0
     }
 
     /// How many of the members have been connected for at least this long. This member counts as
     /// connected.
-    pub(crate) fn connected(&self, members: &[NodeId], span: Duration) -> usize {
+    pub(crate) fn count_connected(&self, members: &[NodeId], duration_min: Duration) -> usize {
         let transport = self.transport();
         let is_connected = |id: &&NodeId| {
             let known = transport.as_ref().and_then(|transport| transport.connected(**id));
-            **id == self.node || known.is_some_and(|known| known >= span)
+            **id == self.node || known.is_some_and(|known| known >= duration_min)
         };
         members.iter().filter(is_connected).count()
     }
 
     /// Counts a frame that was rejected; returns how many there are.
-    pub(crate) fn reject_frame(&self) -> u64 {
+    pub(crate) fn count_rejected_frame(&self) -> u64 {
         self.frames_rejected.fetch_add(1, Ordering::Relaxed) + 1
     }
 
@@ -249,24 +249,24 @@ impl Peers {
         self.frames_rejected.load(Ordering::Relaxed)
     }
 
-    fn set_standing(&self, routes: &mut Routes, standing: Standing) {
-        routes.standing = standing;
-        self.checks_proposals.store(standing.open_at.is_some(), Ordering::Relaxed);
+    fn set_local_status(&self, routes: &mut TransportState, local_status: Standing) {
+        routes.local_status = local_status;
+        self.is_mixed_cluster.store(local_status.open_at.is_some(), Ordering::Relaxed);
         if let Some(transport) = &routes.transport {
-            transport.set_standing(standing);
+            transport.set_standing(local_status);
         }
     }
 
     /// Logs, in etcd's words, that a peer is new or has other URLs.
-    fn log(&self, former: Option<&Peer>, peer: &Peer) {
-        match former {
+    fn log_peer_change(&self, previous: Option<&Peer>, peer: &Peer) {
+        match previous {
             None => info!(
                 "local-member-id" = %self.node,
                 "remote-peer-id" = %peer.id,
                 "remote-peer-urls" = ?peer.urls,
                 "added remote peer"
             ),
-            Some(former) if former != peer => info!(
+            Some(previous) if previous != peer => info!(
                 "local-member-id" = %self.node,
                 "updated-remote-peer-id" = %peer.id,
                 "updated-remote-peer-urls" = ?peer.urls,
@@ -277,8 +277,8 @@ impl Peers {
     }
 }
 
-impl Routes {
-    fn announce(&self) {
+impl TransportState {
+    fn update_transport(&self) {
         let Some(transport) = &self.transport else { return };
         transport.set_peers(&self.peers.values().cloned().collect::<Vec<_>>());
         if let Some(members) = &self.members {
@@ -288,13 +288,13 @@ impl Routes {
 }
 
 /// What a state says about the programs that peers may run.
-fn standing(published: &Published) -> Standing {
-    let mut standing = Standing::default();
-    standing.open_at = ClusterPolicy::of(published)
+fn local_status(published: &Published) -> Standing {
+    let mut local_status = Standing::default();
+    local_status.open_at = ClusterPolicy::of(published)
         .admitted_etcd
         .map(|Version { major, minor, patch }| [major, minor, patch]);
-    standing.level = published.level.0;
-    standing.can_reopen = published.level >= Level::MIGRATION;
-    standing.floor = published.floor().map_or(Index(0), |floor| floor.index);
-    standing
+    local_status.level = published.level.0;
+    local_status.can_reopen = published.level >= Level::MIGRATION;
+    local_status.floor = published.floor().map_or(Index(0), |floor| floor.index);
+    local_status
 }

@@ -4,10 +4,10 @@ use state::{Published, Version};
 
 /// The choices that follow from the consensus. They are made once, at the start.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ConsensusPolicy {
+pub(crate) struct HostConsensusPolicy {
     /// Whether each start adds a member with a new ID. Some IDs then have the same low bits, and
     /// metrics of former members would grow for ever.
-    pub(crate) members_register: bool,
+    pub(crate) members_self_register: bool,
     /// Whether the leader needs other members to commit an entry.
     pub(crate) needs_quorum: bool,
     /// Whether the next start uses the engine of a member that was removed.
@@ -18,11 +18,11 @@ pub(crate) struct ConsensusPolicy {
     pub(crate) can_admit_etcd: bool,
 }
 
-impl ConsensusPolicy {
+impl HostConsensusPolicy {
     pub(crate) fn of<J>(journal: Option<&J>) -> Self {
         let has_journal = journal.is_some();
         Self {
-            members_register: has_journal,
+            members_self_register: has_journal,
             needs_quorum: !has_journal,
             reuses_engine: has_journal,
             restarts_from_log: !has_journal,

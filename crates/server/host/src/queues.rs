@@ -3,41 +3,41 @@
 pub(crate) mod streams;
 
 use hosting::{BlockingQueue, Clock, Waiters};
-use machine_etcd::{Answer, EtcdMachine, Request};
+use machine_etcd::{EtcdMachine, MachineRequest, MachineResponse};
 use node::Event;
 use pipeline::{Applier, LogWriter, OrderWork, Orderer, StateWork};
 use state::Verdict;
 use upkeep::{Upkeep, question};
 
-use self::streams::Streams;
+use self::streams::WatchChannels;
 use crate::error::{Error, StopReason};
 
 /// The answer to a proposal or a read: the outcome of a command, or `None` when the published state
 /// can be read.
-pub(crate) type Reply = Result<Option<Verdict>, Error>;
+pub(crate) type ProposalOrReadResult = Result<Option<Verdict>, Error>;
 
 /// The state machine of a member.
 pub(crate) type HostedMachine = EtcdMachine<StopReason>;
 
 /// The work that waits for the four owners, and the callers that wait for its results.
-pub(crate) struct Queues {
+pub(crate) struct WorkQueues {
     pub(crate) orderer: BlockingQueue<Orderer<HostedMachine>>,
     pub(crate) log_writer: BlockingQueue<LogWriter>,
     pub(crate) applier: BlockingQueue<Applier<HostedMachine>>,
     pub(crate) upkeep: BlockingQueue<Upkeep>,
     /// Proposals and reads that wait for a reply.
-    pub(crate) waiters: Waiters<Reply>,
+    pub(crate) waiters: Waiters<ProposalOrReadResult>,
     /// Questions to this member's state machine. They are counted apart from requests, so that
     /// leases can be renewed however many writes wait.
-    pub(crate) inquiries: Waiters<Result<Answer, Error>>,
+    pub(crate) machine_requests: Waiters<Result<MachineResponse, Error>>,
     /// Requests for the node's status.
-    pub(crate) statuses: Waiters<Result<Box<node::Status>, Error>>,
+    pub(crate) status_requests: Waiters<Result<Box<node::Status>, Error>>,
     /// Questions of peers that upkeep answers.
-    pub(crate) questions: Waiters<Option<question::Answer>>,
-    pub(crate) streams: Streams,
+    pub(crate) upkeep_requests: Waiters<Option<question::Answer>>,
+    pub(crate) streams: WatchChannels,
 }
 
-impl Queues {
+impl WorkQueues {
     pub(crate) fn new(
         orderer: Orderer<HostedMachine>,
         writer: LogWriter,
@@ -50,11 +50,11 @@ impl Queues {
             log_writer: BlockingQueue::new(writer, clock),
             applier: BlockingQueue::new(applier, clock),
             upkeep: BlockingQueue::new(upkeep, clock),
-            questions: Waiters::new(),
+            upkeep_requests: Waiters::new(),
             waiters: Waiters::new(),
-            inquiries: Waiters::new(),
-            statuses: Waiters::new(),
-            streams: Streams::default(),
+            machine_requests: Waiters::new(),
+            status_requests: Waiters::new(),
+            streams: WatchChannels::default(),
         }
     }
 
@@ -64,12 +64,16 @@ impl Queues {
     }
 
     /// Queues a request for the state machine, however much work waits already.
-    pub(crate) fn post_request(&self, request: Request) {
+    pub(crate) fn post_request(&self, request: MachineRequest) {
         self.applier.post(StateWork::Request(request));
     }
 
     /// Queues a request for the state machine, unless so much work waits already.
-    pub(crate) fn offer_request(&self, request: Request, waiting_max: usize) -> Result<(), Error> {
+    pub(crate) fn offer_request(
+        &self,
+        request: MachineRequest,
+        waiting_max: usize,
+    ) -> Result<(), Error> {
         Ok(self.applier.offer(StateWork::Request(request), waiting_max)?)
     }
 
@@ -79,10 +83,10 @@ impl Queues {
         self.log_writer.abort();
         self.applier.abort();
         self.upkeep.abort();
-        self.questions.close(|| None);
+        self.upkeep_requests.close(|| None);
         self.waiters.close(|| Err(Error::Stopped));
-        self.inquiries.close(|| Err(Error::Stopped));
-        self.statuses.close(|| Err(Error::Stopped));
+        self.machine_requests.close(|| Err(Error::Stopped));
+        self.status_requests.close(|| Err(Error::Stopped));
         self.streams.clear();
     }
 }

@@ -1,13 +1,13 @@
 //! Sends requests to the node, and waits for their answers.
 
-mod answers;
 pub(crate) mod checkpointing;
 pub(crate) mod full_journal;
 mod handover;
 mod leases;
 mod members;
-mod open;
+mod mixed_cluster;
 pub(crate) mod own_proposals;
+mod peer_rpc;
 pub(crate) mod probes;
 mod read_groups;
 mod registration;
@@ -20,41 +20,41 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hosting::{CLIENT_WORK_MAX, Ids, STATE_WORK_MAX};
-use machine_etcd::{Answer, Request};
-use node::{Event, Ticket, Urgency};
-use pipeline::OrderWork as Work;
+use machine_etcd::{MachineRequest, MachineResponse};
+use node::{Event, ProposalPriority, Ticket};
+use pipeline::OrderWork;
 use prost::Message;
-use scheduler::Signal;
+use scheduler::LatencySignal;
 use state::admission::{self, AvailableSpace, ProposedWrite, WriteRejection};
 use state::{
-    Command, CommandKind, Level, MemberChange, Members, Published, Quota, Verdict, encode,
-    needed_by,
+    Command, CommandKind, Level, MemberChange, Members, Published, StorageQuota, Verdict, encode,
+    required_level,
 };
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::debug;
 use units::Term;
 
-pub(crate) use self::answers::Answers;
-pub(crate) use self::handover::Handover;
+pub(crate) use self::handover::LeadershipHandover;
 pub use self::leases::LeaseKeys;
-pub(crate) use self::leases::Leases;
-pub(crate) use self::members::MemberChanges;
+pub(crate) use self::leases::LeaseRequests;
+pub(crate) use self::members::MembershipChanges;
+pub(crate) use self::peer_rpc::PeerRpcService;
 pub(crate) use self::read_groups::ReadGroups;
-pub(crate) use self::registration::Registration;
+pub(crate) use self::registration::RegistrationDriver;
 pub use self::watches::WatchStream;
 use crate::config::Config;
 use crate::disks::space::FreeSpace;
 use crate::error::{Error, TimeoutCause, WriteError};
-use crate::latest::Latest;
+use crate::latest::LatestState;
 use crate::monitoring::Metrics;
-use crate::peers::Peers;
-use crate::queues::{Queues, Reply};
+use crate::peers::PeerNetwork;
+use crate::queues::{ProposalOrReadResult, WorkQueues};
 use crate::shutdown::Shutdown;
-use crate::threads::Effects;
+use crate::threads::EffectExecutor;
 
 /// With more requests in flight, the node's thread is woken once for those that arrive together.
-const BATCH_ABOVE: usize = 32;
+const BATCHING_THRESHOLD: usize = 32;
 
 /// How long a command waits until all members know such commands. The leader of a new cluster finds
 /// that out in less time. During an upgrade, the command is refused after it.
@@ -80,25 +80,25 @@ impl Proposer {
 }
 
 /// Sends proposals, reads and questions to this member's node and state machine.
-pub(crate) struct Requests {
+pub(crate) struct LocalRequests {
     pub(crate) config: Arc<Config>,
     pub(crate) ids: Arc<Ids>,
-    pub(crate) latest: Arc<Latest>,
+    pub(crate) latest: Arc<LatestState>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) queues: Arc<Queues>,
-    pub(crate) peers: Arc<Peers>,
+    pub(crate) queues: Arc<WorkQueues>,
+    pub(crate) peers: Arc<PeerNetwork>,
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) free_space: Arc<FreeSpace>,
-    pub(crate) effects: Arc<Effects>,
+    pub(crate) effects: Arc<EffectExecutor>,
     pub(crate) read_groups: ReadGroups,
 }
 
-impl Requests {
+impl LocalRequests {
     /// Proposes a command for this member itself, and waits until it is applied.
     pub(crate) fn propose(
         &self,
         command: Command,
-        urgency: Urgency,
+        urgency: ProposalPriority,
         proposer: Proposer,
     ) -> impl Future<Output = Result<Verdict, Error>> + Send {
         let written = self.write(command, urgency, proposer, None);
@@ -121,19 +121,19 @@ impl Requests {
     pub(crate) fn write(
         &self,
         mut command: Command,
-        urgency: Urgency,
+        urgency: ProposalPriority,
         proposer: Proposer,
-        quota: Option<Quota>,
+        quota: Option<StorageQuota>,
     ) -> impl Future<Output = Result<Verdict, WriteError>> + Send {
-        let (needed, kind) = (needed_by(&command), CommandKind::of(&command));
+        let (needed, kind) = (required_level(&command), CommandKind::of(&command));
         let admitted = self.latest.peek(|state| {
             let has_level = needed.max(Level::IMPORTED) <= state.level;
-            has_level.then(|| self.admit(state, &command, quota))
+            has_level.then(|| self.check_proposal(state, &command, quota))
         });
         let proposal = match admitted {
-            Some(Ok(())) => {
-                Ok(self.proposal(&mut command, urgency, proposer, encode).map_err(WriteError::from))
-            }
+            Some(Ok(())) => Ok(self
+                .prepare_proposal(&mut command, urgency, proposer, encode)
+                .map_err(WriteError::from)),
             Some(Err(rejection)) => Ok(Err(rejection.into())),
             None => Err(Box::new(command)),
         };
@@ -145,17 +145,19 @@ impl Requests {
                     Box::pin(self.admit_at_low_level(&command, quota)).await?;
                     let published = self.latest.published();
                     let encode = |command: &Command| published.encode(command);
-                    Ok(self.proposal(&mut command, urgency, proposer, encode)?)
+                    Ok(self.prepare_proposal(&mut command, urgency, proposer, encode)?)
                 }
             };
             let (ticket, event) = proposal?;
             let began = Instant::now();
-            let outcome = self.outcome(ticket, event, began).await;
+            let outcome = self.send_proposal(ticket, event, began).await;
             let took = began.elapsed();
             self.metrics.requests.took(kind, outcome.is_ok(), took);
             // A failure may have waited for a leader, which says nothing about background work.
             match outcome {
-                Ok(_) => self.effects.stores.pace.report(Signal::Proposal, began, took),
+                Ok(_) => {
+                    self.effects.stores.pace.report_latency(LatencySignal::Proposal, began, took)
+                }
                 Err(_) => self.effects.stores.pace.note_request(),
             }
             Ok(outcome?)
@@ -163,11 +165,11 @@ impl Requests {
     }
 
     #[inline]
-    fn admit(
+    fn check_proposal(
         &self,
         state: &Published,
         command: &Command,
-        quota: Option<Quota>,
+        quota: Option<StorageQuota>,
     ) -> Result<(), WriteRejection> {
         let space = AvailableSpace { quota, is_disk_low: !self.free_space.is_ample() };
         admission::admit(state, ProposedWrite::Command(command, space))
@@ -178,31 +180,31 @@ impl Requests {
     async fn admit_at_low_level(
         &self,
         command: &Command,
-        quota: Option<Quota>,
+        quota: Option<StorageQuota>,
     ) -> Result<(), WriteError> {
         let is_mixed = || self.latest.cluster_policy().checks_proposals;
         if !is_mixed() {
-            self.reach_level(command).await?;
+            self.wait_for_level(command).await?;
         }
-        self.latest.peek(|state| self.admit(state, command, quota))?;
+        self.latest.peek(|state| self.check_proposal(state, command, quota))?;
         // The cluster may have been reopened for etcd during the wait.
         if is_mixed() {
             let linearize = self.linearize(self.config.request_timeout);
-            open::precheck(command, &self.latest, &self.shutdown, linearize).await?;
+            mixed_cluster::precheck(command, &self.latest, &self.shutdown, linearize).await?;
         }
         Ok(())
     }
 
     /// Waits until the cluster has reached the level that a command needs. In a new cluster, that
     /// takes a moment after the members have started.
-    async fn reach_level(&self, command: &Command) -> Result<(), Error> {
+    async fn wait_for_level(&self, command: &Command) -> Result<(), Error> {
         let level = self
             .latest
             .published()
             .level_for(command)
             .map_err(|fault| self.shutdown.fail(fault))??;
         let mut published = self.latest.watch_published();
-        let reached = published.wait_for(|seen| seen.level >= level);
+        let reached = published.wait_for(|state| state.level >= level);
         match timeout(LEVEL_WAIT, reached).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(Error::Stopped),
@@ -210,10 +212,10 @@ impl Requests {
         }
     }
 
-    fn proposal(
+    fn prepare_proposal(
         &self,
         command: &mut Command,
-        urgency: Urgency,
+        urgency: ProposalPriority,
         proposer: Proposer,
         encode: impl FnOnce(&Command) -> Bytes,
     ) -> Result<(Ticket, Event), Error> {
@@ -225,24 +227,27 @@ impl Requests {
             return Err(Error::TooLarge);
         }
         let command = encode(command);
-        Ok((ticket, Event::Propose { ticket, command, urgency, by_leader_of: proposer.term() }))
+        Ok((
+            ticket,
+            Event::Propose { ticket, command, priority: urgency, required_term: proposer.term() },
+        ))
     }
 
     /// Proposes a change of members, and waits until it is applied and consensus knows that.
-    pub(crate) async fn change(
+    pub(crate) async fn propose_change(
         &self,
         change: &MemberChange,
         proposer: Proposer,
     ) -> Result<Arc<Members>, Error> {
         let ticket = Ticket(self.ids.draw());
         let change = change.to_conf_change(ticket.0);
-        let event = Event::ProposeChange { ticket, change, by_leader_of: proposer.term() };
-        let outcome = self.outcome(ticket, event, Instant::now()).await;
+        let event = Event::ProposeChange { ticket, change, required_term: proposer.term() };
+        let outcome = self.send_proposal(ticket, event, Instant::now()).await;
         if matches!(outcome, Ok(_) | Err(Error::Refused(_))) {
             // The state machine completes the request before it reports the change to consensus,
             // and until that report a leader silently drops the next change. The change is already
             // decided, so its outcome is returned even if the barrier fails.
-            let barrier = self.ask_applier(|ticket| Request::Barrier { ticket });
+            let barrier = self.query_machine(|ticket| MachineRequest::Barrier { ticket });
             let _is_reported = timeout(self.config.request_timeout, barrier).await;
         }
         match outcome? {
@@ -252,13 +257,17 @@ impl Requests {
     }
 
     /// Waits until the published state contains every write that was completed before this call.
-    pub(crate) async fn linearize(&self, span: Duration) -> Result<(), Error> {
+    pub(crate) async fn linearize(&self, time_limit: Duration) -> Result<(), Error> {
         let ticket = Ticket(self.ids.draw());
         let began = Instant::now();
         let sent = self.send(ticket, Event::Read { ticket });
-        match reply(sent, span).await {
+        match wait_for_result(sent, time_limit).await {
             Some(Ok(_)) => {
-                self.effects.stores.pace.report(Signal::Read, began, began.elapsed());
+                self.effects.stores.pace.report_latency(
+                    LatencySignal::Read,
+                    began,
+                    began.elapsed(),
+                );
                 Ok(())
             }
             Some(Err(error)) => {
@@ -266,7 +275,7 @@ impl Requests {
                 Err(error)
             }
             None => {
-                self.metrics.reads_late.add(1);
+                self.metrics.reads_timed_out.add(1);
                 Err(Error::TimedOut(TimeoutCause::Unknown))
             }
         }
@@ -284,54 +293,58 @@ impl Requests {
     /// The status of the node.
     pub(crate) async fn status(&self) -> Result<node::Status, Error> {
         let ticket = Ticket(self.ids.draw());
-        let answered = self.queues.statuses.register(ticket)?;
-        if let Err(error) = self.effects.run_or_queue(Work::Status { ticket }, CLIENT_WORK_MAX) {
-            self.queues.statuses.take(ticket);
+        let receiver = self.queues.status_requests.register(ticket)?;
+        if let Err(error) = self.effects.run_or_queue(OrderWork::Status { ticket }, CLIENT_WORK_MAX)
+        {
+            self.queues.status_requests.take(ticket);
             return Err(error);
         }
-        let mut status = answered.await.map_err(|_| Error::Stopped)??;
+        let mut status = receiver.await.map_err(|_| Error::Stopped)??;
         // The node cannot count these frames, because they never reach it.
         status.frames_refused += self.peers.frames_rejected();
         Ok(*status)
     }
 
     /// The numbers of watch streams and watchers.
-    pub(crate) async fn watchers(&self) -> Result<watch::WatcherCounts, Error> {
-        match self.ask_applier(|ticket| Request::Watchers { ticket }).await? {
-            Answer::Watchers(numbers) => Ok(numbers),
-            answer => unreachable!("expected numbers of watchers, got {answer:?}"),
+    pub(crate) async fn watcher_counts(&self) -> Result<watch::WatcherCounts, Error> {
+        match self.query_machine(|ticket| MachineRequest::Watchers { ticket }).await? {
+            MachineResponse::Watchers(counts) => Ok(counts),
+            response => unreachable!("expected numbers of watchers, got {response:?}"),
         }
     }
 
     /// Gives work to the state machine's owner, and waits for the answer.
-    async fn ask_applier(&self, work: impl FnOnce(Ticket) -> Request) -> Result<Answer, Error> {
+    async fn query_machine(
+        &self,
+        work: impl FnOnce(Ticket) -> MachineRequest,
+    ) -> Result<MachineResponse, Error> {
         let ticket = Ticket(self.ids.draw());
-        let answered = self.queues.inquiries.register(ticket)?;
+        let receiver = self.queues.machine_requests.register(ticket)?;
         if let Err(error) = self.queues.offer_request(work(ticket), STATE_WORK_MAX) {
-            self.queues.inquiries.take(ticket);
+            self.queues.machine_requests.take(ticket);
             return Err(error);
         }
-        let asking = WithdrawQuestionOnDrop { queues: &self.queues, ticket };
-        let answer = answered.await.map_err(|_| Error::Stopped)?;
-        drop(asking);
-        answer
+        let guard = WithdrawQueryOnDrop { queues: &self.queues, ticket };
+        let response = receiver.await.map_err(|_| Error::Stopped)?;
+        drop(guard);
+        response
     }
 
     /// Proposes something at once, so that the future of its outcome need not contain the event.
     /// `began` is the current time.
-    fn outcome(
+    fn send_proposal(
         &self,
         ticket: Ticket,
         event: Event,
         began: Instant,
     ) -> impl Future<Output = Result<Verdict, Error>> + Send {
-        let leaderless = self.latest.leading().leadership.leader.is_none();
+        let leaderless = self.latest.leader_status().leadership.leader.is_none();
         let pending = PendingProposal::new(&self.metrics);
         let sent = self.send(ticket, event);
         async move {
-            let replied = reply(sent, self.config.request_timeout).await;
+            let result = wait_for_result(sent, self.config.request_timeout).await;
             drop(pending);
-            let error = match replied {
+            let error = match result {
                 Some(Ok(outcome)) => return Ok(outcome.expect("a command has an outcome")),
                 Some(Err(error)) => error,
                 None => self.timeout_error(began, leaderless),
@@ -346,23 +359,23 @@ impl Requests {
     }
 
     /// Sends a request to the node.
-    fn send(&self, ticket: Ticket, event: Event) -> Result<Sent<'_>, Error> {
+    fn send(&self, ticket: Ticket, event: Event) -> Result<SentRequest<'_>, Error> {
         if self.latest.journal_refusal().is_some() {
             return Err(Error::NoLeader);
         }
-        let answered = self.queues.waiters.register(ticket)?;
-        if let Err(error) = self.submit(Work::Event(event)) {
+        let receiver = self.queues.waiters.register(ticket)?;
+        if let Err(error) = self.submit(OrderWork::Event(event)) {
             // There is nothing to withdraw, and the queue may be full.
             self.queues.waiters.take(ticket);
             return Err(error);
         }
-        Ok((answered, WithdrawOnDrop { queues: &self.queues, ticket }))
+        Ok((receiver, WithdrawOnDrop { queues: &self.queues, ticket }))
     }
 
     /// Gives a request to the node. Under load, the node's thread is woken by a task, which runs
     /// after this thread has submitted the other requests that it has read.
-    fn submit(&self, work: Work) -> Result<(), Error> {
-        if self.queues.waiters.len() <= BATCH_ABOVE {
+    fn submit(&self, work: OrderWork) -> Result<(), Error> {
+        if self.queues.waiters.len() <= BATCHING_THRESHOLD {
             return self.effects.run_or_queue(work, CLIENT_WORK_MAX);
         }
         let offered = self.queues.orderer.offer_quietly(work, CLIENT_WORK_MAX);
@@ -377,28 +390,28 @@ impl Requests {
     /// known when the proposal began. The causes are checked in etcd's order: no leader at any
     /// time, a leader that failed meanwhile, and a connection that was lost.
     fn timeout_error(&self, began: Instant, leaderless: bool) -> Error {
-        let leading = self.latest.leading();
-        let leader = leading.leadership.leader;
-        if leaderless && !leading.has_found_leader_since(began) {
+        let status = self.latest.leader_status();
+        let leader = status.leadership.leader;
+        if leaderless && !status.has_had_leader_since(began) {
             return Error::NoLeader;
         }
         let two_timeouts = 2 * self.config.consensus.election_timeout;
         // As in etcd, the former leader is taken to have failed two election timeouts before the
         // new one was elected.
-        let failed = leading.elected.is_some_and(|elected| {
+        let leader_failed = status.elected.is_some_and(|elected| {
             began < elected && elected.checked_sub(two_timeouts).is_some_and(|lost| began > lost)
         });
         // As in etcd, a connection that is younger than the request counts as lost.
         let connected = match leader {
             None => true,
-            Some(_) if self.latest.leads() && !self.latest.policy.needs_quorum => true,
+            Some(_) if self.latest.is_leader() && !self.latest.policy.needs_quorum => true,
             Some(leader) if leader == self.latest.identity.node => {
                 let voters = &self.latest.published().conf_state.voters;
-                self.peers.connected(voters, began.elapsed()) > voters.len() / 2
+                self.peers.count_connected(voters, began.elapsed()) > voters.len() / 2
             }
-            Some(leader) => self.peers.connected(&[leader], began.elapsed()) == 1,
+            Some(leader) => self.peers.count_connected(&[leader], began.elapsed()) == 1,
         };
-        Error::TimedOut(match (failed, connected) {
+        Error::TimedOut(match (leader_failed, connected) {
             (true, _) => TimeoutCause::LeaderFailed,
             (false, false) => TimeoutCause::ConnectionLost,
             (false, true) => TimeoutCause::Unknown,
@@ -407,27 +420,30 @@ impl Requests {
 }
 
 /// A request that the node has been given.
-type Sent<'a> = (oneshot::Receiver<Reply>, WithdrawOnDrop<'a>);
+type SentRequest<'a> = (oneshot::Receiver<ProposalOrReadResult>, WithdrawOnDrop<'a>);
 
 /// Waits for the reply to a request; `None` if none arrives in time.
-async fn reply(sent: Result<Sent<'_>, Error>, span: Duration) -> Option<Reply> {
-    // If the client gives up, this future is dropped, and `waiting` withdraws the request.
-    let (answered, waiting) = match sent {
+async fn wait_for_result(
+    sent: Result<SentRequest<'_>, Error>,
+    time_limit: Duration,
+) -> Option<ProposalOrReadResult> {
+    // If the client gives up, this future is dropped, and `guard` withdraws the request.
+    let (receiver, guard) = match sent {
         Ok(sent) => sent,
         Err(error) => return Some(Err(error)),
     };
-    let answered = timeout(span, answered).await.ok();
-    if answered.is_some() {
+    let receiver = timeout(time_limit, receiver).await.ok();
+    if receiver.is_some() {
         // The ticket was taken out with the answer.
-        std::mem::forget(waiting);
+        std::mem::forget(guard);
     }
-    answered.map(|reply| reply.unwrap_or(Err(Error::Stopped)))
+    receiver.map(|result| result.unwrap_or(Err(Error::Stopped)))
 }
 
 /// A request that waits for its answer. Dropping it withdraws the request from the node, as far as
 /// that is still possible.
 struct WithdrawOnDrop<'a> {
-    queues: &'a Queues,
+    queues: &'a WorkQueues,
     ticket: Ticket,
 }
 
@@ -441,7 +457,7 @@ impl Drop for WithdrawOnDrop<'_> {
 }
 
 /// Wakes the node's thread when it is dropped. That also happens if its task never runs.
-struct WakeOnDrop(Arc<Queues>);
+struct WakeOnDrop(Arc<WorkQueues>);
 
 impl Drop for WakeOnDrop {
     fn drop(&mut self) {
@@ -468,16 +484,16 @@ impl Drop for PendingProposal<'_> {
 
 /// A question that the state machine's owner has not answered yet. Dropping it withdraws the
 /// question.
-struct WithdrawQuestionOnDrop<'a> {
-    queues: &'a Queues,
+struct WithdrawQueryOnDrop<'a> {
+    queues: &'a WorkQueues,
     ticket: Ticket,
 }
 
-impl Drop for WithdrawQuestionOnDrop<'_> {
+impl Drop for WithdrawQueryOnDrop<'_> {
     fn drop(&mut self) {
         let Self { queues, ticket } = *self;
-        if queues.inquiries.take(ticket).is_some() {
-            queues.post_request(Request::Withdraw { ticket });
+        if queues.machine_requests.take(ticket).is_some() {
+            queues.post_request(MachineRequest::CancelKeepAlive { ticket });
         }
     }
 }

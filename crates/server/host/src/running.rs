@@ -9,65 +9,68 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
 use crate::config::Config;
-use crate::disks::{CompactionHashes, Defragmenter, Reads, Stores};
+use crate::disks::{BlockingReads, CompactionHashes, Defragmenter, SharedStores};
 use crate::error::StopReason;
-use crate::inbox::Recipients;
-use crate::latest::Latest;
-use crate::metrics_page::MetricsPage;
+use crate::inbox::InboxRecipients;
+use crate::latest::LatestState;
+use crate::metrics_collector::MetricsCollector;
 use crate::monitoring::Metrics;
-use crate::peers::Peers;
-use crate::queues::Queues;
-use crate::requests::{Answers, Handover, Leases, MemberChanges, Registration, Requests};
+use crate::peers::PeerNetwork;
+use crate::queues::WorkQueues;
+use crate::requests::{
+    LeadershipHandover, LeaseRequests, LocalRequests, MembershipChanges, PeerRpcService,
+    RegistrationDriver,
+};
 use crate::shutdown::Shutdown;
-use crate::threads::{SnapshotSender, Threads};
-use crate::tokens::Tokens;
+use crate::threads::{MemberThreads, SnapshotSender};
+use crate::tokens::SimpleTokens;
 use crate::upkeep_tasks::UpkeepTasks;
 
 /// Owns the jobs of a member. Dropping it without [`stop`](Self::stop) has the effect of killing
 /// the process.
-pub(crate) struct Running {
+pub(crate) struct MemberSubsystems {
     pub(crate) config: Arc<Config>,
     pub(crate) ids: Arc<Ids>,
-    pub(crate) latest: Arc<Latest>,
+    pub(crate) latest: Arc<LatestState>,
     pub(crate) memory: Memory,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) peers: Arc<Peers>,
+    pub(crate) peers: Arc<PeerNetwork>,
     pub(crate) shutdown: Arc<Shutdown>,
-    pub(crate) stores: Arc<Stores>,
-    pub(crate) reads: Arc<Reads>,
-    pub(crate) tokens: Arc<Tokens>,
-    pub(crate) requests: Arc<Requests>,
-    pub(crate) handover: Arc<Handover>,
-    pub(crate) leases: Arc<Leases>,
-    pub(crate) members: Arc<MemberChanges>,
-    pub(crate) registration: Option<Arc<Registration>>,
-    pub(crate) answers: Arc<Answers>,
+    pub(crate) stores: Arc<SharedStores>,
+    pub(crate) reads: Arc<BlockingReads>,
+    pub(crate) tokens: Arc<SimpleTokens>,
+    pub(crate) requests: Arc<LocalRequests>,
+    pub(crate) handover: Arc<LeadershipHandover>,
+    pub(crate) leases: Arc<LeaseRequests>,
+    pub(crate) members: Arc<MembershipChanges>,
+    pub(crate) registration: Option<Arc<RegistrationDriver>>,
+    pub(crate) peer_rpc: Arc<PeerRpcService>,
     pub(crate) upkeep: Arc<UpkeepTasks>,
     pub(crate) defragmenter: Defragmenter,
-    pub(crate) page: MetricsPage,
+    pub(crate) collector: MetricsCollector,
     /// The inbox delivers to them as long as they exist.
-    pub(crate) _recipients: Arc<Recipients>,
+    pub(crate) _recipients: Arc<InboxRecipients>,
     /// Is taken by the first call of `stop`.
     pub(crate) teardown: Mutex<Option<Teardown>>,
 }
 
 /// Everything that a member waits for or closes when it stops.
 pub(crate) struct Teardown {
-    pub(crate) latest: Arc<Latest>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) queues: Arc<Queues>,
+    pub(crate) latest: Arc<LatestState>,
+    pub(crate) peers: Arc<PeerNetwork>,
+    pub(crate) queues: Arc<WorkQueues>,
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) hashes: Arc<CompactionHashes>,
-    pub(crate) reads: Arc<Reads>,
-    pub(crate) stores: Arc<Stores>,
+    pub(crate) reads: Arc<BlockingReads>,
+    pub(crate) stores: Arc<SharedStores>,
     pub(crate) runtime: Runtime,
     pub(crate) snapshot_sender: Arc<SnapshotSender>,
-    pub(crate) threads: Threads,
+    pub(crate) threads: MemberThreads,
     pub(crate) upkeep_task: JoinHandle<()>,
     pub(crate) checkpoints_task: Option<JoinHandle<()>>,
 }
 
-impl Running {
+impl MemberSubsystems {
     /// Stops the member, in this order: a leader transfers leadership; a member with a journal
     /// unregisters; the node accepts no more work; the log writes the entries that it was given;
     /// the state machine applies the entries that it was given; the engine is synced. After the
@@ -78,7 +81,7 @@ impl Running {
         if self.registration.is_some() {
             self.shutdown.begin_leaving();
         }
-        self.handover.before_stop().await;
+        self.handover.transfer_before_stop().await;
         if let Some(registration) = &self.registration {
             registration.leave().await;
         }
@@ -89,7 +92,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for MemberSubsystems {
     fn drop(&mut self) {
         self.shutdown.stop(StopReason::Requested);
     }
@@ -108,7 +111,7 @@ impl Teardown {
             drop(task.await);
         }
         self.snapshot_sender.close().await;
-        self.peers.released().await;
+        self.peers.wait_for_transport_drop().await;
         self.reads.close().await;
         self.hashes.close().await;
         // On a thread for blocking calls, because closing may write files.

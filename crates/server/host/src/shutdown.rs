@@ -11,8 +11,8 @@ use tokio::task::{JoinError, JoinHandle};
 use tokio::time::sleep;
 
 use crate::error::{Error, StopReason};
-use crate::peers::Peers;
-use crate::queues::Queues;
+use crate::peers::PeerNetwork;
+use crate::queues::WorkQueues;
 
 /// How long a removed member continues to run, so that its last messages are sent. etcd's value.
 const REMOVED_GRACE: Duration = Duration::from_secs(1);
@@ -20,8 +20,8 @@ const REMOVED_GRACE: Duration = Duration::from_secs(1);
 /// Whether and why the member has stopped, and everything that waits until then.
 pub(crate) struct Shutdown {
     reason: watch::Sender<Option<StopReason>>,
-    queues: Arc<Queues>,
-    peers: Arc<Peers>,
+    queues: Arc<WorkQueues>,
+    peers: Arc<PeerNetwork>,
     runtime: Runtime,
     /// The wait between two syncs of the engine.
     pub(crate) sync_pause: Pause,
@@ -30,13 +30,22 @@ pub(crate) struct Shutdown {
     /// Whether the member removes itself from the cluster, because it was asked to stop.
     is_leaving: AtomicBool,
     /// Is notified when such a member learns that it was removed.
-    pub(crate) left: Notify,
+    pub(crate) removal_confirmed: Notify,
 }
 
 impl Shutdown {
-    pub(crate) fn new(queues: Arc<Queues>, peers: Arc<Peers>, runtime: Runtime) -> Self {
-        let (reason, sync_pause, space_pause, is_leaving, left) = Default::default();
-        Self { reason, queues, peers, runtime, sync_pause, space_pause, is_leaving, left }
+    pub(crate) fn new(queues: Arc<WorkQueues>, peers: Arc<PeerNetwork>, runtime: Runtime) -> Self {
+        let (reason, sync_pause, space_pause, is_leaving, removal_confirmed) = Default::default();
+        Self {
+            reason,
+            queues,
+            peers,
+            runtime,
+            sync_pause,
+            space_pause,
+            is_leaving,
+            removal_confirmed,
+        }
     }
 
     /// From now on, the removal of this member is no reason to stop at once.
@@ -49,9 +58,9 @@ impl Shutdown {
     pub(crate) fn stop(&self, reason: StopReason) {
         // The reason is set first, because the thread that syncs the engine reads it when it ends.
         // It must not sync an engine that has failed.
-        self.reason.send_if_modified(|known| {
-            let is_first = known.is_none();
-            known.get_or_insert(reason);
+        self.reason.send_if_modified(|current| {
+            let is_first = current.is_none();
+            current.get_or_insert(reason);
             is_first
         });
         self.queues.abort();
@@ -68,15 +77,16 @@ impl Shutdown {
 
     /// Stops the member if a call on a thread for blocking calls has panicked. Otherwise the
     /// runtime has ended, and the member ends with it.
-    pub(crate) fn unfinished(&self, call: JoinError) -> Error {
-        call.try_into_panic()
+    pub(crate) fn on_join_error(&self, error: JoinError) -> Error {
+        error
+            .try_into_panic()
             .map_or(Error::Stopped, |panic| self.fail(StopReason::Bug(panic_message(&*panic))))
     }
 
     /// Stops the member after a short while, because it was removed from the cluster.
     pub(crate) fn stop_removed(self: &Arc<Self>) {
         if self.is_leaving.load(Ordering::Relaxed) {
-            return self.left.notify_one();
+            return self.removal_confirmed.notify_one();
         }
         let shutdown = Arc::clone(self);
         self.spawn(async move {
@@ -98,8 +108,8 @@ impl Shutdown {
     pub(crate) fn stopped(&self) -> impl Future<Output = StopReason> + use<> {
         let mut reason = self.reason.subscribe();
         async move {
-            let known = reason.wait_for(Option::is_some).await;
-            known.ok().and_then(|known| known.clone()).unwrap_or(StopReason::Requested)
+            let current = reason.wait_for(Option::is_some).await;
+            current.ok().and_then(|current| current.clone()).unwrap_or(StopReason::Requested)
         }
     }
 

@@ -24,16 +24,16 @@ use upkeep::Upkeep;
 use watch::Hub;
 
 use self::recovery::force_new_cluster;
-use self::wiring::Foundation;
-use crate::config::{Config, Journaling, Resources};
-use crate::disks::space::Space;
-use crate::disks::{MeteredEngine, MeteredLog, Pace, Stores, raise_mark};
+use self::wiring::StartupContext;
+use crate::config::{Config, JournalingConfig, MemberResources};
+use crate::disks::space::SpaceMonitor;
+use crate::disks::{MeteredEngine, MeteredLog, Pace, SharedStores, raise_high_water_mark};
 use crate::error::{StopReason, io_failure};
 use crate::handle::Handle;
 use crate::inbox::Inbox;
-use crate::latest::Latest;
-use crate::monitoring::{Metrics, of_disk};
-use crate::queues::{HostedMachine, Queues};
+use crate::latest::LatestState;
+use crate::monitoring::{Metrics, disk_histogram};
+use crate::queues::{HostedMachine, WorkQueues};
 
 /// The limits of the smallest step of a compaction. Such a step takes about as long as a sync of
 /// the log, so requests hardly notice it.
@@ -43,14 +43,14 @@ const COMPACTION_BUDGET: Budget = Budget { versions_max: 64, bytes_max: 128 << 1
 const CONFIGURED_STEP_BYTES_MAX: usize = 16 << 20;
 
 /// The versions of a step if only the rest after it is configured, as in etcd.
-const RESTED_STEP_VERSIONS: usize = 1000;
+const ETCD_STEP_VERSIONS: usize = 1000;
 
 /// A follower applies in larger groups once entries have flowed for this time. A script that writes
 /// some keys and then reads them is done before.
-const GATHERING_AFTER: Duration = Duration::from_millis(500);
+const APPLY_BATCHING_AFTER: Duration = Duration::from_millis(500);
 
 /// The parts that a member uses, and the resources that it runs on.
-pub struct Parts {
+pub struct MemberComponents {
     /// The log, opened or just created.
     pub log: Opened,
     /// The engine.
@@ -62,7 +62,7 @@ pub struct Parts {
     /// Receives what the transport delivers.
     pub inbox: Arc<Inbox>,
     /// The disks that hold the log, the engine and received snapshots.
-    pub space: Space,
+    pub space: SpaceMonitor,
     /// The runtime for tasks and for blocking calls. Its timers must be enabled.
     pub runtime: Runtime,
 }
@@ -78,8 +78,12 @@ pub type MakeConsensus =
 ///
 /// When the log and the engine do not match or cannot be trusted, when the member was removed from
 /// the cluster, or when the program or its parts cannot serve the cluster.
-pub fn start(parts: Parts, config: Config, peers: Vec<Peer>) -> Result<Handle, StopReason> {
-    start_with(parts, config, peers, Resources::default())
+pub fn start(
+    components: MemberComponents,
+    config: Config,
+    peers: Vec<Peer>,
+) -> Result<Handle, StopReason> {
+    start_with(components, config, peers, MemberResources::default())
 }
 
 /// Like [`start()`], with a memory budget and a balance between requests and background work.
@@ -88,12 +92,12 @@ pub fn start(parts: Parts, config: Config, peers: Vec<Peer>) -> Result<Handle, S
 ///
 /// Those of [`start()`].
 pub fn start_with(
-    parts: Parts,
+    components: MemberComponents,
     config: Config,
     peers: Vec<Peer>,
-    resources: Resources,
+    resources: MemberResources,
 ) -> Result<Handle, StopReason> {
-    launch(parts, config, peers, resources, None)
+    launch(components, config, peers, resources, None)
 }
 
 /// Starts a member whose consensus has a journal. Its log must have an ID that no member has had.
@@ -106,10 +110,10 @@ pub fn start_with(
 ///
 /// Those of [`start()`], and when the state is open for etcd or a new cluster is forced.
 pub fn start_journaled(
-    parts: Parts,
+    components: MemberComponents,
     config: Config,
-    resources: Resources,
-    journaling: Journaling,
+    resources: MemberResources,
+    journaling: JournalingConfig,
 ) -> Result<Handle, StopReason> {
     if config.force_new_cluster {
         return Err(StopReason::Unfit(
@@ -124,17 +128,25 @@ pub fn start_journaled(
         auto_repair: false,
         ..config
     };
-    launch(parts, config, Vec::new(), resources, Some(journaling))
+    launch(components, config, Vec::new(), resources, Some(journaling))
 }
 
 fn launch(
-    parts: Parts,
+    components: MemberComponents,
     mut config: Config,
     peers: Vec<Peer>,
-    resources: Resources,
-    journaling: Option<Journaling>,
+    resources: MemberResources,
+    journaling: Option<JournalingConfig>,
 ) -> Result<Handle, StopReason> {
-    let Parts { log: mut opened, backend, consensus, transport, inbox, mut space, runtime } = parts;
+    let MemberComponents {
+        log: mut opened,
+        backend,
+        consensus,
+        transport,
+        inbox,
+        mut space,
+        runtime,
+    } = components;
     let metrics = Arc::new(Metrics::default());
     let backend: Arc<dyn Backend> = Arc::new(MeteredEngine::new(backend, Arc::clone(&metrics)));
     let pace = Arc::new(Pace::new(resources.upkeep_slowdown));
@@ -144,7 +156,8 @@ fn launch(
     (config.state.node, config.watch.seed) = (identity.node, entropy());
     let (spool, installing) = Spool::open(config.spool.clone(), config.snapshot_bytes_max)
         .map_err(|error| io_failure("opening the folder for snapshots", &error))?;
-    let (machine, begin) = open_state(&mut opened, &backend, &*transport, &config, installing)?;
+    let (machine, consensus_start) =
+        open_state(&mut opened, &backend, &*transport, &config, installing)?;
     let published = Arc::clone(machine.published());
     // The file is removed only after `reconcile`. If the start fails before, the next one needs the
     // file to explain why the engine is ahead of the log.
@@ -160,37 +173,42 @@ fn launch(
     let has_journal = journaling.is_some();
     let ids =
         if has_journal { Ids::random(identity.node) } else { Ids::new(identity.node, unix_ms()) };
-    let start = node::Start { applied: marker(&published), log: opened.marker.position };
-    let machine_of_consensus = consensus(clock.now(), config.consensus.clone(), begin);
-    check_journal(journaling.as_ref(), &*machine_of_consensus, &published)?;
-    let term = machine_of_consensus.status().term;
+    let start = node::StartPositions { applied: marker(&published), log: opened.marker.position };
+    let consensus_machine = consensus(clock.now(), config.consensus.clone(), consensus_start);
+    check_journal(journaling.as_ref(), &*consensus_machine, &published)?;
+    let term = consensus_machine.status().term;
     // The node counts the tickets of its reads up from this one. No member may use a ticket of
     // another start or another member again, so it is drawn like the ids of requests.
     let first_read = ReadTicket(ids.draw());
     let node = node::Config { id: identity.node, first_read, trim: config.trim };
-    let node = Node::new(node, start, machine_of_consensus).with_log_bytes(resources.log_bytes);
+    let node = Node::new(node, start, consensus_machine).with_log_bytes(resources.log_bytes);
     let mut node = if resources.distrusts_peers { node.distrusting() } else { node };
     if let Some(timeline) = published.enforced_timeline(identity.node) {
         node.handle(clock.now(), Event::Timeline(Arc::clone(timeline)));
     }
     if let Some(position) = published.floor() {
-        node.handle(clock.now(), Event::Floor { position });
+        node.handle(clock.now(), Event::ReplicationFloor { position });
     }
     let hub = Hub::new(config.watch, published.snapshot.revision(), published.snapshot.compacted());
-    let stores = Stores::new(backend, opened.log.reader(), Arc::clone(&pace));
-    let orderer = Orderer::new(node).gathering_after(GATHERING_AFTER);
+    let stores = SharedStores::new(backend, opened.log.reader(), Arc::clone(&pace));
+    let orderer = Orderer::new(node).batch_applies_after(APPLY_BATCHING_AFTER);
     let metered_log =
         MeteredLog::new(opened.log, Arc::clone(&metrics), Arc::clone(&pace), space.free_space());
     let log_writer = LogWriter::new(Box::new(metered_log));
-    let applier = applier(machine, hub, &config, pace, resources.memory.shares().heads);
-    let upkeep = upkeep(clock, &config, &published, &*transport);
+    let applier = new_applier(machine, hub, &config, pace, resources.memory.shares().heads);
+    let upkeep = new_upkeep(clock, &config, &published, &*transport);
     let upkeep = if has_journal { upkeep.with_journal() } else { upkeep };
-    let foundation = Foundation {
-        queues: Arc::new(Queues::new(orderer, log_writer, applier, upkeep, clock)),
-        latest: Arc::new(Latest::new(identity, term, published, has_journal.then(Arc::default))),
+    let context = StartupContext {
+        queues: Arc::new(WorkQueues::new(orderer, log_writer, applier, upkeep, clock)),
+        latest: Arc::new(LatestState::new(
+            identity,
+            term,
+            published,
+            has_journal.then(Arc::default),
+        )),
         config: Arc::new(config),
         ids: Arc::new(ids),
-        spool: Arc::new(spool.measured(of_disk())),
+        spool: Arc::new(spool.measured(disk_histogram())),
         stores: Arc::new(stores),
         free_space: space.free_space(),
         memory: resources.memory,
@@ -202,7 +220,7 @@ fn launch(
         runtime,
         journaling,
     };
-    Ok(Handle(Arc::new(foundation.start(space, &inbox, transport, peers))))
+    Ok(Handle(Arc::new(context.start(space, &inbox, transport, peers))))
 }
 
 /// Opens the state machine, and finds the state from which consensus starts.
@@ -227,7 +245,7 @@ fn open_state(
                  has the data"
             )));
         }
-        crate::log_lines::out_of_service(opened.identity.node, machine.published());
+        crate::log_lines::log_service_status(opened.identity.node, machine.published());
     }
     if config.force_new_cluster {
         reconcile(opened, &marker(machine.published()), installing)?;
@@ -236,8 +254,8 @@ fn open_state(
         backend.sync()?;
     }
     check_members(config.members_max, machine.published())?;
-    let begin = reconcile(opened, &marker(machine.published()), installing)?;
-    Ok((machine, begin))
+    let consensus_start = reconcile(opened, &marker(machine.published()), installing)?;
+    Ok((machine, consensus_start))
 }
 
 /// Rejects a log that ends before the mark. Otherwise writes the mark, so that it exists before the
@@ -254,7 +272,7 @@ fn check_high_water_mark(
     if last < synced {
         return Err(StopReason::StaleLog { synced, last });
     }
-    raise_mark(mark, log.hard_state.commit.min(last))
+    raise_high_water_mark(mark, log.hard_state.commit.min(last))
 }
 
 /// Rejects a consensus part that supports fewer members than the cluster has. It would commit
@@ -271,11 +289,11 @@ fn check_members(max: Option<usize>, published: &Published) -> Result<(), StopRe
 
 /// Rejects a journal that the consensus or the state does not fit, and the lack of one.
 fn check_journal(
-    journaling: Option<&Journaling>,
+    journaling: Option<&JournalingConfig>,
     consensus: &dyn Consensus,
     published: &Published,
 ) -> Result<(), StopReason> {
-    let why = match (consensus.has_journal(), journaling) {
+    let reason = match (consensus.has_journal(), journaling) {
         (true, None) => "the chosen consensus needs a journal",
         (false, Some(_)) => "the chosen consensus uses no journal",
         (true, Some(_)) if published.open_version().is_some() => {
@@ -283,7 +301,7 @@ fn check_journal(
         }
         _ => return Ok(()),
     };
-    Err(StopReason::Unfit(why.into()))
+    Err(StopReason::Unfit(reason.into()))
 }
 
 /// Makes the log match the engine, or explains why they do not belong together.
@@ -293,7 +311,7 @@ fn reconcile(
     installing: Option<Index>,
 ) -> Result<consensus::Start, StopReason> {
     let applied = engine.position.index;
-    pipeline::reconcile(opened, engine, installing)?.map_err(|misfit| match misfit {
+    pipeline::reconcile(opened, engine, installing)?.map_err(|mismatch| match mismatch {
         StartMismatch::LogAhead => {
             let begin = opened.marker.position.index;
             StopReason::LogAndEngineMismatch(format!(
@@ -325,7 +343,7 @@ pub fn bootstrap(opened: &mut Opened, members: &[Member]) -> Result<(), raftlog:
     pipeline::bootstrap(opened, &state::bootstrap(members))
 }
 
-fn applier(
+fn new_applier(
     machine: Machine,
     hub: Hub,
     config: &Config,
@@ -333,16 +351,16 @@ fn applier(
     cache_bytes_max: usize,
 ) -> Applier<HostedMachine> {
     let configured = |versions_max| Budget { versions_max, bytes_max: CONFIGURED_STEP_BYTES_MAX };
-    let rested = config.compaction_rest.map(|_| RESTED_STEP_VERSIONS);
-    let machine = match config.compaction_versions_max.or(rested) {
+    let etcd_default = config.compaction_rest.map(|_| ETCD_STEP_VERSIONS);
+    let machine = match config.compaction_versions_max.or(etcd_default) {
         Some(versions_max) => EtcdMachine::new(machine, hub, configured(versions_max)),
         None => EtcdMachine::new(machine, hub, COMPACTION_BUDGET).with_growing_steps(),
     };
     let machine = machine.with_cache_bytes_max(cache_bytes_max);
-    Applier::new(machine.with_pacer(pace).with_compaction_rest(config.compaction_rest))
+    Applier::new(machine.with_pacer(pace).with_compaction_pause(config.compaction_rest))
 }
 
-fn upkeep(
+fn new_upkeep(
     clock: Clock,
     config: &Config,
     published: &Published,

@@ -1,6 +1,6 @@
 //! Shared code of tests that run members in one process.
 
-mod programs;
+mod mock_transport;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use units::NodeId;
 
 use crate::{Config, Inline};
 
-pub use programs::Programs;
+pub use mock_transport::MockTransportState;
 
 /// Short, so that a lost leader is soon replaced.
 pub const HEARTBEAT: Duration = Duration::from_millis(50);

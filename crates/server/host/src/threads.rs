@@ -11,27 +11,27 @@ use std::thread::{Builder, JoinHandle};
 use machine_etcd::run_upkeep;
 use pipeline::{LogWork, run_applier, run_log_writer, run_orderer};
 
-pub(crate) use self::effects::{Effects, JournalJobs, OwnProposal};
+pub(crate) use self::effects::{EffectExecutor, JournalSubsystem, OwnProposal};
 pub(crate) use self::snapshot_sender::SnapshotSender;
 use crate::disks::scrub;
-use crate::disks::space::{self, Space};
+use crate::disks::space::{self, SpaceMonitor};
 use crate::error::StopReason;
-use crate::queues::Queues;
+use crate::queues::WorkQueues;
 use crate::shutdown::{Shutdown, catch_panic};
 
 /// The running threads.
-pub(crate) struct Threads {
+pub(crate) struct MemberThreads {
     orderer: JoinHandle<()>,
     log_writer: JoinHandle<()>,
     applier: JoinHandle<()>,
     upkeep: JoinHandle<()>,
     engine_sync: JoinHandle<()>,
     space: JoinHandle<()>,
-    journal: Option<Arc<JournalJobs>>,
+    journal: Option<Arc<JournalSubsystem>>,
 }
 
-impl Threads {
-    pub(crate) fn start(effects: &Arc<Effects>, space: Space) -> Self {
+impl MemberThreads {
+    pub(crate) fn start(effects: &Arc<EffectExecutor>, space: SpaceMonitor) -> Self {
         effects.shutdown.spawn(scrub::run(Arc::clone(&effects.hashes), Arc::clone(&effects.reads)));
         Self {
             journal: effects.journal.clone(),
@@ -65,7 +65,7 @@ impl Threads {
 
     /// Lets the threads finish their work, and waits for their ends. They end in this order,
     /// because each thread leaves work to the next one.
-    pub(crate) fn join(self, queues: &Queues, shutdown: &Shutdown) {
+    pub(crate) fn join(self, queues: &WorkQueues, shutdown: &Shutdown) {
         queues.upkeep.close();
         drop(self.upkeep.join());
         queues.orderer.close();
@@ -88,9 +88,9 @@ impl Threads {
 
 /// Starts a thread. If it fails or panics, the member stops.
 fn spawn(
-    effects: &Arc<Effects>,
+    effects: &Arc<EffectExecutor>,
     name: &str,
-    run: impl FnOnce(&Effects) -> Result<(), StopReason> + Send + 'static,
+    run: impl FnOnce(&EffectExecutor) -> Result<(), StopReason> + Send + 'static,
 ) -> JoinHandle<()> {
     let name = format!("{name}-{}", effects.latest.identity.node);
     let effects = Arc::clone(effects);

@@ -17,37 +17,37 @@ use state::TokenChange;
 const TOKENS_MAX: usize = 1 << 18;
 
 /// How often expired tokens are removed. etcd's value.
-const SWEEP_EVERY: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The valid tokens.
-pub(crate) struct Tokens {
+pub(crate) struct SimpleTokens {
     /// How long a token is valid after its last use on this member.
     ttl: Duration,
     /// Times are measured from here, so that they fit into an atomic number.
     origin: Instant,
-    valid: RwLock<Valid>,
+    table: RwLock<TokenTable>,
 }
 
 #[derive(Default)]
-struct Valid {
-    tokens: HashMap<String, Token>,
+struct TokenTable {
+    tokens: HashMap<String, TokenEntry>,
     swept_ms: u64,
 }
 
-struct Token {
+struct TokenEntry {
     user: Arc<str>,
     /// When the token expires, in milliseconds from the origin. Each use moves it.
-    until_ms: AtomicU64,
+    expires_ms: AtomicU64,
 }
 
-impl Tokens {
+impl SimpleTokens {
     pub(crate) fn new(ttl: Duration) -> Self {
-        Self { ttl, origin: Instant::now(), valid: RwLock::default() }
+        Self { ttl, origin: Instant::now(), table: RwLock::default() }
     }
 
     /// Applies changes from the log.
-    pub(crate) fn change(&self, changes: Vec<TokenChange>) {
-        self.change_at(Instant::now(), changes);
+    pub(crate) fn apply(&self, changes: Vec<TokenChange>) {
+        self.apply_at(Instant::now(), changes);
     }
 
     /// The user that has this token. Extends the token's life.
@@ -55,52 +55,52 @@ impl Tokens {
         self.user_at(Instant::now(), token)
     }
 
-    fn change_at(&self, now: Instant, changes: Vec<TokenChange>) {
-        let now_ms = self.ms(now);
-        let mut valid = self.valid.write();
+    fn apply_at(&self, now: Instant, changes: Vec<TokenChange>) {
+        let now_ms = self.millis_since_origin(now);
+        let mut table = self.table.write();
         for change in changes {
             match change {
-                TokenChange::AllEnded => valid.tokens.clear(),
+                TokenChange::AllEnded => table.tokens.clear(),
                 TokenChange::Granted { user, token } => {
-                    valid.make_room(now_ms);
-                    let until_ms = AtomicU64::new(self.ms(now + self.ttl));
-                    valid.tokens.insert(token, Token { user: user.into(), until_ms });
+                    table.evict(now_ms);
+                    let expires_ms = AtomicU64::new(self.millis_since_origin(now + self.ttl));
+                    table.tokens.insert(token, TokenEntry { user: user.into(), expires_ms });
                 }
                 TokenChange::UserEnded(user) => {
-                    valid.tokens.retain(|_, token| *token.user != *user);
+                    table.tokens.retain(|_, token| *token.user != *user);
                 }
             }
         }
     }
 
     fn user_at(&self, now: Instant, token: &str) -> Option<Arc<str>> {
-        let valid = self.valid.read();
-        let token = valid.tokens.get(token)?;
-        if token.until_ms.load(Ordering::Relaxed) < self.ms(now) {
+        let table = self.table.read();
+        let token = table.tokens.get(token)?;
+        if token.expires_ms.load(Ordering::Relaxed) < self.millis_since_origin(now) {
             return None;
         }
-        token.until_ms.store(self.ms(now + self.ttl), Ordering::Relaxed);
+        token.expires_ms.store(self.millis_since_origin(now + self.ttl), Ordering::Relaxed);
         Some(Arc::clone(&token.user))
     }
 
-    fn ms(&self, time: Instant) -> u64 {
+    fn millis_since_origin(&self, time: Instant) -> u64 {
         let since = time.saturating_duration_since(self.origin);
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
     }
 }
 
-impl Valid {
+impl TokenTable {
     /// Removes expired tokens from time to time, and one more if there are too many.
-    fn make_room(&mut self, now_ms: u64) {
-        let until = |token: &Token| token.until_ms.load(Ordering::Relaxed);
-        if now_ms.saturating_sub(self.swept_ms) >= SWEEP_EVERY.as_millis() as u64 {
-            self.tokens.retain(|_, token| until(token) >= now_ms);
+    fn evict(&mut self, now_ms: u64) {
+        let expiry = |token: &TokenEntry| token.expires_ms.load(Ordering::Relaxed);
+        if now_ms.saturating_sub(self.swept_ms) >= SWEEP_INTERVAL.as_millis() as u64 {
+            self.tokens.retain(|_, token| expiry(token) >= now_ms);
             self.swept_ms = now_ms;
         }
         if self.tokens.len() < TOKENS_MAX {
             return;
         }
-        let next = self.tokens.iter().min_by_key(|(_, token)| until(token));
+        let next = self.tokens.iter().min_by_key(|(_, token)| expiry(token));
         if let Some(next) = next.map(|(token, _)| token.clone()) {
             self.tokens.remove(&next);
         }
@@ -119,27 +119,27 @@ mod tests {
 
     #[test]
     fn a_token_expires_unless_it_is_used() {
-        let (tokens, start) = (Tokens::new(TTL), Instant::now());
+        let (tokens, start) = (SimpleTokens::new(TTL), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
-        tokens.change_at(start, vec![granted("ann", "used"), granted("ann", "unused")]);
+        tokens.apply_at(start, vec![granted("ann", "used"), granted("ann", "unused")]);
         assert_eq!(tokens.user_at(at(299), "used").as_deref(), Some("ann"));
         assert_eq!(tokens.user_at(at(598), "used").as_deref(), Some("ann"));
         assert_eq!(tokens.user_at(at(302), "unused"), None);
         assert_eq!(tokens.user_at(at(900), "used"), None);
         // The next login removes expired tokens.
-        tokens.change_at(at(900), vec![granted("ann", "new")]);
-        assert_eq!(tokens.valid.read().tokens.len(), 1);
+        tokens.apply_at(at(900), vec![granted("ann", "new")]);
+        assert_eq!(tokens.table.read().tokens.len(), 1);
     }
 
     #[test]
-    fn tokens_end_with_the_password_and_with_authentication() {
-        let tokens = Tokens::new(TTL);
+    fn tokens_are_invalidated_per_user_or_all_at_once() {
+        let tokens = SimpleTokens::new(TTL);
         let known = || ["a", "b"].map(|token| tokens.user(token).is_some());
-        tokens.change(vec![granted("ann", "a"), granted("bob", "b")]);
+        tokens.apply(vec![granted("ann", "a"), granted("bob", "b")]);
         assert_eq!(known(), [true, true]);
-        tokens.change(vec![TokenChange::UserEnded("ann".into())]);
+        tokens.apply(vec![TokenChange::UserEnded("ann".into())]);
         assert_eq!(known(), [false, true]);
-        tokens.change(vec![granted("ann", "a"), TokenChange::AllEnded]);
+        tokens.apply(vec![granted("ann", "a"), TokenChange::AllEnded]);
         assert_eq!(known(), [false, false]);
     }
 }

@@ -7,7 +7,7 @@ use hosting::Clock;
 use parking_lot::Mutex;
 use proto::etcdserverpb::HashKvResponse;
 use scheduler::Priority;
-use state::read::{HashKv, former_hash_kv, hash_kv};
+use state::read::{HashKvFn, hash_kv, legacy_hash_kv};
 use state::{Fault, Published};
 use state::{MemberChange, Refusal};
 use tokio::sync::{mpsc, oneshot};
@@ -18,12 +18,12 @@ use upkeep::{Digest, Effect, Event, Output, RepairError, Task, TaskError};
 
 use crate::config::Config;
 use crate::disks::space::FreeSpace;
-use crate::disks::{CompactionHashes, Reads, SecondEngine, Stores};
+use crate::disks::{BlockingReads, CompactionHashes, SecondEngine, SharedStores};
 use crate::error::Error;
-use crate::latest::Latest;
-use crate::peers::Peers;
-use crate::queues::Queues;
-use crate::requests::{Handover, MemberChanges, Proposer, Requests};
+use crate::latest::LatestState;
+use crate::peers::PeerNetwork;
+use crate::queues::WorkQueues;
+use crate::requests::{LeadershipHandover, LocalRequests, MembershipChanges, Proposer};
 use crate::shutdown::Shutdown;
 
 type RepairOutcome = Result<(), RepairError>;
@@ -32,18 +32,18 @@ type RepairOutcome = Result<(), RepairError>;
 pub(crate) struct UpkeepTasks {
     pub(crate) config: Arc<Config>,
     pub(crate) clock: Clock,
-    pub(crate) latest: Arc<Latest>,
-    pub(crate) queues: Arc<Queues>,
-    pub(crate) peers: Arc<Peers>,
+    pub(crate) latest: Arc<LatestState>,
+    pub(crate) queues: Arc<WorkQueues>,
+    pub(crate) peers: Arc<PeerNetwork>,
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) free_space: Arc<FreeSpace>,
     pub(crate) hashes: Arc<CompactionHashes>,
-    pub(crate) reads: Arc<Reads>,
+    pub(crate) reads: Arc<BlockingReads>,
     pub(crate) second_engine: Arc<SecondEngine>,
-    pub(crate) stores: Arc<Stores>,
-    pub(crate) requests: Arc<Requests>,
-    pub(crate) handover: Arc<Handover>,
-    pub(crate) members: Arc<MemberChanges>,
+    pub(crate) stores: Arc<SharedStores>,
+    pub(crate) requests: Arc<LocalRequests>,
+    pub(crate) handover: Arc<LeadershipHandover>,
+    pub(crate) members: Arc<MembershipChanges>,
     /// The operators that wait for the repair of a member.
     pub(crate) repairs: Mutex<Vec<(NodeId, oneshot::Sender<RepairOutcome>)>>,
 }
@@ -63,9 +63,9 @@ impl UpkeepTasks {
         let serve = async {
             loop {
                 tokio::select! {
-                    Some(effect) = effects.recv() => self.begin(effect, &mut tasks),
-                    Some(ended) = tasks.join_next() => {
-                        _ = ended.map_err(|panic| self.shutdown.unfinished(panic));
+                    Some(effect) = effects.recv() => self.spawn_effect(effect, &mut tasks),
+                    Some(finished) = tasks.join_next() => {
+                        _ = finished.map_err(|panic| self.shutdown.on_join_error(panic));
                     }
                     else => return,
                 }
@@ -81,7 +81,7 @@ impl UpkeepTasks {
         }
     }
 
-    fn begin(self: &Arc<Self>, effect: Effect, tasks: &mut JoinSet<()>) {
+    fn spawn_effect(self: &Arc<Self>, effect: Effect, tasks: &mut JoinSet<()>) {
         let this = Arc::clone(self);
         match effect {
             // The engine must await the copy before the next task asks for it.
@@ -94,11 +94,11 @@ impl UpkeepTasks {
             }
             Effect::Run { id, task } => {
                 tasks.spawn(async move {
-                    let result = this.carry_out(task).await;
+                    let result = this.execute(task).await;
                     this.queues.upkeep.post(Event::Finished { id, result });
                 });
             }
-            Effect::Note(incident, reason) => self.latest.events.caused(&incident, &reason),
+            Effect::Note(incident, reason) => self.latest.events.record_caused(&incident, &reason),
             Effect::RepairEnded { member, outcome } => {
                 for (_, operator) in self.repairs.lock().extract_if(.., |(id, _)| *id == member) {
                     // The operator may have stopped waiting.
@@ -116,15 +116,15 @@ impl UpkeepTasks {
     ) -> Result<(), Error> {
         tokio::select! {
             biased;
-            _ = self.latest.until_leading(|seen| !seen.ready) => Err(Error::NotLeader),
+            _ = self.latest.wait_for_leader_status(|status| !status.ready) => Err(Error::NotLeader),
             changed = change => changed.map(drop),
         }
     }
 
-    async fn carry_out(&self, task: Task) -> Result<Output, TaskError> {
+    async fn execute(&self, task: Task) -> Result<Output, TaskError> {
         match task {
-            Task::Ask { to, question } => {
-                return Output::of_call(self.peers.call(to, question).await?);
+            Task::Ask { to, question: request } => {
+                return Output::of_call(self.peers.call(to, request).await?);
             }
             Task::Digest(state) => {
                 let state = self.stores.pace.awaited_state(&state);
@@ -161,7 +161,7 @@ impl UpkeepTasks {
                 let state = self.stores.pace.awaited_state(&state);
                 self.peers.send_copy(to, header, &state).await?
             }
-            Task::StoreChunk(chunk) => self.second_engine.store(chunk).await?,
+            Task::StoreChunk(chunk) => self.second_engine.store_chunk(chunk).await?,
             Task::Transfer(to) => self.handover.transfer(to).await?,
             Task::LeaveService(_)
             | Task::ReceiveCopy { .. }
@@ -181,12 +181,12 @@ impl UpkeepTasks {
     ) -> Result<impl Future<Output = Result<Output, TaskError>> + use<>, TaskError> {
         let scratch = self.config.scratch.clone().ok_or(Error::NotCapable)?;
         let free_space = Arc::clone(&self.free_space);
-        let spare = move || free_space.spare();
+        let spare = move || free_space.spare_bytes();
         let pace = Arc::clone(&self.stores.pace);
         Ok(self.second_engine.receive((from, header), scratch, self.config.state, pace, spare))
     }
 
-    async fn hash(&self, revision: Revision, hash: HashKv) -> Result<Hashed, Error> {
+    async fn hash(&self, revision: Revision, hash: HashKvFn) -> Result<Hashed, Error> {
         let (pace, shutdown) = (Arc::clone(&self.stores.pace), Arc::clone(&self.shutdown));
         // The leader that compares the hashes waits for them only as long as for a request.
         let priority = move || (!shutdown.has_stopped()).then_some(Priority::Awaited);
@@ -202,7 +202,8 @@ impl UpkeepTasks {
     async fn report_connections(&self) {
         let report = || {
             for &peer in self.latest.peek(|state| Arc::clone(&state.members)).current.keys() {
-                let since = self.peers.connected_for(peer).map(|span| self.clock.now() - span);
+                let since =
+                    self.peers.connected_for(peer).map(|duration| self.clock.now() - duration);
                 self.queues.upkeep.post(Event::Connection { peer, since });
             }
             false
@@ -214,7 +215,7 @@ impl UpkeepTasks {
 /// The hash for the periodic check. If the heads differ from the history, it is inverted, so that
 /// this member differs from the others and gets the alarm CORRUPT.
 fn audited_hash(state: &Published, at: Revision) -> Result<Result<HashKvResponse, Refusal>, Fault> {
-    let mut hashed = former_hash_kv(state, at)?;
+    let mut hashed = legacy_hash_kv(state, at)?;
     if let Ok(hashed) = &mut hashed
         && !state.snapshot.reader().heads_match_history()?
     {

@@ -87,7 +87,7 @@ impl AutopilotTasks {
     /// Starts the tasks of a member that has caught up, and is about to serve clients.
     #[cfg_attr(not(feature = "backups"), expect(unused_variables, reason = "only backups call it"))]
     pub(crate) fn joined(&mut self, handle: &Handle, plan: &Arc<Plan>, api: &Api) {
-        handle.note_changes();
+        handle.start_recording_changes();
         autopilot::listener_rules::apply(&self.pilot);
         self.tasks.spawn(autopilot::end_own_drain(self.pilot.clone()));
         #[cfg(feature = "backups")]

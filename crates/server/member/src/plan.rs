@@ -14,7 +14,8 @@ use consensus::{Limits, ReadPolicy};
 use datadir::etcd::Adoption;
 use datadir::{DataDir, JournalConnector, RecoveryFiles};
 use host::{
-    Ending, Handle, Inbox, Inline, Journaling, MakeConsensus, Parts, Resources, Scratch, Space,
+    Ending, Handle, Inbox, Inline, JournalingConfig, MakeConsensus, MemberComponents,
+    MemberResources, Scratch, SpaceMonitor,
 };
 use lifecycle::Flags;
 use node::TrimPolicy;
@@ -48,7 +49,7 @@ pub(crate) struct Plan {
     pub(crate) data: DataDir,
     pub(crate) chosen: ChosenParts,
     pub(crate) security: Security,
-    pub(crate) resources: Resources,
+    pub(crate) resources: MemberResources,
     pub(crate) audit: Option<AuditWriter>,
     /// The map from time to revision.
     pub(crate) times: Arc<Mutex<TimeMap>>,
@@ -145,7 +146,7 @@ impl Plan {
             AuditWriter::start(&config.cluster.audit).map_err(|why| Error::Log(why.to_string()))?;
         let security = Security::open(&config, &*chosen.transport)?;
         let data = DataDir::at(&config.site(), &chosen.stores);
-        let mut resources = Resources::default();
+        let mut resources = MemberResources::default();
         resources.memory = config.cluster.memory();
         resources.upkeep_slowdown = config.cluster.upkeep_slowdown;
         resources.removal_claims = chosen.journal.is_none().then(Arc::default);
@@ -341,7 +342,7 @@ fn ttl_min_s(config: &Config) -> i64 {
 }
 
 /// The engine, and the disks that contain the member's data.
-pub(crate) type Engine = (Arc<dyn Backend>, Space);
+pub(crate) type Engine = (Arc<dyn Backend>, SpaceMonitor);
 
 /// Defragments the engine if this frees at least so many bytes.
 fn defragment(engine: &dyn Backend, freed_bytes_min: u64) -> Result<(), Fault> {
@@ -380,12 +381,12 @@ impl Plan {
     }
 
     /// The first step of [`engine`](Self::engine).
-    pub(crate) fn space(&self) -> Space {
+    pub(crate) fn space(&self) -> SpaceMonitor {
         let data = &self.data;
         // If the log is on another disk, that disk's reserve is in the log's directory. The
         // directory above it may not belong to this member.
         let directories = [&data.member, &data.log, &data.engine, &data.spool].map(Clone::clone);
-        Space::of_directories(&directories)
+        SpaceMonitor::for_directories(&directories)
     }
 
     /// The second step of [`engine`](Self::engine).
@@ -430,7 +431,7 @@ impl Plan {
         let consensus: MakeConsensus =
             Box::new(move |now, config, start| consensus.make(now, config, start, cluster));
         let runtime = Runtime::current();
-        let parts = Parts { log, backend, consensus, transport, inbox, space, runtime };
+        let parts = MemberComponents { log, backend, consensus, transport, inbox, space, runtime };
         let (usual, mut resources) = (self.host_config(), self.resources.clone());
         resources.distrusts_peers = distrusts_peers;
         let handle = if let Some(journaling) = self.journaling() {
@@ -448,10 +449,10 @@ impl Plan {
         Ok((handle.map_err(Failure::Stopped)?, peer_services))
     }
 
-    fn journaling(&self) -> Option<Journaling> {
+    fn journaling(&self) -> Option<JournalingConfig> {
         let connector = self.chosen.journal.clone()?;
         let peer_urls = self.config.advertise_peer_urls.to_strings();
-        let mut journaling = Journaling::new(Arc::new(move || connector.open()), peer_urls);
+        let mut journaling = JournalingConfig::new(Arc::new(move || connector.open()), peer_urls);
         journaling.checkpoint_bytes_min =
             self.config.cluster.journal.as_ref()?.checkpoint_bytes_min;
         Some(journaling)

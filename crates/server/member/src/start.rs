@@ -261,7 +261,9 @@ impl Start<'_> {
     fn adopt(&mut self, running: Running) -> Event {
         if self.is_repaired {
             let repaired = Incident::Repaired(running.handle.identity().node);
-            running.handle.note(&repaired, "its data was lost, outdated or damaged at its start");
+            running
+                .handle
+                .record_incident(&repaired, "its data was lost, outdated or damaged at its start");
         }
         Event::Running(self.running.insert(running).view())
     }

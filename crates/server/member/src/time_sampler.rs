@@ -82,7 +82,8 @@ impl Recorder {
             self.start_saving();
             let fraction = Duration::from_nanos(before.subsec_nanosecond().unsigned_abs().into());
             let next_second = (began + (Duration::from_secs(1) - fraction)).into();
-            let is_current = timeout_at(next_second, self.handle.catch_up()).await.is_ok();
+            let is_current =
+                timeout_at(next_second, self.handle.wait_until_caught_up()).await.is_ok();
             sleep_until(next_second).await;
             let (now, ended) = (Timestamp::now(), Instant::now());
             let elapsed_s = (ended - began).as_secs_f64();

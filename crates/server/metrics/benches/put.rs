@@ -24,7 +24,7 @@ struct Metrics {
 }
 
 impl Metrics {
-    /// What `api::Monitor` and `host::Metrics` do for each put. The log and the engine count once
+    /// What `api::ApiMetrics` and `host::Metrics` do for each put. The log and the engine count once
     /// for a whole group of puts. `began` is also needed without metrics, for timeouts.
     fn count_put(&self, began: Instant) {
         (0..4).for_each(|count| self.calls.own()[count].add(1));

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use backend::{Backend, Batch, Fault, Records, Stats, Table, View};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use scheduler::{Pacer, Priority, Stretch};
+use scheduler::{Pacer, Priority, TimeSlicer};
 
 use crate::copy::{Behind, Copied, Missed};
 use crate::directories::ContentDir;
@@ -200,9 +200,9 @@ impl<C: Content> Shared<C> {
     }
 
     /// Counts a record that was copied or measured, and rests if that ends the stretch.
-    pub(crate) fn worked(&self, stretch: &mut Stretch, bytes: usize) {
+    pub(crate) fn worked(&self, stretch: &mut TimeSlicer, bytes: usize) {
         let Some(pacer) = self.pacer.get() else { return };
-        stretch.worked(&**pacer, bytes, || {
+        stretch.account(&**pacer, bytes, || {
             if self.missed.is_urgent() || self.is_given_up() {
                 Priority::Urgent
             } else if self.defragments.load(Ordering::Relaxed) > 0 {
@@ -236,7 +236,7 @@ impl<C: Content> Shared<C> {
 
     fn copy_into(&self, place: ContentDir, view: Arc<dyn View>) -> Result<bool, Fault> {
         let is_given_up = || self.is_given_up() || !self.missed.is_under_way();
-        let mut stretch = Stretch::default();
+        let mut stretch = TimeSlicer::default();
         let worked = &mut |bytes: usize| self.worked(&mut stretch, bytes);
         let created = C::create(place, &self.options, &mut Copied::of(view, &is_given_up, worked));
         let next = match created {

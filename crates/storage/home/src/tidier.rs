@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use backend::{Direction, Fault, Projection, Step, Table, View};
 use parking_lot::{Condvar, Mutex};
-use scheduler::Stretch;
+use scheduler::TimeSlicer;
 
 use crate::copy::Behind;
 use crate::engine::{Content, Shared};
@@ -140,7 +140,7 @@ impl<C: Content> Shared<C> {
     /// Returns the total size of all keys and values, in bytes, or `None` if the scan was given up.
     fn live_bytes(&self, view: &dyn View) -> Result<Option<u64>, Fault> {
         let (mut bytes, all) = (0, (Bound::Unbounded, Bound::Unbounded));
-        let (mut given_up, mut stretch) = (false, Stretch::default());
+        let (mut given_up, mut stretch) = (false, TimeSlicer::default());
         // Only the owner of the data knows which tables exist.
         for id in 0..=u8::MAX {
             let table = Table { id, name: "measured" };

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use raftlog::Marker;
 use state::auth::{Access, Caller};
 use state::permit::{self, LeasePermit};
-use state::{Export, Level, Published, Refusal, TABLES};
+use state::{Level, Published, Refusal, StateExport, TABLES};
 use units::{Index, LeaseId, NodeId, Revision};
 use watch::{PendingResponse, ReadOutcome, ReadRequest, Response};
 
@@ -128,7 +128,7 @@ impl Machine {
     ) -> Result<Result<(), Refusal>, MemberStop> {
         let (published, mut permits) = (self.published(), self.permits.borrow_mut());
         let place = (caller.user.to_owned(), lease);
-        if permits.get(&place).is_some_and(|permit| permit.holds(&published, caller)) {
+        if permits.get(&place).is_some_and(|permit| permit.is_valid(&published, caller)) {
             return Ok(Ok(()));
         }
         let checked = permit::lease(&published, caller, Access::Write, LeaseId(lease));
@@ -160,7 +160,7 @@ impl Machine {
 
     /// All records of the published state.
     pub(crate) fn records(&self) -> Result<Records, MemberStop> {
-        gather(&mut Export::new(&self.published()))
+        gather(&mut StateExport::new(&self.published()))
     }
 
     /// Reads the whole engine, to find damage.
@@ -201,9 +201,11 @@ impl Machine {
 }
 
 /// The changes of a group. Those that are not in memory are read from the engine.
-pub(crate) fn all_events(applied: &state::Applied) -> Result<Vec<Arc<mvcc::Changes>>, MemberStop> {
+pub(crate) fn all_events(
+    applied: &state::AppliedGroup,
+) -> Result<Vec<Arc<mvcc::Changes>>, MemberStop> {
     let mut events = applied.events.clone();
-    if let Some(mvcc::LargeRevision { revision, lowest, highest }) = &applied.unlisted {
+    if let Some(mvcc::LargeRevision { revision, lowest, highest }) = &applied.large_revision {
         let wants = &mut |_, key: &[u8]| (&lowest[..]..=&highest[..]).contains(&key);
         let selection = mvcc::Selection {
             wants,

@@ -154,7 +154,7 @@ pub(crate) enum MemberEffect {
     /// Read old entries from the log.
     ReadLog { first: Index, last: Index, bytes_max: usize },
     /// The request was rejected.
-    Refused(node::Ticket, node::Refusal),
+    Refused(node::Ticket, node::NodeRejection),
     /// The keep-alive was answered.
     Renewed(node::Ticket),
     /// Run one of the member's threads, after the time that it takes to wake it.
@@ -286,7 +286,8 @@ impl Member {
         assert!(self.running.is_none(), "the member is running already");
         self.incarnation += 1;
         self.lives.demoted();
-        let begin = node::Start { applied: machine.0.applied(), log: opened.marker.position };
+        let begin =
+            node::StartPositions { applied: machine.0.applied(), log: opened.marker.position };
         let local = self.clock.says(now);
         self.past.begins(local, machine.0.revision());
         let (name, program, binds) = ((self.id, self.incarnation), self.program, self.binds);
@@ -307,10 +308,10 @@ impl Member {
     /// while the log is changed. The member can start afterwards.
     pub(crate) fn adopt(&mut self, records: &Records, copy: &Marker) -> Result<(), MemberStop> {
         let log = &mut self.offline.as_mut().expect("the member has fetched a copy").log;
-        if let Some(evidence) = pipeline::foreign_history(log, copy) {
+        if let Some(evidence) = pipeline::find_history_conflict(log, copy) {
             return Err(Violation(format!("{} refuses a repair: {evidence}", self.id)).into());
         }
-        pipeline::fit_log(log, copy)?;
+        pipeline::reset_log_to_copy(log, copy)?;
         self.close();
         self.disk.adopt(records);
         self.durable.installed(copy.position.index);

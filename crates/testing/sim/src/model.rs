@@ -23,7 +23,7 @@ use proto::etcdserverpb::{
 use proto::spliced::{RangeResponse, TxnResponse};
 use state::auth::Caller;
 use state::open::{self, ClusterTransition};
-use state::{Command, Level, Members, Operation, Refusal, Verdict};
+use state::{Command, CommandOp, Level, Members, Refusal, Verdict};
 use units::{Entry, EntryKind, Index};
 
 pub(crate) use keyspace::{Happened, Keyspace, within};
@@ -186,8 +186,8 @@ impl Model {
             let caller = Caller { user: &header.username, revision: header.auth_revision };
             self.permits(caller, &Use::of_command(command), before)?;
         }
-        match Operation::of(command) {
-            Operation::SetRegistry(next) => self.set_registry(next),
+        match CommandOp::of(command) {
+            CommandOp::SetRegistry(next) => self.set_registry(next),
             _ => self.command(index, command),
         }
     }

@@ -9,7 +9,7 @@ use consensus::kit::is_sound;
 use consensus::{Change, ChangeStep, Transition};
 use units::{ConfChangeKind, ConfState, NodeId};
 
-use super::{changed, members};
+use super::{apply_change, members};
 use crate::quorum;
 
 const NODES: u64 = 4;
@@ -24,11 +24,12 @@ const KINDS: [ConfChangeKind; 4] = [
 fn simple_configurations() -> Vec<ConfState> {
     let mut all = Vec::new();
     for roles in 0..3_u64.pow(NODES as u32) {
-        let of = |role: u64| {
+        let with_role = |role: u64| {
             let nodes = (0..NODES).filter(|node| roles / 3_u64.pow(*node as u32) % 3 == role);
             nodes.map(|node| NodeId(node + 1)).collect::<Vec<_>>()
         };
-        let conf = ConfState { voters: of(1), learners: of(2), ..ConfState::default() };
+        let conf =
+            ConfState { voters: with_role(1), learners: with_role(2), ..ConfState::default() };
         if !conf.voters.is_empty() {
             all.push(conf);
         }
@@ -56,18 +57,19 @@ fn changes() -> Vec<Change> {
 }
 
 /// Whether every quorum of `a` and every quorum of `b` have a common member.
-fn overlap(a: &ConfState, b: &ConfState) -> bool {
+fn quorums_overlap(a: &ConfState, b: &ConfState) -> bool {
     let groups = 0..1_u64 << NODES;
-    let decides =
-        |conf: &ConfState, group: u64| quorum::holds(conf, |node| group >> (node.0 - 1) & 1 == 1);
-    groups.clone().filter(|group| decides(a, *group)).all(|group| {
-        let rest = !group & ((1 << NODES) - 1);
+    let is_quorum = |conf: &ConfState, group: u64| {
+        quorum::is_quorum(conf, |node| group >> (node.0 - 1) & 1 == 1)
+    };
+    groups.clone().filter(|group| is_quorum(a, *group)).all(|group| {
+        let complement = !group & ((1 << NODES) - 1);
         // If any group outside this one is a quorum, then so are all members outside it.
-        !decides(b, rest)
+        !is_quorum(b, complement)
     })
 }
 
-fn roles_are_sound(conf: &ConfState) {
+fn assert_valid_roles(conf: &ConfState) {
     assert!(is_sound(conf), "{conf:?}");
     let disjoint = |a: &[NodeId], b: &[NodeId]| a.iter().all(|node| !b.contains(node));
     assert!(disjoint(&conf.voters, &conf.learners), "{conf:?}");
@@ -80,29 +82,29 @@ fn roles_are_sound(conf: &ConfState) {
 }
 
 #[test]
-fn neighbouring_configurations_overlap() {
+fn quorums_of_consecutive_configurations_overlap() {
     let leave = Change::default();
     for old in simple_configurations() {
         for change in changes() {
-            let next = changed(&old, &change);
-            roles_are_sound(&next);
-            assert!(overlap(&old, &next), "{old:?} to {next:?} by {change:?}");
+            let next = apply_change(&old, &change);
+            assert_valid_roles(&next);
+            assert!(quorums_overlap(&old, &next), "{old:?} to {next:?} by {change:?}");
             if !next.is_joint() {
                 continue;
             }
             assert_eq!(next.voters_outgoing, old.voters);
             assert_eq!(next.auto_leave, change.transition != Transition::JointExplicit);
             assert_eq!(
-                changed(&next, &change),
+                apply_change(&next, &change),
                 next,
                 "a joint configuration accepts no further change"
             );
-            let new = changed(&next, &leave);
-            roles_are_sound(&new);
+            let new = apply_change(&next, &leave);
+            assert_valid_roles(&new);
             assert!(!new.is_joint());
-            assert!(overlap(&next, &new), "{next:?} to {new:?}");
+            assert!(quorums_overlap(&next, &new), "{next:?} to {new:?}");
         }
-        assert_eq!(changed(&old, &leave), old, "a simple configuration cannot be left");
+        assert_eq!(apply_change(&old, &leave), old, "a simple configuration cannot be left");
     }
 }
 
@@ -114,13 +116,13 @@ fn a_joint_change_has_the_same_result_as_single_steps() {
             let mut voters_remain = true;
             for step in &change.steps {
                 let single = Change { transition: Transition::Auto, steps: vec![*step] };
-                let next = changed(&by_steps, &single);
+                let next = apply_change(&by_steps, &single);
                 let removes = step.kind != ConfChangeKind::AddNode;
                 voters_remain &= !(removes && by_steps.voters == [step.node]);
                 by_steps = next;
             }
-            let next = changed(&old, &change);
-            let end = if next.is_joint() { changed(&next, &Change::default()) } else { next };
+            let next = apply_change(&old, &change);
+            let end = if next.is_joint() { apply_change(&next, &Change::default()) } else { next };
             if voters_remain {
                 assert_eq!(end, by_steps, "{old:?} by {change:?}");
             }
@@ -132,7 +134,7 @@ fn a_joint_change_has_the_same_result_as_single_steps() {
 fn one_voter_changes_without_a_joint_configuration() {
     for change in changes().iter().filter(|change| change.transition == Transition::Auto) {
         for old in simple_configurations() {
-            let next = changed(&old, change);
+            let next = apply_change(&old, change);
             if change.steps.len() == 1 {
                 assert!(!next.is_joint(), "{old:?} by {change:?}");
             }
@@ -141,8 +143,8 @@ fn one_voter_changes_without_a_joint_configuration() {
 }
 
 #[test]
-fn members_are_named_once() {
-    let conf = changed(
+fn members_are_listed_without_duplicates() {
+    let conf = apply_change(
         &ConfState { voters: vec![NodeId(1), NodeId(3)], ..ConfState::default() },
         &Change {
             transition: Transition::JointExplicit,

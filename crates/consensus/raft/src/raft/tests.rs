@@ -1,6 +1,6 @@
 //! Explores every order in which a few events can happen to three real machines.
 //!
-//! A [`World`] consists of three machines with their disks, and of the messages between them. The
+//! A [`ClusterState`] consists of three machines with their disks, and of the messages between them. The
 //! test tries every possible next event in every world until it finds no new one. An event delivers
 //! a message, delivers a copy of it, finishes a write, fires a timer, proposes a command, or
 //! crashes a member. A lost message is one that is never delivered. Every event but the delivery of
@@ -24,17 +24,17 @@ use crate::leading::RoleState;
 
 /// How often each kind of event may happen.
 #[derive(Clone, Copy)]
-struct Allowed {
+struct EventBudget {
     timeouts: usize,
     proposals: usize,
     crashes: usize,
-    doubled: usize,
+    duplicates: usize,
     /// Whether a write can finish at any later moment. Otherwise it finishes at once.
     slow_disks: bool,
 }
 
 #[derive(Clone)]
-struct Member {
+struct ModelMember {
     machine: Raft,
     disk: Image,
     writes: VecDeque<(WriteTicket, Vec<Entry>, Option<HardState>)>,
@@ -43,11 +43,11 @@ struct Member {
 }
 
 #[derive(Clone)]
-struct World {
-    members: Vec<Rc<Member>>,
+struct ClusterState {
+    members: Vec<Rc<ModelMember>>,
     /// The messages in flight, with their hashes.
     network: Vec<(u64, Rc<Message>)>,
-    allowed: Allowed,
+    budget: EventBudget,
     leaders: BTreeMap<Term, NodeId>,
     /// The entries that a leader has committed.
     committed: Vec<Entry>,
@@ -65,9 +65,9 @@ fn machine(id: NodeId, disk: &Image) -> Raft {
     Raft::new(Time::ZERO, config, disk.start(conf_state, Index(0)))
 }
 
-impl World {
-    fn new(allowed: Allowed) -> Self {
-        let member = |id| Member {
+impl ClusterState {
+    fn new(budget: EventBudget) -> Self {
+        let member = |id| ModelMember {
             machine: machine(id, &Image::default()),
             disk: Image::default(),
             writes: VecDeque::new(),
@@ -76,87 +76,87 @@ impl World {
         Self {
             members: ids().map(|id| Rc::new(member(id))).to_vec(),
             network: Vec::new(),
-            allowed,
+            budget,
             leaders: BTreeMap::new(),
             committed: Vec::new(),
         }
     }
 
-    fn member(&mut self, place: usize) -> &mut Member {
-        Rc::make_mut(&mut self.members[place])
+    fn member(&mut self, slot: usize) -> &mut ModelMember {
+        Rc::make_mut(&mut self.members[slot])
     }
 
-    /// Calls `found` with every world that one more event can produce.
-    fn successors(&self, mut found: impl FnMut(Self)) {
-        for place in 0..self.network.len() {
+    /// Calls `visit` with every world that one more event can produce.
+    fn successors(&self, mut visit: impl FnMut(Self)) {
+        for slot in 0..self.network.len() {
             let mut next = self.clone();
-            let (_, message) = next.network.swap_remove(place);
-            found(next.deliver(&message));
-            if self.allowed.doubled > 0 {
+            let (_, message) = next.network.swap_remove(slot);
+            visit(next.deliver(&message));
+            if self.budget.duplicates > 0 {
                 let mut next = self.clone();
-                next.allowed.doubled -= 1;
-                found(next.deliver(&message));
+                next.budget.duplicates -= 1;
+                visit(next.deliver(&message));
             }
         }
-        for place in 0..self.members.len() {
-            let leads = self.members[place].machine.role.is_leader();
-            if !self.members[place].writes.is_empty() {
+        for slot in 0..self.members.len() {
+            let leads = self.members[slot].machine.role.is_leader();
+            if !self.members[slot].writes.is_empty() {
                 let mut next = self.clone();
-                next.finish_write(place);
-                found(next.settle(place));
+                next.finish_write(slot);
+                visit(next.run_effects(slot));
             }
             // All members are equal before the first event, so trying it on member 1 is enough.
             let first = self.network.is_empty() && self.leaders.is_empty();
-            if self.allowed.timeouts > 0 && !leads && (place == 0 || !first) {
+            if self.budget.timeouts > 0 && !leads && (slot == 0 || !first) {
                 let mut next = self.clone();
-                next.allowed.timeouts -= 1;
-                let machine = &mut next.member(place).machine;
+                next.budget.timeouts -= 1;
+                let machine = &mut next.member(slot).machine;
                 let deadline = machine.deadline().expect("a voter has a timer");
                 machine.handle_timeout(deadline);
-                found(next.settle(place));
+                visit(next.run_effects(slot));
             }
-            if self.allowed.proposals > 0 && leads {
+            if self.budget.proposals > 0 && leads {
                 let mut next = self.clone();
-                next.allowed.proposals -= 1;
-                let machine = &mut next.member(place).machine;
-                let taken = machine.propose(machine.now, Vec::from(["x".into()]));
-                assert_eq!(taken, Ok(()));
-                found(next.settle(place));
+                next.budget.proposals -= 1;
+                let machine = &mut next.member(slot).machine;
+                let result = machine.propose(machine.now, Vec::from(["x".into()]));
+                assert_eq!(result, Ok(()));
+                visit(next.run_effects(slot));
             }
-            if self.allowed.crashes > 0 && !first {
+            if self.budget.crashes > 0 && !first {
                 let mut next = self.clone();
-                next.allowed.crashes -= 1;
-                let member = next.member(place);
+                next.budget.crashes -= 1;
+                let member = next.member(slot);
                 member.writes.clear();
-                member.machine = machine(ids()[place], &member.disk);
-                found(next.settle(place));
+                member.machine = machine(ids()[slot], &member.disk);
+                visit(next.run_effects(slot));
             }
         }
     }
 
     fn deliver(mut self, message: &Message) -> Self {
-        let place = (message.to.0 - 1) as usize;
-        let machine = &mut self.member(place).machine;
+        let slot = (message.to.0 - 1) as usize;
+        let machine = &mut self.member(slot).machine;
         machine.step(machine.now, message.clone());
-        self.settle(place)
+        self.run_effects(slot)
     }
 
-    fn finish_write(&mut self, place: usize) {
-        let member = self.member(place);
+    fn finish_write(&mut self, slot: usize) {
+        let member = self.member(slot);
         let (ticket, entries, state) = member.writes.pop_front().expect("a write is unfinished");
         member.disk.append(&entries, state);
         member.machine.persisted(member.machine.now, ticket);
     }
 
     /// Carries out the machine's effects and checks Raft's safety properties.
-    fn settle(mut self, place: usize) -> Self {
-        while let Some(effect) = self.member(place).machine.poll() {
-            let slow_disks = self.allowed.slow_disks;
+    fn run_effects(mut self, slot: usize) -> Self {
+        while let Some(effect) = self.member(slot).machine.poll() {
+            let slow_disks = self.budget.slow_disks;
             match effect {
                 Effect::Append { ticket, entries, hard_state, .. } => {
-                    self.member(place).writes.push_back((ticket, entries, hard_state));
+                    self.member(slot).writes.push_back((ticket, entries, hard_state));
                     if !slow_disks {
-                        self.finish_write(place);
+                        self.finish_write(slot);
                     }
                 }
                 Effect::Apply { entries } => {
@@ -164,11 +164,11 @@ impl World {
                         let committed = self.committed.get((entry.index.0 - 1) as usize);
                         assert_eq!(committed, Some(entry), "state machine safety");
                     }
-                    let machine = &mut self.member(place).machine;
+                    let machine = &mut self.member(slot).machine;
                     machine.applied(machine.now, entries[entries.len() - 1].index);
                 }
                 Effect::ReadLog { first, .. } => {
-                    let member = self.member(place);
+                    let member = self.member(slot);
                     let entries = member.disk.entries[(first.0 - 1) as usize..].to_vec();
                     member.machine.entries_read(member.machine.now, first, entries);
                 }
@@ -180,15 +180,15 @@ impl World {
                 }
                 _ => {}
             }
-            self.check_leader(place);
+            self.check_leader(slot);
         }
-        let member = self.member(place);
-        member.fingerprint = member.look();
+        let member = self.member(slot);
+        member.fingerprint = member.hash_state();
         self
     }
 
-    fn check_leader(&mut self, place: usize) {
-        let machine = &self.members[place].machine;
+    fn check_leader(&mut self, slot: usize) {
+        let machine = &self.members[slot].machine;
         if !machine.role.is_leader() {
             return;
         }
@@ -197,12 +197,12 @@ impl World {
         assert_eq!(known, id, "election safety");
         for entry in &self.committed {
             let index = entry.index;
-            let held = machine.log.term(index) == Some(entry.term);
-            assert!(held || state.term < self.newest_term(), "leader completeness: {entry:?}");
+            let has_entry = machine.log.term(index) == Some(entry.term);
+            assert!(has_entry || state.term < self.newest_term(), "leader completeness: {entry:?}");
         }
         while self.committed.len() < state.commit.0 as usize {
             let index = Index(self.committed.len() as u64 + 1);
-            let entry = self.members[place].machine.log.cached(index, index).next();
+            let entry = self.members[slot].machine.log.cached(index, index).next();
             let entry = entry.expect("the limit keeps all entries in memory").clone();
             let holders = self.members.iter().filter(|member| member.disk.entries.contains(&entry));
             assert!(
@@ -221,14 +221,14 @@ impl World {
         let members: Vec<_> = self.members.iter().map(|member| member.fingerprint).collect();
         // The order of messages does not matter, so their hashes are added.
         let network = self.network.iter().fold(0, |sum: u64, (it, _)| sum.wrapping_add(*it));
-        let Allowed { timeouts, proposals, crashes, doubled, .. } = self.allowed;
-        hash(&(members, network, timeouts, proposals, crashes, doubled, self.committed.len()))
+        let EventBudget { timeouts, proposals, crashes, duplicates, .. } = self.budget;
+        hash(&(members, network, timeouts, proposals, crashes, duplicates, self.committed.len()))
     }
 }
 
-impl Member {
+impl ModelMember {
     /// Hashes the member without its time, because a test fires timers explicitly.
-    fn look(&self) -> u64 {
+    fn hash_state(&self) -> u64 {
         let Self { machine, disk, writes, .. } = self;
         let role = match &machine.role {
             RoleState::Leader(leading) => format!("{:?}", leading.peers),
@@ -248,9 +248,9 @@ fn hash(what: &impl Hash) -> u64 {
 }
 
 /// Explores all worlds. Returns their number and the largest number of committed entries.
-fn explore(allowed: Allowed) -> (usize, usize) {
+fn explore(budget: EventBudget) -> (usize, usize) {
     let mut known = HashSet::new();
-    let mut waiting = Vec::from([World::new(allowed)]);
+    let mut waiting = Vec::from([ClusterState::new(budget)]);
     let mut committed = 0;
     while let Some(world) = waiting.pop() {
         world.successors(|next| {
@@ -265,28 +265,34 @@ fn explore(allowed: Allowed) -> (usize, usize) {
 
 /// These families are small enough for a complete search. `RAFT_EXHAUSTIVE=1` adds larger ones.
 #[test]
-fn every_order_of_a_few_things_is_safe() {
-    const FEW: Allowed =
-        Allowed { timeouts: 1, proposals: 0, crashes: 0, doubled: 0, slow_disks: false };
-    let mut families = Vec::from([
-        ("two elections", Allowed { timeouts: 2, ..FEW }),
-        ("an election and a command", Allowed { proposals: 1, ..FEW }),
-        ("an election, a crash, slow disks", Allowed { crashes: 1, slow_disks: true, ..FEW }),
-        ("an election, a doubled message", Allowed { doubled: 1, ..FEW }),
+fn every_interleaving_of_a_few_events_is_safe() {
+    const MINIMAL: EventBudget =
+        EventBudget { timeouts: 1, proposals: 0, crashes: 0, duplicates: 0, slow_disks: false };
+    let mut scenarios = Vec::from([
+        ("two elections", EventBudget { timeouts: 2, ..MINIMAL }),
+        ("an election and a command", EventBudget { proposals: 1, ..MINIMAL }),
+        (
+            "an election, a crash, slow disks",
+            EventBudget { crashes: 1, slow_disks: true, ..MINIMAL },
+        ),
+        ("an election, a doubled message", EventBudget { duplicates: 1, ..MINIMAL }),
     ]);
     if std::env::var_os("RAFT_EXHAUSTIVE").is_some() {
-        families.extend([
-            ("an election, a command, a crash", Allowed { proposals: 1, crashes: 1, ..FEW }),
+        scenarios.extend([
+            (
+                "an election, a command, a crash",
+                EventBudget { proposals: 1, crashes: 1, ..MINIMAL },
+            ),
             (
                 "an election, a command, slow disks",
-                Allowed { proposals: 1, slow_disks: true, ..FEW },
+                EventBudget { proposals: 1, slow_disks: true, ..MINIMAL },
             ),
         ]);
     }
-    for (name, allowed) in families {
-        let (worlds, committed) = explore(allowed);
+    for (name, budget) in scenarios {
+        let (worlds, committed) = explore(budget);
         println!("{name}: {worlds} worlds");
-        assert!(committed > allowed.proposals, "{name}: no world has committed all entries");
+        assert!(committed > budget.proposals, "{name}: no world has committed all entries");
     }
 }
 
@@ -312,23 +318,24 @@ fn a_heartbeat_commits_no_entry_that_the_leader_may_have_replaced() {
 
 #[test]
 fn large_entries_stay_cached_until_every_peer_has_them() {
-    let deliver_to = |mut world: World, ids: &[NodeId]| {
+    let deliver_to = |mut world: ClusterState, ids: &[NodeId]| {
         while let Some(at) = world.network.iter().position(|(_, sent)| ids.contains(&sent.to)) {
             let (_, message) = world.network.remove(at);
             world = world.deliver(&message);
         }
         world
     };
-    let allowed = Allowed { timeouts: 0, proposals: 0, crashes: 0, doubled: 0, slow_disks: false };
-    let mut world = World::new(allowed);
+    let budget =
+        EventBudget { timeouts: 0, proposals: 0, crashes: 0, duplicates: 0, slow_disks: false };
+    let mut world = ClusterState::new(budget);
     let leader = &mut world.member(0).machine;
     leader.handle_timeout(leader.deadline().expect("a voter has a timer"));
-    world = deliver_to(world.settle(0), &ids());
+    world = deliver_to(world.run_effects(0), &ids());
     let leader = &mut world.member(0).machine;
     let command = "x".repeat(SPARE_CACHED_BYTES).into();
     assert_eq!(leader.propose(leader.now, Vec::from([command])), Ok(()));
     for (reached, is_cached) in [(2, true), (3, false)] {
-        world = deliver_to(world.settle(0), &ids()[..reached]);
+        world = deliver_to(world.run_effects(0), &ids()[..reached]);
         assert_eq!(world.committed.len(), 2);
         assert_eq!(world.members[0].machine.log.cached_bytes() > SPARE_CACHED_BYTES, is_cached);
     }

@@ -16,40 +16,40 @@ const STEPS: usize = 1_500;
 /// No message makes a member panic. This test does not check what an invalid message changes.
 pub(crate) fn no_message_panics(make: Make) {
     for seed in 0..SEEDS {
-        let talk = std::panic::AssertUnwindSafe(|| Talk::new(make, seed).go_on());
-        if let Err(panic) = std::panic::catch_unwind(talk) {
+        let run = std::panic::AssertUnwindSafe(|| MessageFuzzer::new(make, seed).run());
+        if let Err(panic) = std::panic::catch_unwind(run) {
             eprintln!("failed with seed {seed}");
             std::panic::resume_unwind(panic);
         }
     }
 }
 
-struct Talk {
+struct MessageFuzzer {
     cluster: Cluster,
-    dice: Dice,
+    rng: Dice,
 }
 
-impl Talk {
+impl MessageFuzzer {
     fn new(make: Make, seed: u64) -> Self {
-        let mut dice = Dice::new(seed);
-        let voters: Vec<_> = (1..=1 + dice.roll(3) as u64).map(NodeId).collect();
+        let mut rng = Dice::new(seed);
+        let voters: Vec<_> = (1..=1 + rng.roll(3) as u64).map(NodeId).collect();
         let conf = ConfState { voters, ..ConfState::default() };
         let mut cluster = Cluster::new(make, conf);
-        let cached_bytes_max = if dice.chance(500) { 0 } else { 1 << 20 };
-        let check_quorum = dice.chance(500);
+        let cached_bytes_max = if rng.chance(500) { 0 } else { 1 << 20 };
+        let check_quorum = rng.chance(500);
         let pre_vote = seed.is_multiple_of(2);
         for id in (1..=3).map(NodeId) {
             let limits = Limits { inflight_messages_max: 4, cached_bytes_max, ..LIMITS };
             cluster.add(Config { pre_vote, check_quorum, limits, seed, ..config(id) });
         }
-        Self { cluster, dice }
+        Self { cluster, rng }
     }
 
-    fn go_on(mut self) {
+    fn run(mut self) {
         for _ in 0..STEPS {
             let ids = self.cluster.ids();
-            let id = self.dice.pick(&ids).expect("a cluster has members");
-            match self.dice.roll(100) {
+            let id = self.rng.pick(&ids).expect("a cluster has members");
+            match self.rng.roll(100) {
                 0..45 => self.deliver(),
                 45..60 => self.cluster.with(id, |member| member.sync(1)),
                 60..66 => self.cluster.with(id, Member::read_log),
@@ -58,11 +58,11 @@ impl Talk {
                 }
                 74..82 => self.pass_time(&ids),
                 82..90 => {
-                    let commands = vec![Bytes::from_static(b"x"); self.dice.roll(3)];
+                    let commands = vec![Bytes::from_static(b"x"); self.rng.roll(3)];
                     self.cluster.call(id, |machine, now| machine.propose(now, commands).ok());
                 }
                 90..92 => {
-                    let ticket = ReadTicket(self.dice.roll(1 << 30) as u64);
+                    let ticket = ReadTicket(self.rng.roll(1 << 30) as u64);
                     self.cluster.call(id, |machine, now| machine.read_index(now, ticket).ok());
                 }
                 92 => {
@@ -96,56 +96,60 @@ impl Talk {
 
     /// A random message for the member. Its numbers are close to those that the member knows.
     fn message(&mut self, to: NodeId) -> Message {
-        let from = NodeId(self.dice.roll(6) as u64);
+        let from = NodeId(self.rng.roll(6) as u64);
         let status = self.cluster.member(to).status().expect("no member of this test stops");
-        let term = Term(self.about(status.term.0));
-        let term = (!self.dice.chance(50)).then_some(term);
+        let term = Term(self.near(status.term.0));
+        let term = (!self.rng.chance(50)).then_some(term);
         let (last, commit) = (status.last, status.commit.0);
-        let granted = self.dice.chance(500);
-        let transfer = self.dice.chance(300);
-        let context = Bytes::copy_from_slice(&[7; 8][..self.dice.roll(9)]);
-        let ticket = ReadTicket(self.dice.roll(4) as u64);
-        let place = self.position(last);
-        let index = Index(self.about(commit));
-        let body = match self.dice.roll(15) {
-            0 | 1 => Body::Append { previous: place, entries: self.entries(place), commit: index },
-            2 => Body::AppendAccepted { matched: Index(self.about(last.index.0)) },
-            3 => Body::AppendRejected { refused: index, hint: place },
+        let granted = self.rng.chance(500);
+        let transfer = self.rng.chance(300);
+        let context = Bytes::copy_from_slice(&[7; 8][..self.rng.roll(9)]);
+        let ticket = ReadTicket(self.rng.roll(4) as u64);
+        let position = self.position(last);
+        let index = Index(self.near(commit));
+        let body = match self.rng.roll(15) {
+            0 | 1 => {
+                Body::Append { previous: position, entries: self.entries(position), commit: index }
+            }
+            2 => Body::AppendAccepted { matched: Index(self.near(last.index.0)) },
+            3 => Body::AppendRejected { refused: index, hint: position },
             4 => Body::Heartbeat { commit: index, context },
             5 => Body::HeartbeatAnswer { context },
-            6 => Body::PreVote { last: place, transfer, committed: place },
-            7 => Body::PreVoteAnswer { granted, committed: place },
-            8 => Body::Propose { entries: vec![(EntryKind::Normal, context); self.dice.roll(3)] },
+            6 => Body::PreVote { last: position, transfer, committed: position },
+            7 => Body::PreVoteAnswer { granted, committed: position },
+            8 => Body::Propose { entries: vec![(EntryKind::Normal, context); self.rng.roll(3)] },
             9 => Body::ReadIndex { ticket },
             10 => Body::ReadIndexAnswer { ticket, index },
-            11 => Body::Snapshot { marker: Marker { position: place, conf_state: self.conf() } },
+            11 => Body::Snapshot { marker: Marker { position, conf_state: self.conf() } },
             12 => Body::TimeoutNow,
             13 => Body::TransferLeader { transferee: from },
-            _ if self.dice.chance(500) => Body::Vote { last: place, transfer, committed: place },
-            _ => Body::VoteAnswer { granted, committed: place },
+            _ if self.rng.chance(500) => {
+                Body::Vote { last: position, transfer, committed: position }
+            }
+            _ => Body::VoteAnswer { granted, committed: position },
         };
         Message { from, to, term, body }
     }
 
     /// This number, one near it, or an extreme one.
-    fn about(&mut self, number: u64) -> u64 {
-        match self.dice.roll(20) {
+    fn near(&mut self, number: u64) -> u64 {
+        match self.rng.roll(20) {
             0 => 0,
-            1 => u64::MAX - self.dice.roll(2) as u64,
+            1 => u64::MAX - self.rng.roll(2) as u64,
             2 => u64::MAX / 2,
             3..10 => number,
-            _ => (number + self.dice.roll(6) as u64).saturating_sub(2),
+            _ => (number + self.rng.roll(6) as u64).saturating_sub(2),
         }
     }
 
-    fn position(&mut self, near: Position) -> Position {
-        Position { term: Term(self.about(near.term.0)), index: Index(self.about(near.index.0)) }
+    fn position(&mut self, base: Position) -> Position {
+        Position { term: Term(self.near(base.term.0)), index: Index(self.near(base.index.0)) }
     }
 
     fn entries(&mut self, previous: Position) -> Vec<Entry> {
         let mut term = previous.term;
-        let entries = (1..=self.dice.roll(4) as u64).map(|nth| {
-            term = Term(term.0.saturating_add(self.dice.roll(2) as u64));
+        let entries = (1..=self.rng.roll(4) as u64).map(|nth| {
+            term = Term(term.0.saturating_add(self.rng.roll(2) as u64));
             let index = Index(previous.index.0.wrapping_add(nth));
             Entry { kind: EntryKind::Normal, term, index, data: Bytes::from_static(b"lie") }
         });
@@ -153,13 +157,13 @@ impl Talk {
     }
 
     fn conf(&mut self) -> ConfState {
-        let mut some = |often| {
-            let nodes = (0..5).filter(|_| self.dice.chance(often)).map(NodeId).collect();
-            if self.dice.chance(950) { nodes } else { vec![NodeId(2), NodeId(1)] }
+        let mut random_ids = |per_mille| {
+            let nodes = (0..5).filter(|_| self.rng.chance(per_mille)).map(NodeId).collect();
+            if self.rng.chance(950) { nodes } else { vec![NodeId(2), NodeId(1)] }
         };
-        let (voters, learners) = (some(600), some(100));
-        let (voters_outgoing, learners_next) = (some(200), some(100));
-        let auto_leave = self.dice.chance(300);
+        let (voters, learners) = (random_ids(600), random_ids(100));
+        let (voters_outgoing, learners_next) = (random_ids(200), random_ids(100));
+        let auto_leave = self.rng.chance(300);
         ConfState { voters, learners, voters_outgoing, learners_next, auto_leave }
     }
 }

@@ -7,14 +7,14 @@ use consensus::{Body, Effect, Message, Role, Status};
 use units::{ConfState, Entry, EntryKind, Index, NodeId, Term};
 
 /// An entry that a leader has committed, and the first term in which a leader did.
-struct Committed {
+struct CommittedEntry {
     entry: Entry,
     in_term: Term,
 }
 
 /// Counts events, so that a reader notices if the test no longer covers something.
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
+pub(crate) struct CoverageCounts {
     pub(crate) elections: usize,
     pub(crate) entries: usize,
     pub(crate) truncations: usize,
@@ -22,7 +22,7 @@ pub(crate) struct Tally {
     pub(crate) joint: usize,
     pub(crate) snapshots: usize,
     pub(crate) log_reads: usize,
-    pub(crate) reads_answered: usize,
+    pub(crate) reads_served: usize,
     pub(crate) reads_lost: usize,
     pub(crate) transfers: usize,
     pub(crate) crashes: usize,
@@ -34,17 +34,17 @@ pub(crate) struct Tally {
 pub(crate) struct Oracle {
     leaders: BTreeMap<Term, NodeId>,
     votes: BTreeMap<(NodeId, Term), NodeId>,
-    committed: Vec<Committed>,
+    committed: Vec<CommittedEntry>,
     confs: BTreeMap<Index, ConfState>,
     /// The newest term and commit index of each member since its start.
     progress: BTreeMap<NodeId, (Term, Index)>,
     /// The last entry that each member has written.
     written: BTreeMap<NodeId, Index>,
     /// The highest applied index of any member. Clients have received answers up to here.
-    answered: Index,
+    applied_max: Index,
     /// The lowest valid index of each read.
     reads: BTreeMap<u64, Index>,
-    pub(crate) tally: Tally,
+    pub(crate) tally: CoverageCounts,
 }
 
 impl Oracle {
@@ -61,24 +61,24 @@ impl Oracle {
     }
 
     /// Records a read request.
-    pub(crate) fn asked(&mut self, ticket: u64) {
-        self.reads.insert(ticket, self.answered);
+    pub(crate) fn record_read(&mut self, ticket: u64) {
+        self.reads.insert(ticket, self.applied_max);
     }
 
     /// Checks the events since the last call, and the member at which they happened.
-    pub(crate) fn look(&mut self, cluster: &mut Cluster, id: NodeId) {
+    pub(crate) fn check(&mut self, cluster: &mut Cluster, id: NodeId) {
         let status = cluster.member(id).status();
         if let Some(status) = &status {
-            self.status(cluster, status);
+            self.check_status(cluster, status);
         }
         for seen in std::mem::take(&mut cluster.seen) {
             if let Seen::Effect(id, effect) = seen {
-                self.effect(cluster, id, &effect);
+                self.check_effect(cluster, id, &effect);
             }
         }
     }
 
-    fn status(&mut self, cluster: &mut Cluster, status: &Status) {
+    fn check_status(&mut self, cluster: &mut Cluster, status: &Status) {
         let id = status.id;
         let now = (status.term, status.commit);
         let before = self.progress.insert(id, now).unwrap_or_default();
@@ -96,7 +96,7 @@ impl Oracle {
             "the log in memory differs from the written one"
         );
         if status.role == Role::Leader {
-            self.leader_commits(cluster, status);
+            self.check_commits(cluster, status);
         }
     }
 
@@ -109,20 +109,24 @@ impl Oracle {
             self.confs.insert(index, conf.clone());
         }
         assert_eq!(self.confs[&index], conf, "configurations at {index}, at {}", member.id());
-        self.answered = self.answered.max(index);
+        self.applied_max = self.applied_max.max(index);
     }
 
-    fn effect(&mut self, cluster: &Cluster, id: NodeId, effect: &Effect) {
+    fn check_effect(&mut self, cluster: &Cluster, id: NodeId, effect: &Effect) {
         let member = &cluster.members[&id];
         match effect {
-            Effect::Apply { entries } => entries.iter().for_each(|entry| self.apply(member, entry)),
+            Effect::Apply { entries } => {
+                entries.iter().for_each(|entry| self.check_apply(member, entry))
+            }
             Effect::Append { entries, .. } => {
                 if let Some((first, last)) = entries.first().zip(entries.last()) {
                     let before = self.written.insert(id, last.index).unwrap_or_default();
                     self.tally.truncations += usize::from(first.index <= before);
                 }
             }
-            Effect::Changed(now) if now.role == Role::Leader => self.elected(member, now.term),
+            Effect::Changed(now) if now.role == Role::Leader => {
+                self.check_election(member, now.term)
+            }
             Effect::InstallSnapshot { .. } => self.tally.snapshots += 1,
             Effect::ReadLog { .. } => self.tally.log_reads += 1,
             Effect::ReadLost { .. } => self.tally.reads_lost += 1,
@@ -133,62 +137,62 @@ impl Oracle {
                     "read {} has index {index}, but {floor} was answered before",
                     ticket.0
                 );
-                self.tally.reads_answered += 1;
+                self.tally.reads_served += 1;
             }
-            Effect::Send(message) => self.send(member, message),
+            Effect::Send(message) => self.check_message(member, message),
             _ => {}
         }
     }
 
     /// A term has one leader, and the leader holds every entry that was committed in earlier terms.
-    fn elected(&mut self, member: &Member, term: Term) {
+    fn check_election(&mut self, member: &Member, term: Term) {
         let id = *self.leaders.entry(term).or_insert(member.id());
         assert_eq!(id, member.id(), "two leaders in term {term}");
         self.tally.elections += 1;
         for committed in self.committed.iter().filter(|committed| committed.in_term < term) {
             let entry = &committed.entry;
-            let held = entry.index <= member.given.head.index
+            let has_entry = entry.index <= member.given.head.index
                 || member.given.term(entry.index) == Some(entry.term);
-            assert!(held, "{id} leads term {term} without {entry:?}");
+            assert!(has_entry, "{id} leads term {term} without {entry:?}");
         }
     }
 
     /// A message promises only what is durable.
-    fn send(&mut self, member: &Member, message: &Message) {
+    fn check_message(&mut self, member: &Member, message: &Message) {
         let Message { from, to, term, body } = message;
         let state = member.disk.state;
         let term = term.unwrap_or_default();
         match body {
             // An answer to a leader of an older term accepts nothing.
             Body::AppendAccepted { matched } if matched.0 > 0 => {
-                let held =
+                let has_entry =
                     member.disk.term(*matched).is_some() || *matched < member.disk.head.index;
-                assert!(held && term <= state.term, "{message:?}, but its disk has {state:?}");
+                assert!(has_entry && term <= state.term, "{message:?}, but its disk has {state:?}");
             }
-            Body::Vote { .. } => self.vote(member, *from, term),
+            Body::Vote { .. } => self.check_vote(member, *from, term),
             Body::TimeoutNow => self.tally.transfers += 1,
-            Body::VoteAnswer { granted: true, .. } => self.vote(member, *to, term),
+            Body::VoteAnswer { granted: true, .. } => self.check_vote(member, *to, term),
             _ => {}
         }
     }
 
-    fn vote(&mut self, member: &Member, candidate: NodeId, term: Term) {
+    fn check_vote(&mut self, member: &Member, candidate: NodeId, term: Term) {
         let state = member.disk.state;
-        let durable = state.term > term || (state.term, state.vote) == (term, Some(candidate));
-        assert!(durable, "{} votes for {candidate} in {term}, on disk: {state:?}", member.id());
+        let is_durable = state.term > term || (state.term, state.vote) == (term, Some(candidate));
+        assert!(is_durable, "{} votes for {candidate} in {term}, on disk: {state:?}", member.id());
         let vote = *self.votes.entry((member.id(), term)).or_insert(candidate);
         assert_eq!(vote, candidate, "{} voted twice in term {term}", member.id());
     }
 
     /// A committed entry is durable on a quorum and never changes.
-    fn leader_commits(&mut self, cluster: &Cluster, status: &Status) {
+    fn check_commits(&mut self, cluster: &Cluster, status: &Status) {
         let leader = &cluster.members[&status.id];
         while self.committed() < status.commit {
             let index = self.committed().next();
             let entry =
                 leader.given.entry(index).expect("the first leader that commits an entry holds it");
             let holds = |voter: &&NodeId| {
-                cluster.members.get(voter).is_some_and(|member| durable(&member.disk, entry))
+                cluster.members.get(voter).is_some_and(|member| is_durable(&member.disk, entry))
             };
             for voters in [&status.conf_state.voters, &status.conf_state.voters_outgoing] {
                 let holders = voters.iter().filter(holds).count();
@@ -199,23 +203,23 @@ impl Oracle {
             }
             self.tally.entries += 1;
             self.tally.changes += usize::from(entry.kind != EntryKind::Normal);
-            self.committed.push(Committed { entry: entry.clone(), in_term: status.term });
+            self.committed.push(CommittedEntry { entry: entry.clone(), in_term: status.term });
         }
     }
 
-    fn apply(&self, member: &Member, entry: &Entry) {
-        let place = (entry.index.0 - 1) as usize;
-        let committed = self.committed.get(place).map(|committed| &committed.entry);
+    fn check_apply(&self, member: &Member, entry: &Entry) {
+        let offset = (entry.index.0 - 1) as usize;
+        let committed = self.committed.get(offset).map(|committed| &committed.entry);
         assert_eq!(committed, Some(entry), "member {} applies a committed entry", member.id());
         assert!(
-            durable(&member.disk, entry),
+            is_durable(&member.disk, entry),
             "member {} applies an entry that is not durable there",
             member.id()
         );
     }
 
     /// If two logs have the same entry, they are equal up to it.
-    pub(crate) fn logs_match(&self, cluster: &Cluster) {
+    pub(crate) fn check_log_matching(&self, cluster: &Cluster) {
         let logs: Vec<_> = cluster.members.values().map(|member| &member.given).collect();
         for (n, a) in logs.iter().enumerate() {
             for b in &logs[n + 1..] {
@@ -230,6 +234,6 @@ impl Oracle {
     }
 }
 
-fn durable(disk: &Image, entry: &Entry) -> bool {
+fn is_durable(disk: &Image, entry: &Entry) -> bool {
     entry.index <= disk.head.index || disk.entry(entry.index) == Some(entry)
 }

@@ -8,7 +8,7 @@ use consensus::suite::{Cluster, Make, Member, encode};
 use consensus::{Config, FailoverTiming, Leadership, Limits, ReadPolicy, ReadTicket, Role, Status};
 use units::{ConfState, EntryKind, Index, NodeId};
 
-use crate::oracle::{Oracle, Tally};
+use crate::oracle::{CoverageCounts, Oracle};
 use crate::show;
 
 /// The seeds of a normal test run; `RAFT_SEEDS=from..to` selects others.
@@ -41,12 +41,12 @@ impl Dice {
 
 /// The probability of each fault, in thousandths. Most faults are absent from most clusters.
 #[derive(Default)]
-struct Trouble {
+struct FaultRates {
     lose: usize,
-    double: usize,
+    duplicate: usize,
     reorder: usize,
     crash: usize,
-    cut: usize,
+    partition: usize,
     pause: usize,
     change: usize,
     transfer: usize,
@@ -57,11 +57,11 @@ struct Trouble {
     step_ms_max: usize,
 }
 
-struct World {
+struct RandomCluster {
     cluster: Cluster,
     oracle: Oracle,
     dice: Dice,
-    trouble: Trouble,
+    faults: FaultRates,
     template: Config,
     paused: BTreeSet<NodeId>,
     /// Removed members. They are stopped, as an operator would do it.
@@ -71,22 +71,23 @@ struct World {
     proposed: usize,
 }
 
-impl World {
+impl RandomCluster {
     fn new(make: Make, seed: u64) -> Self {
         let mut dice = Dice::new(seed);
-        let mut some = |often, much| if dice.chance(often) { 1 + dice.roll(much) } else { 0 };
-        let trouble = Trouble {
-            lose: some(500, 200),
-            double: some(300, 100),
-            reorder: some(500, 1000),
-            crash: some(600, 150),
-            cut: some(600, 200),
-            pause: some(300, 100),
-            change: some(500, 150),
-            transfer: some(300, 100),
-            suspect: some(400, 200),
-            trim: some(500, 150),
-            slow_disk: some(500, 900),
+        let mut maybe_rate =
+            |per_mille, max| if dice.chance(per_mille) { 1 + dice.roll(max) } else { 0 };
+        let faults = FaultRates {
+            lose: maybe_rate(500, 200),
+            duplicate: maybe_rate(300, 100),
+            reorder: maybe_rate(500, 1000),
+            crash: maybe_rate(600, 150),
+            partition: maybe_rate(600, 200),
+            pause: maybe_rate(300, 100),
+            change: maybe_rate(500, 150),
+            transfer: maybe_rate(300, 100),
+            suspect: maybe_rate(400, 200),
+            trim: maybe_rate(500, 150),
+            slow_disk: maybe_rate(500, 900),
             step_ms_max: 20 + dice.roll(600),
         };
         let voters: Vec<_> = (1..=1 + dice.roll(5) as u64).map(NodeId).collect();
@@ -101,7 +102,7 @@ impl World {
             cluster,
             oracle: Oracle::default(),
             dice,
-            trouble,
+            faults,
             template,
             paused: BTreeSet::new(),
             retired: BTreeSet::new(),
@@ -110,58 +111,58 @@ impl World {
         }
     }
 
-    fn live(&mut self, steps: usize) {
+    fn run(&mut self, steps: usize) {
         for step in 0..steps {
             match self.dice.roll(100) {
-                0..40 => self.network(),
-                40..55 => self.disk(),
-                55..70 => self.engine(),
-                70..80 => self.time(),
-                80..88 => self.clients(),
-                _ => self.mishap(),
+                0..40 => self.step_network(),
+                40..55 => self.step_disks(),
+                55..70 => self.step_engines(),
+                70..80 => self.step_time(),
+                80..88 => self.step_clients(),
+                _ => self.inject_faults(),
             }
             if step % 64 == 0 {
-                self.oracle.logs_match(&self.cluster);
+                self.oracle.check_log_matching(&self.cluster);
             }
         }
     }
 
-    fn look(&mut self, id: NodeId) {
-        self.oracle.look(&mut self.cluster, id);
+    fn check(&mut self, id: NodeId) {
+        self.oracle.check(&mut self.cluster, id);
     }
 
-    fn up(&self) -> Vec<NodeId> {
+    fn running(&self) -> Vec<NodeId> {
         let up = |(id, member): (&NodeId, &Member)| {
             (member.machine.is_some() && !self.paused.contains(id)).then_some(*id)
         };
         self.cluster.members.iter().filter_map(up).collect()
     }
 
-    fn network(&mut self) {
+    fn step_network(&mut self) {
         for _ in 0..self.dice.roll(8) {
             let waiting = self.cluster.network.len();
             if waiting == 0 {
                 return;
             }
-            let reorder = self.dice.chance(self.trouble.reorder);
-            let place = if reorder { self.dice.roll(waiting) } else { 0 };
+            let reorder = self.dice.chance(self.faults.reorder);
+            let position = if reorder { self.dice.roll(waiting) } else { 0 };
             let message =
-                self.cluster.network.remove(place).expect("the index is below the length");
+                self.cluster.network.remove(position).expect("the index is below the length");
             let to = message.to;
             if self.paused.contains(&to) {
                 self.cluster.network.push_back(message);
                 continue;
             }
-            if self.dice.chance(self.trouble.double) {
+            if self.dice.chance(self.faults.duplicate) {
                 self.cluster.network.push_back(message.clone());
             }
-            if self.dice.chance(self.trouble.lose) {
+            if self.dice.chance(self.faults.lose) {
                 self.cluster.lose(message);
             } else {
                 self.cluster.deliver(message);
             }
             if self.cluster.members.contains_key(&to) {
-                self.look(to);
+                self.check(to);
             }
         }
         // Messages that wait for a long time are lost.
@@ -171,53 +172,53 @@ impl World {
         }
     }
 
-    fn disk(&mut self) {
-        for id in self.up() {
+    fn step_disks(&mut self) {
+        for id in self.running() {
             let writes = self.cluster.member(id).writes();
-            if writes > 0 && !self.dice.chance(self.trouble.slow_disk) {
+            if writes > 0 && !self.dice.chance(self.faults.slow_disk) {
                 let writes = 1 + self.dice.roll(writes);
                 self.cluster.with(id, |member| member.sync(writes));
-                self.look(id);
+                self.check(id);
             }
         }
     }
 
-    fn engine(&mut self) {
-        for id in self.up() {
+    fn step_engines(&mut self) {
+        for id in self.running() {
             self.cluster.with(id, Member::read_log);
-            self.look(id);
+            self.check(id);
             if self.dice.chance(700) && self.cluster.member(id).applies() > 0 {
                 self.cluster.with(id, Member::apply);
-                self.look(id);
+                self.check(id);
                 self.oracle.applied(self.cluster.member(id));
             }
             if self.dice.chance(300) {
                 self.cluster.member(id).flush_engine();
             }
-            if self.dice.chance(self.trouble.trim) {
+            if self.dice.chance(self.faults.trim) {
                 let durable = self.cluster.member(id).engine_durable;
                 self.cluster.with(id, |member| member.trim(durable));
-                self.look(id);
+                self.check(id);
             }
         }
     }
 
-    fn time(&mut self) {
-        let span = Duration::from_millis(1 + self.dice.roll(self.trouble.step_ms_max) as u64);
+    fn step_time(&mut self) {
+        let span = Duration::from_millis(1 + self.dice.roll(self.faults.step_ms_max) as u64);
         for member in self.cluster.members.values_mut() {
             member.now = member.now + span;
         }
-        for id in self.up() {
+        for id in self.running() {
             let member = self.cluster.member(id);
             if member.deadline().is_some_and(|at| at <= member.now) {
                 self.cluster.call(id, |machine, now| machine.handle_timeout(now));
-                self.look(id);
+                self.check(id);
             }
         }
     }
 
-    fn clients(&mut self) {
-        let up = self.up();
+    fn step_clients(&mut self) {
+        let up = self.running();
         let leads = |id: &NodeId| {
             let status = self.cluster.members[id].status();
             status.is_some_and(|status| status.role == Role::Leader)
@@ -225,19 +226,19 @@ impl World {
         // A leader, or a member that still believes that it leads, is the most likely to break a
         // property.
         let leaders: Vec<_> = up.iter().copied().filter(leads).collect();
-        let asked = if self.dice.chance(600) { &leaders } else { &up };
-        let Some(id) = self.dice.pick(asked) else { return };
+        let targets = if self.dice.chance(600) { &leaders } else { &up };
+        let Some(id) = self.dice.pick(targets) else { return };
         if self.dice.chance(400) {
             self.next_ticket += 1;
             let ticket = ReadTicket(self.next_ticket);
-            self.oracle.asked(ticket.0);
+            self.oracle.record_read(ticket.0);
             self.cluster.call(id, |machine, now| machine.read_index(now, ticket).ok());
         } else {
             let count = 1 + self.dice.roll(4);
             let commands = (0..count).map(|_| self.command()).collect();
             self.cluster.call(id, |machine, now| machine.propose(now, commands).ok());
         }
-        self.look(id);
+        self.check(id);
     }
 
     /// A command that differs from all others.
@@ -246,23 +247,23 @@ impl World {
         Bytes::from(format!("{:>width$}", self.proposed, width = self.dice.roll(40)))
     }
 
-    fn mishap(&mut self) {
+    fn inject_faults(&mut self) {
         let ids = self.cluster.ids();
         let any = self.dice.pick(&ids).expect("a cluster has members");
         // Faults at a leader reveal the most errors.
         let id = self.cluster.leader().filter(|_| self.dice.chance(300)).unwrap_or(any);
         let running = self.cluster.member(id).machine.is_some();
-        if self.dice.chance(self.trouble.crash) && running {
+        if self.dice.chance(self.faults.crash) && running {
             self.crash(id);
         } else if self.dice.chance(300) && !running && !self.retired.contains(&id) {
             self.restart(id);
         }
-        if self.dice.chance(self.trouble.cut) {
-            self.cut(id);
+        if self.dice.chance(self.faults.partition) {
+            self.partition(id);
         } else if self.dice.chance(100) {
             self.cluster.cut.clear();
         }
-        if self.dice.chance(self.trouble.pause) {
+        if self.dice.chance(self.faults.pause) {
             self.paused.insert(id);
         } else if self.dice.chance(150) {
             self.paused.clear();
@@ -270,28 +271,28 @@ impl World {
         if self.paused.contains(&id) || self.cluster.member(id).machine.is_none() {
             return;
         }
-        if self.dice.chance(self.trouble.transfer) {
+        if self.dice.chance(self.faults.transfer) {
             let to = self.dice.pick(&ids).expect("a cluster has members");
             self.cluster.call(id, |machine, now| machine.transfer(now, to).ok());
         }
-        if self.dice.chance(self.trouble.change) {
+        if self.dice.chance(self.faults.change) {
             self.change(id);
         }
         if self.dice.chance(100) {
             let to = self.dice.pick(&ids).expect("a cluster has members");
             self.cluster.call(id, |machine, _| machine.unreachable(to));
         }
-        self.look(id);
-        if self.dice.chance(self.trouble.suspect) {
-            self.suspect();
+        self.check(id);
+        if self.dice.chance(self.faults.suspect) {
+            self.force_early_elections();
         }
         self.retire(id, id);
     }
 
     /// Makes most members forget their leader, whether it runs or not, and some campaign early.
-    fn suspect(&mut self) {
+    fn force_early_elections(&mut self) {
         let timing = FailoverTiming::new(self.template.heartbeat, self.template.election_timeout);
-        for id in self.up() {
+        for id in self.running() {
             let (forgets, campaigns) = (self.dice.chance(700), self.dice.chance(400));
             self.cluster.call(id, |machine, now| {
                 // The suite's tests of these calls check nothing on a part without timing.
@@ -305,18 +306,18 @@ impl World {
                 let Status { term, leader, role, .. } = machine.status();
                 assert_eq!(machine.leadership(), Leadership { term, leader, role });
             });
-            self.look(id);
+            self.check(id);
         }
     }
 
     /// Cuts the member off from one other member or from all, in one direction or in both.
-    fn cut(&mut self, id: NodeId) {
+    fn partition(&mut self, id: NodeId) {
         let alone = self.dice.chance(500);
         let only = self.dice.pick(&self.cluster.ids());
         for other in self.cluster.ids().into_iter().filter(|other| alone || Some(*other) == only) {
-            let ways = self.dice.roll(4);
-            self.cluster.cut.extend((ways != 0).then_some((id, other)));
-            self.cluster.cut.extend((ways != 1).then_some((other, id)));
+            let direction = self.dice.roll(4);
+            self.cluster.cut.extend((direction != 0).then_some((id, other)));
+            self.cluster.cut.extend((direction != 1).then_some((other, id)));
         }
     }
 
@@ -329,15 +330,15 @@ impl World {
 
     fn restart(&mut self, id: NodeId) {
         self.cluster.with(id, Member::start);
-        self.look(id);
+        self.check(id);
     }
 
-    /// Stops a member for good if it was removed according to `knower`'s configuration.
-    fn retire(&mut self, id: NodeId, knower: NodeId) {
-        let knower = self.cluster.member(knower);
-        let index = knower.applied.index;
-        let belonged = (0..index.0).any(|index| knower.conf_at(Index(index)).contains(id));
-        if belonged && !knower.conf_at(index).contains(id) {
+    /// Stops a member for good if it was removed according to `observer`'s configuration.
+    fn retire(&mut self, id: NodeId, observer: NodeId) {
+        let observer = self.cluster.member(observer);
+        let index = observer.applied.index;
+        let was_member = (0..index.0).any(|index| observer.conf_at(Index(index)).contains(id));
+        if was_member && !observer.conf_at(index).contains(id) {
             self.retired.insert(id);
             self.crash(id);
         }
@@ -345,10 +346,10 @@ impl World {
 
     /// Restarts stopped members that the running ones still need, because these do not know of the
     /// removal.
-    fn bring_back(&mut self) {
+    fn restart_needed_members(&mut self) {
         let needed = |id: &NodeId| match self.cluster.leader() {
             Some(leader) => self.conf(leader).contains(*id),
-            None => self.up().into_iter().any(|knower| self.conf(knower).contains(*id)),
+            None => self.running().into_iter().any(|observer| self.conf(observer).contains(*id)),
         };
         let needed: Vec<_> = self.retired.iter().copied().filter(needed).collect();
         for id in needed {
@@ -364,18 +365,18 @@ impl World {
     /// that the old configuration needs have longer logs than the members that remain in the new
     /// one. etcd has the same limitation.
     fn can_elect(&self) -> bool {
-        let up: Vec<_> = self.up().into_iter().map(|id| &self.cluster.members[&id]).collect();
+        let up: Vec<_> = self.running().into_iter().map(|id| &self.cluster.members[&id]).collect();
         up.iter().any(|candidate| {
             let conf = self.conf(candidate.id());
             let supports = |voter: &&NodeId| {
                 up.iter().any(|it| it.id() == **voter && it.given.last() <= candidate.given.last())
             };
-            let most = |voters: &[NodeId]| {
+            let has_majority = |voters: &[NodeId]| {
                 voters.is_empty() || voters.iter().filter(supports).count() * 2 > voters.len()
             };
             let id = candidate.id();
             let votes = conf.voters.contains(&id) || conf.voters_outgoing.contains(&id);
-            votes && most(&conf.voters) && most(&conf.voters_outgoing)
+            votes && has_majority(&conf.voters) && has_majority(&conf.voters_outgoing)
         })
     }
 
@@ -390,7 +391,7 @@ impl World {
                 (0, Some(old)) if conf.voters.len() > 2 => format!("remove {old}"),
                 (1, Some(old)) if conf.voters.len() > 2 => format!("learn {old}"),
                 (2, Some(old)) => format!("add {old}"),
-                _ if self.next_id < 8 => self.newcomer(),
+                _ if self.next_id < 8 => self.add_new_member(),
                 _ => continue,
             };
             steps.push(step);
@@ -404,11 +405,11 @@ impl World {
         self.cluster.call(id, |machine, now| machine.propose_change(now, kind, data).ok());
     }
 
-    fn newcomer(&mut self) -> String {
+    fn add_new_member(&mut self) -> String {
         let id = NodeId(self.next_id);
         self.next_id += 1;
         self.cluster.add(Config { id, ..self.template.clone() });
-        self.look(id);
+        self.check(id);
         format!("{} {id}", if self.dice.chance(500) { "add" } else { "learn" })
     }
 
@@ -416,7 +417,7 @@ impl World {
     fn heal(&mut self) {
         self.cluster.cut.clear();
         self.paused.clear();
-        self.trouble = Trouble { step_ms_max: 120, ..Trouble::default() };
+        self.faults = FaultRates { step_ms_max: 120, ..FaultRates::default() };
         for id in self.cluster.ids() {
             if self.cluster.member(id).machine.is_none() && !self.retired.contains(&id) {
                 self.restart(id);
@@ -425,19 +426,19 @@ impl World {
     }
 
     /// Checks that every voter of the last configuration applies a last command.
-    fn come_to_rest(&mut self) {
+    fn check_recovery(&mut self) {
         self.heal();
         let mut wanted = None;
         for _ in 0..600 {
-            self.time();
+            self.step_time();
             while !self.cluster.network.is_empty() {
-                self.network();
+                self.step_network();
             }
             for _ in 0..4 {
-                self.disk();
-                self.engine();
+                self.step_disks();
+                self.step_engines();
             }
-            self.bring_back();
+            self.restart_needed_members();
             let Some(leader) = self.cluster.leader() else { continue };
             for id in self.cluster.ids() {
                 self.retire(id, leader);
@@ -445,16 +446,17 @@ impl World {
             let committed = self.oracle.committed();
             if wanted.is_none_or(|(_, by)| by != leader) {
                 let command = vec![self.command()];
-                let taken = self.cluster.call(leader, |machine, now| machine.propose(now, command));
-                self.look(leader);
-                wanted = (taken == Some(Ok(()))).then_some((committed.next(), leader));
+                let result =
+                    self.cluster.call(leader, |machine, now| machine.propose(now, command));
+                self.check(leader);
+                wanted = (result == Some(Ok(()))).then_some((committed.next(), leader));
             }
             let done = |id: &NodeId| {
                 let applied = self.cluster.members.get(id).map(|member| member.applied.index);
                 wanted.is_some_and(|(index, _)| applied >= Some(index))
             };
             if self.conf(leader).voters.iter().all(done) && !self.conf(leader).auto_leave {
-                return self.oracle.logs_match(&self.cluster);
+                return self.oracle.check_log_matching(&self.cluster);
             }
         }
         if self.cluster.leader().is_none() && !self.can_elect() {
@@ -505,17 +507,17 @@ pub(crate) fn nothing_committed_is_lost(make: Make) {
         let (from, to) = words.split_once("..").expect("RAFT_SEEDS is from..to");
         from.parse().expect("from is a number")..to.parse().expect("to is a number")
     });
-    let mut tally = Tally::default();
+    let mut tally = CoverageCounts::default();
     for seed in range.unwrap_or(SEEDS) {
         let world = std::panic::AssertUnwindSafe(move || {
-            let mut world = World::new(make, seed);
+            let mut world = RandomCluster::new(make, seed);
             world.oracle.tally = tally;
-            world.live(STEPS);
-            world.come_to_rest();
+            world.run(STEPS);
+            world.check_recovery();
             world.oracle.tally
         });
         match std::panic::catch_unwind(world) {
-            Ok(so_far) => tally = so_far,
+            Ok(total) => tally = total,
             Err(panic) => {
                 eprintln!("failed with RAFT_SEEDS={seed}..{}", seed + 1);
                 std::panic::resume_unwind(panic);

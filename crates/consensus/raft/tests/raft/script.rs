@@ -47,65 +47,70 @@ use units::{ConfState, Entry, EntryKind, Index, NodeId, Position, Term};
 
 use crate::{make, show};
 
-type Outcome = Result<String, Box<dyn Error>>;
-type Done = Result<(), Box<dyn Error>>;
+type CommandOutput = Result<String, Box<dyn Error>>;
+type CommandResult = Result<(), Box<dyn Error>>;
 
 /// Runs every script of a topic.
 pub(crate) fn run_topic(topic: &str) {
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(topic);
-    let mut scripts: Vec<_> = std::fs::read_dir(&folder)
+    let directory =
+        std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(topic);
+    let mut scripts: Vec<_> = std::fs::read_dir(&directory)
         .expect("the topic's folder can be listed")
         .map(|entry| entry.expect("a folder's entry is readable").path())
         .collect();
     scripts.sort();
     assert!(!scripts.is_empty(), "{topic} has no scripts");
     for script in scripts {
-        let told = goldenscript::run(&mut Script::default(), &script);
-        told.unwrap_or_else(|error| panic!("{}: {error}", script.display()));
+        let result = goldenscript::run(&mut ScriptRunner::default(), &script);
+        result.unwrap_or_else(|error| panic!("{}: {error}", script.display()));
     }
 }
 
-pub(crate) struct Script {
+pub(crate) struct ScriptRunner {
     cluster: Cluster,
-    kept: Vec<Message>,
+    saved_messages: Vec<Message>,
     next_ticket: u64,
 }
 
-impl Default for Script {
+impl Default for ScriptRunner {
     fn default() -> Self {
         let cluster = Cluster::new(make, ConfState::default());
-        Self { cluster, kept: Vec::new(), next_ticket: 0 }
+        Self { cluster, saved_messages: Vec::new(), next_ticket: 0 }
     }
 }
 
-impl Runner for Script {
+impl Runner for ScriptRunner {
     type Command = Command;
 
-    fn run(&mut self, command: &Command, _context: &Context) -> Outcome {
+    fn run(&mut self, command: &Command, _context: &Context) -> CommandOutput {
         let mut args = command.consume_args();
-        let said = self.perform(&command.name, &mut args)?;
+        let text = self.perform(&command.name, &mut args)?;
         args.reject_next()?;
         let mut output = String::new();
         for seen in std::mem::take(&mut self.cluster.seen) {
             writeln!(output, "{}", show::seen(&seen))?;
         }
-        Ok(output + &said)
+        Ok(output + &text)
     }
 }
 
-impl Script {
-    fn perform(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
+impl ScriptRunner {
+    fn perform(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> CommandOutput {
         match name {
-            "cluster" | "join" | "crash" | "restart" => self.members(name, args)?,
+            "cluster" | "join" | "crash" | "restart" => self.run_member_command(name, args)?,
             "run" => self.cluster.run(),
-            "timeout" | "elect" | "hasten" | "elapse" | "skip" => self.time(name, args)?,
-            "deliver" | "drop" | "keep" | "replay" | "message" => self.network(name, args)?,
-            "cut" | "isolate" | "heal" => self.connect(name, args)?,
+            "timeout" | "elect" | "hasten" | "elapse" | "skip" => {
+                self.run_time_command(name, args)?
+            }
+            "deliver" | "drop" | "keep" | "replay" | "message" => {
+                self.run_network_command(name, args)?
+            }
+            "cut" | "isolate" | "heal" => self.run_partition_command(name, args)?,
             "hold" | "free" => self.hold(name == "hold", args)?,
-            "sync" | "apply" | "trim" => self.disk(name, args)?,
-            "snapshot" | "ended" | "unreachable" => self.transport(name, args)?,
+            "sync" | "apply" | "trim" => self.run_disk_command(name, args)?,
+            "snapshot" | "ended" | "unreachable" => self.run_transport_command(name, args)?,
             "propose" | "fill" | "change" | "change2" | "read" | "transfer" => {
-                return self.ask(name, args);
+                return self.run_request(name, args);
             }
             "status" => return self.status(args),
             "log" => {
@@ -122,9 +127,9 @@ impl Script {
         Ok(String::new())
     }
 
-    fn members(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Done {
+    fn run_member_command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> CommandResult {
         if name == "cluster" {
-            return self.make(args);
+            return self.create_cluster(args);
         }
         let id = node(args)?;
         match name {
@@ -147,7 +152,7 @@ impl Script {
         Ok(())
     }
 
-    fn time(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Done {
+    fn run_time_command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> CommandResult {
         match name {
             "timeout" => self.cluster.time_out(node(args)?),
             "elect" => return self.elect(node(args)?),
@@ -168,22 +173,26 @@ impl Script {
         Ok(())
     }
 
-    fn network(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Done {
+    fn run_network_command(
+        &mut self,
+        name: &str,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> CommandResult {
         match name {
             "deliver" => return self.deliver(args),
             "drop" => {
-                let taken = self.taken(args)?;
+                let taken = self.take_matching(args)?;
                 taken.into_iter().for_each(|message| self.cluster.lose(message));
             }
             "keep" => {
-                let taken = self.taken(args)?;
-                self.kept.extend(taken.iter().cloned());
+                let taken = self.take_matching(args)?;
+                self.saved_messages.extend(taken.iter().cloned());
                 self.cluster.network.extend(taken);
             }
-            "replay" => self.cluster.network.extend(self.kept.drain(..)),
+            "replay" => self.cluster.network.extend(self.saved_messages.drain(..)),
             _ => {
                 let by = args.take_key("by").map(id).transpose()?;
-                let message = forged(args)?;
+                let message = parse_message(args)?;
                 if let Some(by) = by {
                     self.cluster.call(by, |machine, now| machine.step(now, message));
                 } else {
@@ -194,7 +203,7 @@ impl Script {
         Ok(())
     }
 
-    fn disk(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Done {
+    fn run_disk_command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> CommandResult {
         let id = node(args)?;
         match name {
             "sync" => {
@@ -213,7 +222,11 @@ impl Script {
         Ok(())
     }
 
-    fn transport(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Done {
+    fn run_transport_command(
+        &mut self,
+        name: &str,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> CommandResult {
         let (id, to) = (node(args)?, node(args)?);
         match name {
             "snapshot" => self.cluster.start_snapshot(id, to),
@@ -228,7 +241,7 @@ impl Script {
         Ok(())
     }
 
-    fn make(&mut self, args: &mut ArgumentConsumer<'_>) -> Done {
+    fn create_cluster(&mut self, args: &mut ArgumentConsumer<'_>) -> CommandResult {
         *self = Self::default();
         let voters: Vec<_> = (1..=number(args)?).map(NodeId).collect();
         let learners = args.take_key("learners").map_or(Ok(Vec::new()), ids)?;
@@ -241,7 +254,7 @@ impl Script {
         Ok(())
     }
 
-    fn elect(&mut self, id: NodeId) -> Done {
+    fn elect(&mut self, id: NodeId) -> CommandResult {
         for _ in 0..4 {
             self.cluster.time_out(id);
             self.cluster.run();
@@ -253,23 +266,26 @@ impl Script {
         Err(format!("member {id} cannot be elected").into())
     }
 
-    fn deliver(&mut self, args: &mut ArgumentConsumer<'_>) -> Done {
+    fn deliver(&mut self, args: &mut ArgumentConsumer<'_>) -> CommandResult {
         let max = args.take_key("max").map_or(Ok(usize::MAX), str::parse)?;
-        let mut taken = self.taken(args)?;
-        let rest = taken.split_off(max.min(taken.len()));
+        let mut taken = self.take_matching(args)?;
+        let remaining = taken.split_off(max.min(taken.len()));
         if args.take_key("together").is_some() {
             self.cluster.deliver_together(taken);
         } else {
             taken.into_iter().for_each(|message| self.cluster.deliver(message));
         }
-        for message in rest.into_iter().rev() {
+        for message in remaining.into_iter().rev() {
             self.cluster.network.push_front(message);
         }
         Ok(())
     }
 
     /// Takes the matching messages out of the network.
-    fn taken(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<Vec<Message>, Box<dyn Error>> {
+    fn take_matching(
+        &mut self,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> Result<Vec<Message>, Box<dyn Error>> {
         let from = args.take_key("from").map(id).transpose()?;
         let to = args.take_key("to").map(id).transpose()?;
         let matching = |message: &Message| {
@@ -281,7 +297,11 @@ impl Script {
         Ok(taken)
     }
 
-    fn connect(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Done {
+    fn run_partition_command(
+        &mut self,
+        name: &str,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> CommandResult {
         let others = self.cluster.ids();
         let cut = &mut self.cluster.cut;
         match name {
@@ -300,7 +320,7 @@ impl Script {
         Ok(())
     }
 
-    fn hold(&mut self, hold: bool, args: &mut ArgumentConsumer<'_>) -> Done {
+    fn hold(&mut self, hold: bool, args: &mut ArgumentConsumer<'_>) -> CommandResult {
         let held: &mut BTreeSet<NodeId> =
             match args.next_pos().ok_or("`disk`, `apply` or `snapshots` is missing")? {
                 "disk" => &mut self.cluster.held_disks,
@@ -320,7 +340,7 @@ impl Script {
         Ok(())
     }
 
-    fn ask(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
+    fn run_request(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> CommandOutput {
         let id = node(args)?;
         let refused = match name {
             "propose" => {
@@ -370,13 +390,13 @@ impl Script {
         }
     }
 
-    fn status(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
-        let mut shown = String::new();
+    fn status(&mut self, args: &mut ArgumentConsumer<'_>) -> CommandOutput {
+        let mut text = String::new();
         for id in self.nodes(args)? {
             let status = self.cluster.call(id, |machine, _| machine.status());
-            shown += &status.map_or(format!("n{id} is down\n"), |status| show::status(&status));
+            text += &status.map_or(format!("n{id} is down\n"), |status| show::status(&status));
         }
-        Ok(shown)
+        Ok(text)
     }
 
     /// The given members, or all.
@@ -389,8 +409,8 @@ impl Script {
 /// The options of `cluster`: `pre_vote=false`, `check_quorum=false`, `reads=lease`, and limits by
 /// name.
 fn config(args: &mut ArgumentConsumer<'_>) -> Result<Config, Box<dyn Error>> {
-    let mut limit = |name: &str, usual: usize| -> Result<usize, Box<dyn Error>> {
-        Ok(args.take_key(name).map_or(Ok(usual), str::parse)?)
+    let mut limit = |name: &str, default: usize| -> Result<usize, Box<dyn Error>> {
+        Ok(args.take_key(name).map_or(Ok(default), str::parse)?)
     };
     let limits = Limits {
         message_bytes_max: limit("message_bytes", 1 << 20)?,
@@ -400,12 +420,12 @@ fn config(args: &mut ArgumentConsumer<'_>) -> Result<Config, Box<dyn Error>> {
         cached_bytes_max: limit("cached_bytes", 1 << 24)?,
         apply_bytes_max: limit("apply_bytes", 1 << 20)?,
     };
-    let mut yes = |name: &str| -> Result<bool, Box<dyn Error>> {
+    let mut flag = |name: &str| -> Result<bool, Box<dyn Error>> {
         Ok(args.take_key(name).map_or(Ok(true), str::parse)?)
     };
     Ok(Config {
-        pre_vote: yes("pre_vote")?,
-        check_quorum: yes("check_quorum")?,
+        pre_vote: flag("pre_vote")?,
+        check_quorum: flag("check_quorum")?,
         reads: match args.take_key("reads") {
             Some("lease") => ReadPolicy::Lease,
             _ => ReadPolicy::Quorum,
@@ -421,7 +441,7 @@ fn config(args: &mut ArgumentConsumer<'_>) -> Result<Config, Box<dyn Error>> {
 /// `append previous=1@1 entries="2@1,3@1" commit=1`, `accepted matched=3`, `rejected refused=3
 /// hint=1@1`, `heartbeat commit=3`, `vote last=3@1`, `pre-vote last=3@1`, `granted`, `pre-granted`,
 /// `timeout-now`, `snapshot at=5@2 voters="1,2,3"`, `echo round=3`.
-fn forged(args: &mut ArgumentConsumer<'_>) -> Result<Message, Box<dyn Error>> {
+fn parse_message(args: &mut ArgumentConsumer<'_>) -> Result<Message, Box<dyn Error>> {
     let mut key = |name: &str| args.take_key(name).ok_or(format!("{name}=… is missing"));
     let (from, to) = (id(key("from")?)?, id(key("to")?)?);
     let term = Some(Term(key("term")?.parse()?));

@@ -54,14 +54,19 @@ fn body(body: &Body) -> String {
             format!("AppendRejected {refused}, try after {}", position(hint))
         }
         Body::Heartbeat { commit, context } => {
-            format!("Heartbeat commit {commit}{}", round(context))
+            format!("Heartbeat commit {commit}{}", round_suffix(context))
         }
-        Body::HeartbeatAnswer { context } => format!("HeartbeatAnswer{}", round(context)),
+        Body::HeartbeatAnswer { context } => format!("HeartbeatAnswer{}", round_suffix(context)),
         Body::PreVote { last, transfer, committed } => {
-            format!("PreVote last {}{}{}", position(last), known(committed), handed(*transfer))
+            format!(
+                "PreVote last {}{}{}",
+                position(last),
+                committed_suffix(committed),
+                transfer_suffix(*transfer)
+            )
         }
         Body::PreVoteAnswer { granted, committed } => {
-            format!("PreVoteAnswer {}{}", yes(*granted), known(committed))
+            format!("PreVoteAnswer {}{}", yes_or_no(*granted), committed_suffix(committed))
         }
         Body::Propose { entries } => {
             let data = entries.iter().map(|(kind, data)| self::data(*kind, data));
@@ -75,30 +80,35 @@ fn body(body: &Body) -> String {
         Body::TimeoutNow => "TimeoutNow".to_string(),
         Body::TransferLeader { transferee } => format!("TransferLeader to n{transferee}"),
         Body::Vote { last, transfer, committed } => {
-            format!("Vote last {}{}{}", position(last), known(committed), handed(*transfer))
+            format!(
+                "Vote last {}{}{}",
+                position(last),
+                committed_suffix(committed),
+                transfer_suffix(*transfer)
+            )
         }
         Body::VoteAnswer { granted, committed } => {
-            format!("VoteAnswer {}{}", yes(*granted), known(committed))
+            format!("VoteAnswer {}{}", yes_or_no(*granted), committed_suffix(committed))
         }
     }
 }
 
-fn known(committed: &Position) -> String {
+fn committed_suffix(committed: &Position) -> String {
     match *committed {
         Position { index: Index(0), .. } => String::new(),
         _ => format!(", {} is committed", position(committed)),
     }
 }
 
-fn handed(transfer: bool) -> &'static str {
+fn transfer_suffix(transfer: bool) -> &'static str {
     if transfer { ", leadership handed over" } else { "" }
 }
 
-fn yes(granted: bool) -> &'static str {
+fn yes_or_no(granted: bool) -> &'static str {
     if granted { "yes" } else { "no" }
 }
 
-fn round(context: &[u8]) -> String {
+fn round_suffix(context: &[u8]) -> String {
     match <[u8; 8]>::try_from(context) {
         Ok(bytes) => format!(" round {}", u64::from_le_bytes(bytes)),
         Err(_) if context.is_empty() => String::new(),

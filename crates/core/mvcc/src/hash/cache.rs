@@ -12,7 +12,7 @@ use core::ops::Range;
 use backend::Fault;
 use units::Revision;
 
-use super::{Hash, VersionHasher, between, hash_of};
+use super::{Hash, VersionHasher, combine_checksums, revision_range};
 use crate::crc::CrcSuffix;
 use crate::reader::Reader;
 use crate::revision::RevisionKey;
@@ -45,29 +45,33 @@ impl HashCache {
     /// # Errors
     ///
     /// A fault of the engine.
-    pub fn hash(&mut self, reader: &Reader<'_>, asked: Revision) -> Result<Option<Hash>, Fault> {
-        let revision = match reader.resolve(asked) {
-            Ok(revision) if asked.0 >= 0 && reader.keeps_any(revision)? => revision,
+    pub fn hash(
+        &mut self,
+        reader: &Reader<'_>,
+        requested: Revision,
+    ) -> Result<Option<Hash>, Fault> {
+        let revision = match reader.resolve(requested) {
+            Ok(revision) if requested.0 >= 0 && reader.keeps_any(revision)? => revision,
             _ => return Ok(None),
         };
         // After a fault or an early return, the cache is empty.
-        let (mut last, compacted) = (mem::take(self), reader.store.compacted);
-        if !Arc::ptr_eq(&last.origin, &reader.store.origin)
-            || !(compacted..=revision).contains(&last.revision)
+        let (mut cached, compacted) = (mem::take(self), reader.store.compacted);
+        if !Arc::ptr_eq(&cached.origin, &reader.store.origin)
+            || !(compacted..=revision).contains(&cached.revision)
         {
-            last.blocks.clear();
+            cached.blocks.clear();
         }
-        let Some(stale) = last.find_changes(reader, revision)? else { return Ok(None) };
-        let blocks = last.rehash(reader, &stale, RevisionKey::first(revision.next()))?;
-        let hash = hash_of(blocks.iter().map(|(_, crc)| *crc));
+        let Some(stale) = cached.find_stale_blocks(reader, revision)? else { return Ok(None) };
+        let blocks = cached.rehash(reader, &stale, RevisionKey::first(revision.next()))?;
+        let hash = combine_checksums(blocks.iter().map(|(_, crc)| *crc));
         let origin = Arc::clone(&reader.store.origin);
-        *self = Self { origin, revision, compacted, blocks, ..last };
+        *self = Self { origin, revision, compacted, blocks, ..cached };
         Ok(Some(Hash { hash, compacted, revision }))
     }
 
     /// Updates `superseded`, and returns for each block whether it must be read again. Returns
     /// `None` if too many versions are superseded.
-    fn find_changes(
+    fn find_stale_blocks(
         &mut self,
         reader: &Reader<'_>,
         revision: Revision,
@@ -75,15 +79,16 @@ impl HashCache {
         let compacted = reader.store.compacted;
         let mut stale = alloc::vec![false; self.blocks.len()];
         // The preceding block is included, so that blocks that have shrunk are merged.
-        let mut mark = |first: RevisionKey, last: RevisionKey| {
+        let mut mark_stale = |first: RevisionKey, last: RevisionKey| {
             let [from, to] = [first, last].map(|at| self.blocks.partition_point(|it| it.0 <= at));
             stale[from.saturating_sub(2)..to].fill(true);
         };
-        let mut unread = between(self.revision, revision);
+        let mut unread = revision_range(self.revision, revision);
         if self.blocks.is_empty() || compacted != self.compacted {
-            let changed = between(self.compacted.min(compacted), compacted);
-            mark(changed.start, changed.end);
-            (self.superseded, unread) = (Vec::new(), between(reader.store.finished, revision));
+            let changed = revision_range(self.compacted.min(compacted), compacted);
+            mark_stale(changed.start, changed.end);
+            (self.superseded, unread) =
+                (Vec::new(), revision_range(reader.store.finished, revision));
         }
         if compacted.0 > 0 {
             reader.each_version(unread, |at, version| {
@@ -91,7 +96,7 @@ impl HashCache {
                     return;
                 };
                 if at.main > self.revision {
-                    mark(previous, previous);
+                    mark_stale(previous, previous);
                 }
                 if self.superseded.len() <= SUPERSEDED_MAX {
                     self.superseded.push(previous);
@@ -113,15 +118,15 @@ impl HashCache {
         assert_eq!(stale.len(), self.blocks.len(), "each block needs a staleness flag");
         let (mut blocks, mut start) = (Vec::new(), RevisionKey::default());
         for (pair, _) in self.blocks.windows(2).zip(stale).filter(|(_, is_stale)| !**is_stale) {
-            self.read(reader, start..pair[0].0, &mut blocks)?;
+            self.hash_range(reader, start..pair[0].0, &mut blocks)?;
             blocks.push(pair[0]);
             start = pair[1].0;
         }
-        self.read(reader, start..end, &mut blocks)?;
+        self.hash_range(reader, start..end, &mut blocks)?;
         Ok(blocks)
     }
 
-    fn read(
+    fn hash_range(
         &self,
         reader: &Reader<'_>,
         range: Range<RevisionKey>,

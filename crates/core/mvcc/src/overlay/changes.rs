@@ -15,14 +15,14 @@ use bytes::Bytes;
 /// appending costs a fraction of an insertion into a tree.
 #[derive(Default)]
 pub(super) struct TableChanges {
-    tree: BTreeMap<Key, Option<Bytes>>,
+    tree: BTreeMap<WordComparedKey, Option<Bytes>>,
     /// Sorted keys that are above all those in `tree`. It is empty only if `tree` is.
-    tail: VecDeque<(Key, Option<Bytes>)>,
+    tail: VecDeque<(WordComparedKey, Option<Bytes>)>,
 }
 
 impl TableChanges {
     pub(super) fn insert(&mut self, key: Bytes, value: Option<Bytes>) {
-        let key = Key(key);
+        let key = WordComparedKey(key);
         if self.tail.back().is_none_or(|(last, _)| *last < key) {
             return self.tail.push_back((key, value));
         }
@@ -42,7 +42,8 @@ impl TableChanges {
         if *key > *self.tail.back()?.0.0 {
             return None;
         }
-        let at = self.tail.binary_search_by(|(Key(other), _)| other[..].cmp(key)).ok()?;
+        let at =
+            self.tail.binary_search_by(|(WordComparedKey(other), _)| other[..].cmp(key)).ok()?;
         Some(&self.tail[at].1)
     }
 
@@ -55,17 +56,22 @@ impl TableChanges {
         &'a self,
         (start, end): Bounds<'_>,
     ) -> impl DoubleEndedIterator<Item = (&'a Bytes, &'a Option<Bytes>)> + use<'a> {
-        let has =
-            |bounds: Bounds<'_>, key: &Key| RangeBounds::<[u8]>::contains(&bounds, &key.0[..]);
-        let from = self.tail.partition_point(|(key, _)| !has((start, Bound::Unbounded), key));
-        let to = self.tail.partition_point(|(key, _)| has((Bound::Unbounded, end), key));
-        let tree = self.tree.range::<[u8], _>((start, end)).map(|(Key(key), value)| (key, value));
-        tree.chain(self.tail.range(from..to).map(|(Key(key), value)| (key, value)))
+        let contains = |bounds: Bounds<'_>, key: &WordComparedKey| {
+            RangeBounds::<[u8]>::contains(&bounds, &key.0[..])
+        };
+        let from = self.tail.partition_point(|(key, _)| !contains((start, Bound::Unbounded), key));
+        let to = self.tail.partition_point(|(key, _)| contains((Bound::Unbounded, end), key));
+        let tree = self
+            .tree
+            .range::<[u8], _>((start, end))
+            .map(|(WordComparedKey(key), value)| (key, value));
+        tree.chain(self.tail.range(from..to).map(|(WordComparedKey(key), value)| (key, value)))
     }
 
     /// Adds the changes to a batch, in the order of their keys.
     pub(super) fn write(self, table: Table, batch: &mut Batch) {
-        let mut add = |(Key(key), value): (Key, Option<Bytes>)| match value {
+        let mut add = |(WordComparedKey(key), value): (WordComparedKey, Option<Bytes>)| match value
+        {
             Some(value) => batch.put(table, key, value),
             None => batch.delete(table, key),
         };
@@ -78,14 +84,14 @@ impl TableChanges {
 
 /// A key that sorts like its bytes, but is compared without a call of `memcmp`.
 #[derive(PartialEq, Eq)]
-struct Key(Bytes);
+struct WordComparedKey(Bytes);
 
-impl Ord for Key {
+impl Ord for WordComparedKey {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         let mut words = self.0.as_chunks().0.iter().zip(other.0.as_chunks().0);
-        match words.find(|(own, other): &(&[u8; 8], &[u8; 8])| own != other) {
-            Some((own, other)) => u64::from_be_bytes(*own).cmp(&u64::from_be_bytes(*other)),
+        match words.find(|(left, other): &(&[u8; 8], &[u8; 8])| left != other) {
+            Some((left, other)) => u64::from_be_bytes(*left).cmp(&u64::from_be_bytes(*other)),
             None => {
                 let same = self.0.len().min(other.0.len()) / 8 * 8;
                 self.0[same..].iter().cmp(&other.0[same..])
@@ -94,13 +100,13 @@ impl Ord for Key {
     }
 }
 
-impl PartialOrd for Key {
+impl PartialOrd for WordComparedKey {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Borrow<[u8]> for Key {
+impl Borrow<[u8]> for WordComparedKey {
     fn borrow(&self) -> &[u8] {
         &self.0
     }

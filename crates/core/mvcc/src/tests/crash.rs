@@ -5,22 +5,22 @@ use alloc::vec::Vec;
 
 use backend::Direction;
 
-use super::model::{Dice, Model};
-use super::world::{SMALL, World, delete, put};
+use super::model::{Model, TestRng};
+use super::world::{SMALL_BUDGET, World, delete, put};
 use crate::Interval;
 
 /// The newest revision is a tombstone, and the compaction that may remove it crashes before or
 /// after any of its batches.
 #[test]
 fn a_crash_in_a_compaction_does_not_lower_the_revision() {
-    for survivors in 0..4 {
+    for surviving_batches in 0..4 {
         let mut world = World::new();
         world.run(&[put("a", "1")]);
         let revision = world.run(&[delete("a")]);
         backend::Backend::sync(&world.backend).expect("no faults");
-        world.schedule(revision).expect("it can be compacted");
-        while !world.compact_step(SMALL) {}
-        let world = world.crash(survivors);
+        world.schedule_compaction(revision).expect("it can be compacted");
+        while !world.compact_step(SMALL_BUDGET) {}
+        let world = world.crash(surviving_batches);
         assert_eq!(world.snapshot.revision().0, revision);
         let mut world = world;
         assert_eq!(world.run(&[put("b", "1")]), revision + 1);
@@ -31,18 +31,18 @@ fn a_crash_in_a_compaction_does_not_lower_the_revision() {
 /// first one kept.
 #[test]
 fn a_resumed_compaction_keeps_the_tombstone_at_its_revision() {
-    for survivors in 0..8 {
+    for surviving_batches in 0..8 {
         let mut world = World::new();
         for key in ["a", "b", "c", "d"] {
             world.run(&[put(key, "1")]);
         }
         let revision = world.run(&[delete("a")]);
         backend::Backend::sync(&world.backend).expect("no faults");
-        world.schedule(revision).expect("it can be compacted");
-        let one = crate::Budget { versions_max: 1, bytes_max: 1 << 20 };
-        while !world.compact_step(one) {}
-        let mut world = world.crash(survivors);
-        while !world.compact_step(one) {}
+        world.schedule_compaction(revision).expect("it can be compacted");
+        let one_version = crate::Budget { versions_max: 1, bytes_max: 1 << 20 };
+        while !world.compact_step(one_version) {}
+        let mut world = world.crash(surviving_batches);
+        while !world.compact_step(one_version) {}
         assert_eq!(world.history(revision), [format!("{revision} delete a")]);
     }
 }
@@ -50,27 +50,27 @@ fn a_resumed_compaction_keeps_the_tombstone_at_its_revision() {
 /// After any crash the engine holds a prefix of the history, and an unfinished compaction
 /// continues.
 #[test]
-fn a_crash_leaves_a_prefix_and_compactions_resume() {
+fn a_crash_leaves_a_prefix_of_the_history_and_compaction_resumes() {
     for seed in 0..40 {
-        let mut dice = Dice::new(seed);
+        let mut rng = TestRng::new(seed);
         let mut world = World::new();
         let mut models = alloc::vec![Model::new()];
         for _ in 0..20 {
             let mut model = models.last().expect("the list starts with one model").clone();
-            match dice.roll(6) {
+            match rng.below(6) {
                 0 if model.revision() > model.compacted.max(0) => {
-                    world.schedule(model.revision()).expect("it can be compacted");
+                    world.schedule_compaction(model.revision()).expect("it can be compacted");
                     model.compacted = model.revision();
                 }
                 1 | 2 => {
                     let before = world.disk.unsynced();
-                    world.compact_step(SMALL);
+                    world.compact_step(SMALL_BUDGET);
                     if world.disk.unsynced() == before {
                         continue;
                     }
                 }
                 _ => {
-                    let ops = dice.ops();
+                    let ops = rng.ops();
                     world.run(&ops);
                     let before = model.revision();
                     model.apply(&ops);
@@ -81,11 +81,11 @@ fn a_crash_leaves_a_prefix_and_compactions_resume() {
             }
             models.push(model);
         }
-        let survivors = usize::try_from(dice.roll(models.len() as u64)).expect("small");
+        let surviving_batches = usize::try_from(rng.below(models.len() as u64)).expect("small");
         assert_eq!(world.disk.unsynced(), models.len() - 1);
-        let mut world = world.crash(survivors);
-        let model = &models[survivors];
-        while !world.compact_step(SMALL) {}
+        let mut world = world.crash(surviving_batches);
+        let model = &models[surviving_batches];
+        while !world.compact_step(SMALL_BUDGET) {}
         assert_eq!(world.snapshot.revision().0, model.revision());
         assert_eq!(world.snapshot.compacted().0, model.compacted);
         for at in model.compacted.max(1)..=model.revision() {

@@ -8,7 +8,7 @@ use prost::Message;
 use proto::mvccpb::{Event, KeyValue, event::EventType};
 use units::{LeaseId, Revision};
 
-use super::model::{Dice, crc32c};
+use super::model::{TestRng, crc32c};
 use super::world::{World, delete, put};
 use crate::crc::Crc32c;
 use crate::record::{KeyValue as Parts, Record};
@@ -16,7 +16,7 @@ use crate::revision::RevisionKey;
 use crate::tables::{history_key, history_revision};
 
 #[test]
-fn records_are_protobuf() {
+fn records_encode_like_protobuf() {
     let numbers = [0, 1, 127, 128, 300, i64::MAX, -1, i64::MIN];
     for (at, number) in numbers.into_iter().enumerate() {
         let kv = KeyValue {
@@ -27,7 +27,7 @@ fn records_are_protobuf() {
             value: Bytes::from(vec![9; 150 * at]),
             lease: numbers[(at + 3) % 8],
         };
-        let parts = Parts {
+        let fields = Parts {
             key: &kv.key,
             create: Revision(kv.create_revision),
             modified: Revision(kv.mod_revision),
@@ -36,16 +36,16 @@ fn records_are_protobuf() {
             lease: LeaseId(kv.lease),
         };
         let mut bytes = Vec::new();
-        parts.write(&mut bytes);
+        fields.write(&mut bytes);
         assert_eq!(bytes, kv.encode_to_vec());
-        assert_eq!(parts.len(), bytes.len());
+        assert_eq!(fields.len(), bytes.len());
         let record = Record::read(bytes.into()).expect("a record is valid");
         assert_eq!((record.key(), record.value()), (kv.key.clone(), kv.value.clone()));
         assert_eq!((record.meta.create.0, record.meta.lease.0), (kv.create_revision, kv.lease));
-        let short = KeyValue { value: Bytes::new(), ..kv.clone() };
-        assert_eq!(record.without_value(), short.encode_to_vec());
-        let bare = KeyValue { value: Bytes::new(), lease: 0, ..kv };
-        assert_eq!(record.key_only(), bare.encode_to_vec());
+        let without_value = KeyValue { value: Bytes::new(), ..kv.clone() };
+        assert_eq!(record.without_value(), without_value.encode_to_vec());
+        let key_only = KeyValue { value: Bytes::new(), lease: 0, ..kv };
+        assert_eq!(record.key_only(), key_only.encode_to_vec());
     }
 }
 
@@ -58,7 +58,7 @@ fn malformed_records_are_rejected() {
 }
 
 #[test]
-fn events_are_protobuf() {
+fn events_encode_like_protobuf() {
     let mut world = World::new();
     let changes = world.apply(&[vec![put("k", "v")], vec![delete("k")]]);
     let kv = KeyValue {
@@ -69,30 +69,30 @@ fn events_are_protobuf() {
         value: "v".into(),
         lease: 0,
     };
-    let gone = KeyValue { key: "k".into(), mod_revision: 3, ..KeyValue::default() };
+    let deleted = KeyValue { key: "k".into(), mod_revision: 3, ..KeyValue::default() };
     let event = |kind: EventType, kv| Event { r#type: kind.into(), kv: Some(kv), prev_kv: None };
-    let expected = [event(EventType::Put, kv), event(EventType::Delete, gone)];
+    let expected = [event(EventType::Put, kv), event(EventType::Delete, deleted)];
     for (changes, event) in changes.iter().zip(expected) {
         let changes = changes.as_ref().expect("something changed");
         assert_eq!(changes.events[0].encoded, event.encode_to_vec());
     }
     // A watcher that reads the events from the engine gets the same bytes.
-    let again = world.snapshot.changes(Revision(2), Revision(3), usize::MAX).expect("no faults");
+    let stored = world.snapshot.changes(Revision(2), Revision(3), usize::MAX).expect("no faults");
     let live: Vec<_> = changes.iter().flatten().map(|one| one.events[0].encoded.clone()).collect();
-    let read: Vec<_> = again.iter().map(|one| one.events[0].encoded.clone()).collect();
+    let read: Vec<_> = stored.iter().map(|one| one.events[0].encoded.clone()).collect();
     assert_eq!(live, read);
 }
 
 #[test]
 fn history_keys_sort_by_key_and_then_newest_first() {
-    let mut dice = Dice::new(3);
+    let mut rng = TestRng::new(3);
     for _ in 0..3000 {
-        let mut one = || {
-            let (main, sub) = (i64::try_from(dice.roll(4)).expect("small"), dice.roll(2));
+        let mut random_version = || {
+            let (main, sub) = (i64::try_from(rng.below(4)).expect("small"), rng.below(2));
             let sub = u32::try_from(sub).expect("small");
-            (dice.key(), RevisionKey { main: Revision(main), sub })
+            (rng.key(), RevisionKey { main: Revision(main), sub })
         };
-        let (a, b) = (one(), one());
+        let (a, b) = (random_version(), random_version());
         let expected = a.0.cmp(&b.0).then(b.1.cmp(&a.1));
         assert_eq!(history_key(&a.0, a.1).cmp(&history_key(&b.0, b.1)), expected);
         assert_eq!(history_revision(&history_key(&a.0, a.1)), Ok(a.1));

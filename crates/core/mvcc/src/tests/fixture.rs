@@ -14,7 +14,7 @@ use crate::{Hash, HashScope};
 const STEPS: &str = include_str!("etcd-3.5.1-hashes.json");
 
 #[test]
-fn hashes_are_those_of_a_genuine_etcd() {
+fn hashes_match_those_recorded_from_etcd() {
     let mut world = World::new();
     let steps: Value = serde_json::from_str(STEPS).expect("it is JSON");
     let mut hashes = 0;
@@ -25,14 +25,14 @@ fn hashes_are_those_of_a_genuine_etcd() {
         } else if let Some(to) = step.get("compact") {
             world.compact(number(to));
         } else {
-            let asked = &step["hash"];
+            let recorded = &step["hash"];
             let expected = Hash {
-                hash: u32::try_from(number(&asked["hash"])).expect("a hash has 32 bits"),
-                compacted: Revision(number(&asked["compacted"])),
-                revision: Revision(number(&asked["revision"])),
+                hash: u32::try_from(number(&recorded["hash"])).expect("a hash has 32 bits"),
+                compacted: Revision(number(&recorded["compacted"])),
+                revision: Revision(number(&recorded["revision"])),
             };
-            let answer = world.snapshot.reader().hash(HashScope::Revision(expected.revision));
-            assert_eq!(answer, Ok(Ok(expected)));
+            let actual = world.snapshot.reader().hash(HashScope::Revision(expected.revision));
+            assert_eq!(actual, Ok(Ok(expected)));
             hashes += 1;
         }
     }

@@ -16,23 +16,23 @@ use crate::tables::{HEADS, REVISIONS};
 use crate::{Group, Heads, Interval, Snapshot, Walk};
 
 /// A view that counts the records that are read from it.
-struct Counting {
+struct CountingView {
     view: Arc<dyn View>,
     heads: AtomicUsize,
     versions: AtomicUsize,
 }
 
-impl Counting {
+impl CountingView {
     /// Wraps the newest view of a world. Returns the counters, and a snapshot that reads through
     /// them.
-    fn of(world: &World) -> (Arc<Self>, Snapshot) {
+    fn wrap(world: &World) -> (Arc<Self>, Snapshot) {
         let view = world.snapshot.view().clone();
         let this = Arc::new(Self { view, heads: 0.into(), versions: 0.into() });
         let snapshot = Snapshot::new(this.clone(), world.snapshot.store().clone());
         (this, snapshot)
     }
 
-    fn note(&self, table: Table) {
+    fn count_read(&self, table: Table) {
         let counter = match table {
             HEADS => &self.heads,
             REVISIONS => &self.versions,
@@ -42,15 +42,15 @@ impl Counting {
     }
 
     /// The number of heads and of versions that were read since the last call.
-    fn taken(&self) -> (usize, usize) {
+    fn take_counts(&self) -> (usize, usize) {
         let take = |counter: &AtomicUsize| counter.swap(0, Ordering::Relaxed);
         (take(&self.heads), take(&self.versions))
     }
 }
 
-impl View for Counting {
+impl View for CountingView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        self.note(table);
+        self.count_read(table);
         self.view.get(table, key)
     }
 
@@ -63,46 +63,46 @@ impl View for Counting {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
         self.view.scan(table, bounds, direction, projection, &mut |key, value| {
-            self.note(table);
+            self.count_read(table);
             visit(key, value)
         })
     }
 }
 
-fn put_in(group: &mut Group, key: &'static str, value: &[u8]) {
+fn put_command(group: &mut Group, key: &'static str, value: &[u8]) {
     group.put(&Bytes::from(key), value, LeaseId::NONE).expect("no faults");
     group.end().expect("a put changes something");
 }
 
 #[test]
-fn a_put_asks_the_engine_once_for_a_key_and_no_more() {
+fn only_the_first_write_of_a_key_reads_its_head_from_the_engine() {
     let mut world = World::new();
     world.run(&[put("a", "1"), put("b", "1")]);
     world.heads = Heads::new();
-    let (counting, snapshot) = Counting::of(&world);
+    let (counting, snapshot) = CountingView::wrap(&world);
     let mut group = Group::new(&snapshot, Heads::new());
-    put_in(&mut group, "a", b"2");
-    assert_eq!(counting.taken(), (1, 0));
-    put_in(&mut group, "a", &[0; 3000]);
-    assert_eq!(counting.taken(), (0, 0));
+    put_command(&mut group, "a", b"2");
+    assert_eq!(counting.take_counts(), (1, 0));
+    put_command(&mut group, "a", &[0; 3000]);
+    assert_eq!(counting.take_counts(), (0, 0));
     let (_, _, heads) = group.finish();
     world.run(&[put("a", "2")]);
     world.run(&[put("a", "3")]);
-    let (counting, snapshot) = Counting::of(&world);
+    let (counting, snapshot) = CountingView::wrap(&world);
     let mut group = Group::new(&snapshot, heads);
-    put_in(&mut group, "a", b"4");
-    let gone = group.delete_range(&interval("a", "")).expect("no faults");
-    assert_eq!(gone.len(), 1);
+    put_command(&mut group, "a", b"4");
+    let deleted = group.delete_range(&interval("a", "")).expect("no faults");
+    assert_eq!(deleted.len(), 1);
     group.end();
-    put_in(&mut group, "a", b"5");
-    assert_eq!(counting.taken(), (0, 0), "the head of a deleted key is cached too");
+    put_command(&mut group, "a", b"5");
+    assert_eq!(counting.take_counts(), (0, 0), "the head of a deleted key is cached too");
     let newest = group.reader().newest();
     let record = group.reader().get(b"a", newest).expect("no faults").expect("it lives");
     assert_eq!((&record.value()[..], record.meta.version), (&b"5"[..], 1));
 }
 
 #[test]
-fn a_compaction_removes_deleted_keys_from_the_heads() {
+fn a_compaction_removes_deleted_keys_from_the_head_cache() {
     let mut world = World::new();
     world.run(&[put("a", "1")]);
     world.run(&[delete("a")]);
@@ -110,7 +110,7 @@ fn a_compaction_removes_deleted_keys_from_the_heads() {
     world.compact(4);
     assert!(world.heads.find(b"a").is_none());
     world.run(&[put("a", "2")]);
-    assert_eq!(world.now("a").map(|kv| (kv.create_revision, kv.version)), Some((5, 1)));
+    assert_eq!(world.newest_value("a").map(|kv| (kv.create_revision, kv.version)), Some((5, 1)));
     assert_eq!(world.count(&Interval::all(), 5), 2);
 }
 
@@ -133,73 +133,73 @@ fn the_previous_value_can_come_from_the_same_group() {
 }
 
 #[test]
-fn no_more_is_read_ahead_than_is_wanted() {
+fn a_scan_does_not_read_ahead_beyond_its_limit() {
     let mut world = World::new();
     let large = "v".repeat(1500);
     for number in (0..40).rev() {
         world.run(&[put(&format!("{number:02}"), &large)]);
     }
-    let (counting, snapshot) = Counting::of(&world);
+    let (counting, snapshot) = CountingView::wrap(&world);
     for order in [Direction::Ascending, Direction::Descending] {
         for limit in [1, 2, 3, 7, 40] {
             let mut seen: Vec<String> = Vec::new();
             let walk = Walk { order, projection: Projection::Records, ahead: limit };
-            let every = Interval::all();
-            let mut visit = |found: crate::ScannedRecord<'_>| {
-                assert_eq!(found.value(), large.as_bytes());
-                seen.push(String::from_utf8_lossy(found.key()).into_owned());
+            let all_keys = Interval::all();
+            let mut visit = |record: crate::ScannedRecord<'_>| {
+                assert_eq!(record.value(), large.as_bytes());
+                seen.push(String::from_utf8_lossy(record.key()).into_owned());
                 if seen.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             };
-            snapshot.reader().scan(&every, Revision(41), walk, &mut visit).expect("no faults");
+            snapshot.reader().scan(&all_keys, Revision(41), walk, &mut visit).expect("no faults");
             let mut keys: Vec<_> = (0..40).map(|number| format!("{number:02}")).collect();
             if order == Direction::Descending {
                 keys.reverse();
             }
             assert_eq!(seen, keys[..limit]);
-            assert_eq!(counting.taken(), (limit, limit), "{order:?}");
+            assert_eq!(counting.take_counts(), (limit, limit), "{order:?}");
         }
     }
     let walk = Walk { order: Direction::Ascending, projection: Projection::Keys, ahead: 1 };
     let mut all = 0;
-    let mut visit = |found: crate::ScannedRecord<'_>| {
-        all += usize::from(found.meta.version == 1 && found.value().is_empty());
+    let mut visit = |record: crate::ScannedRecord<'_>| {
+        all += usize::from(record.meta.version == 1 && record.value().is_empty());
         ControlFlow::Continue(())
     };
-    let every = Interval::all();
-    snapshot.reader().scan(&every, Revision(41), walk, &mut visit).expect("no faults");
-    assert_eq!((all, counting.taken()), (40, (40, 0)), "a scan of keys reads no versions");
+    let all_keys = Interval::all();
+    snapshot.reader().scan(&all_keys, Revision(41), walk, &mut visit).expect("no faults");
+    assert_eq!((all, counting.take_counts()), (40, (40, 0)), "a scan of keys reads no versions");
 }
 
 #[test]
-fn a_store_that_is_too_large_for_copies_of_some_values_still_copies_smaller_ones() {
+fn small_values_are_inlined_even_if_larger_ones_exceed_the_budget() {
     let mut world = World::new();
     for key in ["a", "b", "c", "d"] {
         world.run(&[put(key, "1")]);
     }
     world.run(&[put("a", &"v".repeat(100))]);
     world.run(&[put("b", "2")]);
-    let (counting, snapshot) = Counting::of(&world);
+    let (counting, snapshot) = CountingView::wrap(&world);
     let reader = snapshot.reader();
     for (key, versions) in [(b"a", 1), (b"b", 0)] {
         assert!(reader.get(key, reader.newest()).expect("no faults").is_some());
-        assert_eq!(counting.taken(), (1, versions));
+        assert_eq!(counting.take_counts(), (1, versions));
     }
 }
 
 #[test]
-fn a_store_just_above_the_limit_keeps_most_copies_when_its_keys_are_overwritten() {
+fn a_store_just_over_the_inline_budget_still_inlines_most_overwrites() {
     let mut world = World::new();
     // Each record has 13 bytes, so 15 of these 20 fit.
     let keys: Vec<String> = (0..20).map(|number| format!("{number:02}")).collect();
     for key in keys.iter().chain(&keys) {
         world.run(&[put(key, "1")]);
     }
-    let (counting, snapshot) = Counting::of(&world);
+    let (counting, snapshot) = CountingView::wrap(&world);
     let reader = snapshot.reader();
     for key in &keys {
         assert!(reader.get(key.as_bytes(), reader.newest()).expect("no faults").is_some());
     }
-    let (_, versions) = counting.taken();
+    let (_, versions) = counting.take_counts();
     assert!((4..=6).contains(&versions), "{versions} keys have no copy");
 }
 

@@ -48,12 +48,12 @@ impl Model {
         for op in ops {
             match op {
                 Op::Put(key, value, lease) => {
-                    let former = state.get(key);
+                    let previous = state.get(key);
                     let kv = KeyValue {
                         key: Bytes::copy_from_slice(key),
-                        create_revision: former.map_or(main, |kv| kv.create_revision),
+                        create_revision: previous.map_or(main, |kv| kv.create_revision),
                         mod_revision: main,
-                        version: former.map_or(1, |kv| kv.version + 1),
+                        version: previous.map_or(1, |kv| kv.version + 1),
                         value: Bytes::copy_from_slice(value),
                         lease: *lease,
                     };
@@ -62,9 +62,12 @@ impl Model {
                     sub += 1;
                 }
                 Op::Delete(key, end) => {
-                    let gone: Vec<_> =
-                        state.keys().filter(|one| within(one, key, end)).cloned().collect();
-                    for key in gone {
+                    let deleted: Vec<_> = state
+                        .keys()
+                        .filter(|candidate| is_in_range(candidate, key, end))
+                        .cloned()
+                        .collect();
+                    for key in deleted {
                         state.remove(&key);
                         let kv = KeyValue { key: key.into(), ..KeyValue::default() };
                         self.log.push(Change { main, sub, tombstone: true, kv });
@@ -81,40 +84,41 @@ impl Model {
     /// The hash by etcd's rules, taken literally. Where the rules depend on the versions that
     /// are physically present, the model assumes that the compaction has finished.
     pub(super) fn hash(&self, revision: i64, compacted: i64, tombstone_kept: bool) -> u32 {
-        let upto: Vec<&Change> = self.log.iter().filter(|one| one.main <= revision).collect();
-        let kept = |last: i64| {
+        let changes: Vec<&Change> =
+            self.log.iter().filter(|change| change.main <= revision).collect();
+        let retained = |last: i64| {
             let mut newest = BTreeMap::new();
-            for one in upto.iter().filter(|one| one.main <= last) {
-                newest.insert(&one.kv.key, (one.main, one.sub, one.tombstone));
+            for change in changes.iter().filter(|change| change.main <= last) {
+                newest.insert(&change.kv.key, (change.main, change.sub, change.tombstone));
             }
-            let stays = |(main, _, tombstone): &&(i64, u32, bool)| {
+            let is_retained = |(main, _, tombstone): &&(i64, u32, bool)| {
                 !tombstone || tombstone_kept && *main == revision
             };
-            let kept = newest.values().filter(stays).map(|(main, sub, _)| (*main, *sub));
-            kept.collect::<BTreeSet<(i64, u32)>>()
+            let retained = newest.values().filter(is_retained).map(|(main, sub, _)| (*main, *sub));
+            retained.collect::<BTreeSet<(i64, u32)>>()
         };
-        let mut keep = kept(revision);
+        let mut keep = retained(revision);
         if keep.is_empty() {
-            keep = kept(compacted);
+            keep = retained(compacted);
         }
         let mut bytes = b"key".to_vec();
-        for one in &upto {
-            if one.main <= compacted && !keep.contains(&(one.main, one.sub)) {
+        for change in &changes {
+            if change.main <= compacted && !keep.contains(&(change.main, change.sub)) {
                 continue;
             }
-            bytes.extend_from_slice(&one.main.to_be_bytes());
+            bytes.extend_from_slice(&change.main.to_be_bytes());
             bytes.push(b'_');
-            bytes.extend_from_slice(&u64::from(one.sub).to_be_bytes());
-            if one.tombstone {
+            bytes.extend_from_slice(&u64::from(change.sub).to_be_bytes());
+            if change.tombstone {
                 bytes.push(b't');
             }
-            bytes.extend_from_slice(&one.kv.encode_to_vec());
+            bytes.extend_from_slice(&change.kv.encode_to_vec());
         }
         crc32c(&bytes)
     }
 }
 
-pub(super) fn within(key: &[u8], start: &[u8], end: &[u8]) -> bool {
+pub(super) fn is_in_range(key: &[u8], start: &[u8], end: &[u8]) -> bool {
     match end {
         [] => key == start,
         [0] => key >= start,
@@ -135,27 +139,27 @@ pub(super) fn crc32c(bytes: &[u8]) -> u32 {
 }
 
 /// A random number generator with a seed.
-pub(super) struct Dice(fastrand::Rng);
+pub(super) struct TestRng(fastrand::Rng);
 
-impl Dice {
+impl TestRng {
     pub(super) fn new(seed: u64) -> Self {
         Self(fastrand::Rng::with_seed(seed))
     }
 
-    /// A random number below `sides`.
-    pub(super) fn roll(&mut self, sides: u64) -> u64 {
-        self.0.u64(..sides)
+    /// A random number below `bound`.
+    pub(super) fn below(&mut self, bound: u64) -> u64 {
+        self.0.u64(..bound)
     }
 
     /// Short keys that are often neighbours or prefixes of each other, and contain zero bytes.
     pub(super) fn key(&mut self) -> Vec<u8> {
         const LETTERS: [u8; 5] = [0, 1, b'a', b'b', 0xff];
-        let length = 1 + self.roll(4);
-        (0..length).map(|_| LETTERS[usize::try_from(self.roll(5)).expect("small")]).collect()
+        let length = 1 + self.below(4);
+        (0..length).map(|_| LETTERS[usize::try_from(self.below(5)).expect("small")]).collect()
     }
 
-    pub(super) fn end(&mut self) -> Vec<u8> {
-        match self.roll(4) {
+    pub(super) fn range_end(&mut self) -> Vec<u8> {
+        match self.below(4) {
             0 => Vec::new(),
             1 => alloc::vec![0],
             _ => self.key(),
@@ -163,18 +167,18 @@ impl Dice {
     }
 
     pub(super) fn ops(&mut self) -> Vec<Op> {
-        let count = 1 + self.roll(4);
+        let count = 1 + self.below(4);
         (0..count).map(|_| self.op()).collect()
     }
 
     fn op(&mut self) -> Op {
-        if self.roll(10) < 7 {
-            let length = [0, 3, 40, 500, 1100][usize::try_from(self.roll(5)).expect("small")];
-            let byte = self.roll(256).to_le_bytes()[0];
-            let lease = [0, 0, 7, -3][usize::try_from(self.roll(4)).expect("small")];
+        if self.below(10) < 7 {
+            let length = [0, 3, 40, 500, 1100][usize::try_from(self.below(5)).expect("small")];
+            let byte = self.below(256).to_le_bytes()[0];
+            let lease = [0, 0, 7, -3][usize::try_from(self.below(4)).expect("small")];
             return Op::Put(self.key(), alloc::vec![byte; length], lease);
         }
-        let end = if self.roll(3) > 0 { Vec::new() } else { self.end() };
+        let end = if self.below(3) > 0 { Vec::new() } else { self.range_end() };
         Op::Delete(self.key(), end)
     }
 }

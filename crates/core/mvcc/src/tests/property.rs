@@ -5,21 +5,21 @@ use alloc::vec::Vec;
 use backend::{Direction, View};
 use units::Revision;
 
-use super::model::{Dice, Model, within};
-use super::world::{SMALL, World, decode, interval};
-use crate::tables::{HEADS, Head, REVISIONS};
+use super::model::{Model, TestRng, is_in_range};
+use super::world::{SMALL_BUDGET, World, decode, interval};
+use crate::tables::{HEADS, KeyHead, REVISIONS};
 use crate::{
     Budget, Compaction, EventKind, Hash, HashCache, HashScope, Interval, RevisionKey, Snapshot,
 };
 
 #[test]
-fn every_history_reads_as_a_list_of_maps() {
+fn random_histories_match_the_model() {
     for seed in 0..8 {
-        let mut dice = Dice::new(seed);
+        let mut rng = TestRng::new(seed);
         let (mut world, mut model) = (World::new(), Model::new());
         for _ in 0..50 {
-            step(&mut dice, &mut world, &mut model);
-            check(&mut dice, &world, &model);
+            random_step(&mut rng, &mut world, &mut model);
+            check(&mut rng, &world, &model);
         }
     }
 }
@@ -28,14 +28,14 @@ fn every_history_reads_as_a_list_of_maps() {
 fn a_cached_hash_equals_the_hash_of_the_stored_data() {
     let (mut cache, mut hits, mut misses) = (HashCache::default(), 0, 0);
     for seed in 0..60 {
-        let mut dice = Dice::new(seed);
+        let mut rng = TestRng::new(seed);
         let (mut world, mut model) = (World::new(), Model::new());
         for _ in 0..60 {
-            for _ in 0..=dice.roll(2) {
-                step(&mut dice, &mut world, &mut model);
+            for _ in 0..=rng.below(2) {
+                random_step(&mut rng, &mut world, &mut model);
             }
             let reader = world.snapshot.reader();
-            let at = Revision(model.revision() - dice.roll(3).cast_signed());
+            let at = Revision(model.revision() - rng.below(3).cast_signed());
             match cache.hash(&reader, at).expect("no faults") {
                 Some(hash) => {
                     assert_eq!(reader.hash(HashScope::Revision(at)), Ok(Ok(hash)), "seed {seed}");
@@ -49,7 +49,7 @@ fn a_cached_hash_equals_the_hash_of_the_stored_data() {
 }
 
 #[test]
-fn only_a_cached_hash_skips_old_versions_and_only_until_the_store_is_reopened() {
+fn a_cached_hash_misses_corruption_until_the_store_is_reopened() {
     let (mut world, mut cache) = (World::new(), HashCache::default());
     let mut hashes = |world: &World| {
         let (reader, at) = (world.snapshot.reader(), Revision(20));
@@ -67,18 +67,18 @@ fn only_a_cached_hash_skips_old_versions_and_only_until_the_store_is_reopened() 
     assert_eq!(hashes(&world), (stored, stored));
 }
 
-fn step(dice: &mut Dice, world: &mut World, model: &mut Model) {
-    match dice.roll(10) {
+fn random_step(rng: &mut TestRng, world: &mut World, model: &mut Model) {
+    match rng.below(10) {
         0 => {
-            let to = i64::try_from(dice.roll(model.revision().unsigned_abs() + 3)).expect("small");
-            let refused = world.schedule(to).is_err();
+            let to = i64::try_from(rng.below(model.revision().unsigned_abs() + 3)).expect("small");
+            let refused = world.schedule_compaction(to).is_err();
             assert_eq!(refused, to <= model.compacted || to > model.revision());
             if !refused {
                 model.compacted = to;
             }
         }
         1 | 2 => {
-            let versions_max = usize::try_from(1 + dice.roll(6)).expect("small");
+            let versions_max = usize::try_from(1 + rng.below(6)).expect("small");
             world.compact_step(Budget { versions_max, bytes_max: 2000 });
         }
         3 => {
@@ -89,7 +89,7 @@ fn step(dice: &mut Dice, world: &mut World, model: &mut Model) {
             *world = World::open(disk);
         }
         _ => {
-            let commands: Vec<_> = (0..=dice.roll(4)).map(|_| dice.ops()).collect();
+            let commands: Vec<_> = (0..=rng.below(4)).map(|_| rng.ops()).collect();
             for (ops, changes) in commands.iter().zip(world.apply(&commands)) {
                 let before = model.revision();
                 model.apply(ops);
@@ -100,17 +100,17 @@ fn step(dice: &mut Dice, world: &mut World, model: &mut Model) {
     }
 }
 
-fn check(dice: &mut Dice, world: &World, model: &Model) {
+fn check(rng: &mut TestRng, world: &World, model: &Model) {
     assert_eq!(world.snapshot.revision().0, model.revision());
     assert_eq!(world.snapshot.compacted().0, model.compacted);
     for _ in 0..6 {
         let lowest = model.compacted.max(1);
         let span = (model.revision() - lowest).unsigned_abs() + 1;
-        let at = lowest + i64::try_from(dice.roll(span)).expect("small");
-        check_reads(dice, world, model, at);
+        let at = lowest + i64::try_from(rng.below(span)).expect("small");
+        check_reads(rng, world, model, at);
         check_hash(world, model, at);
     }
-    check_changes(dice, world, model);
+    check_changes(rng, world, model);
     check_memory(world);
     check_heads(world);
     assert_eq!(world.snapshot.reader().heads_match_history(), Ok(true));
@@ -140,12 +140,12 @@ fn a_head_that_is_old_missing_or_changed_does_not_match_the_history() {
     }
 }
 
-fn check_reads(dice: &mut Dice, world: &World, model: &Model, at: i64) {
-    let (start, end) = (dice.key(), dice.end());
+fn check_reads(rng: &mut TestRng, world: &World, model: &Model, at: i64) {
+    let (start, end) = (rng.key(), rng.range_end());
     let expected: Vec<_> = model
         .at(at)
         .iter()
-        .filter(|(key, _)| within(key, &start, &end))
+        .filter(|(key, _)| is_in_range(key, &start, &end))
         .map(|(_, kv)| kv.clone())
         .collect();
     let keys = interval(&start, &end);
@@ -155,8 +155,8 @@ fn check_reads(dice: &mut Dice, world: &World, model: &Model, at: i64) {
     assert_eq!(reversed, expected);
     let count = u64::try_from(expected.len()).expect("small");
     assert_eq!(world.count(&keys, at), count);
-    let read = usize::try_from(dice.roll(30)).expect("small");
-    assert_eq!(world.counter(&keys, at, read).unwrap_or(count), count, "after {read}");
+    let read = usize::try_from(rng.below(30)).expect("small");
+    assert_eq!(world.count_with_counter(&keys, at, read).unwrap_or(count), count, "after {read}");
     let some = world.scan_some(&keys, at, Direction::Ascending, 2);
     assert_eq!(some[..], expected[..expected.len().min(2)]);
     assert_eq!(world.get(&start, at).as_ref(), model.at(at).get(&start));
@@ -169,9 +169,9 @@ fn check_hash(world: &World, model: &Model, at: i64) {
     assert_eq!(world.snapshot.reader().hash(scope), Ok(Ok(expected)));
 }
 
-fn check_changes(dice: &mut Dice, world: &World, model: &Model) {
+fn check_changes(rng: &mut TestRng, world: &World, model: &Model) {
     let from = model.compacted.max(1) + 1;
-    let bytes_max = usize::try_from(dice.roll(300)).expect("small");
+    let bytes_max = usize::try_from(rng.below(300)).expect("small");
     let to = Revision(model.revision());
     let mut next = Revision(from);
     let mut seen = Vec::new();
@@ -180,15 +180,15 @@ fn check_changes(dice: &mut Dice, world: &World, model: &Model) {
         next = some.last().expect("every revision has changes").revision.next();
         seen.extend(some);
     }
-    let mut log = model.log.iter().filter(|one| one.main >= from);
+    let mut log = model.log.iter().filter(|change| change.main >= from);
     for changes in seen {
         for event in &changes.events {
-            let one = log.next().expect("every event is in the log");
-            assert_eq!((changes.revision.0, &event.key), (one.main, &one.kv.key));
-            assert_eq!(event.kind == EventKind::Delete, one.tombstone);
-            assert_eq!(event.create, !one.tombstone && one.kv.version == 1);
+            let change = log.next().expect("every event is in the log");
+            assert_eq!((changes.revision.0, &event.key), (change.main, &change.kv.key));
+            assert_eq!(event.kind == EventKind::Delete, change.tombstone);
+            assert_eq!(event.create, !change.tombstone && change.kv.version == 1);
             let previous = world.snapshot.previous(changes.revision, event).expect("no faults");
-            let before = model.at(one.main - 1).get(&one.kv.key[..]);
+            let before = model.at(change.main - 1).get(&change.kv.key[..]);
             assert_eq!(previous.map(|kv| decode(&kv)).as_ref(), before);
         }
     }
@@ -210,8 +210,8 @@ fn check_memory(world: &World) {
 fn check_heads(world: &World) {
     for (key, head) in world.heads.all() {
         let value = crate::Unfolded(&**world.snapshot.view()).get(HEADS, key).expect("no faults");
-        let said = Head::read(&value.expect("a cached head exists")).expect("a head is valid");
-        assert_eq!(said, head, "{key:?}");
+        let stored = KeyHead::read(&value.expect("a cached head exists")).expect("a head is valid");
+        assert_eq!(stored, head, "{key:?}");
     }
 }
 
@@ -220,52 +220,52 @@ fn blocks(snapshot: &Snapshot) -> Vec<(Vec<u8>, u64, bool)> {
     let mut all = Vec::new();
     let mut block = Some(fences.block(b""));
     while let Some(one) = block {
-        all.push((one.start.to_vec(), one.living, one.all_live));
-        block = fences.after(&one);
+        all.push((one.start.to_vec(), one.live, one.all_live));
+        block = fences.next_block(&one);
     }
     all
 }
 
 #[test]
-fn a_compaction_leaves_what_can_be_read_and_nothing_else() {
+fn a_compaction_keeps_exactly_the_readable_versions() {
     for seed in 100..120 {
-        let mut dice = Dice::new(seed);
+        let mut rng = TestRng::new(seed);
         let (mut world, mut model) = (World::new(), Model::new());
         for _ in 0..40 {
-            let ops = dice.ops();
+            let ops = rng.ops();
             world.run(&ops);
             model.apply(&ops);
         }
-        let to = 2 + i64::try_from(dice.roll(model.revision().unsigned_abs() - 2)).expect("small");
+        let to = 2 + i64::try_from(rng.below(model.revision().unsigned_abs() - 2)).expect("small");
         let before = HashScope::BeforeCompaction { former: Revision(-1), to: Revision(to) };
-        world.schedule(to).expect("it can be compacted");
+        world.schedule_compaction(to).expect("it can be compacted");
         let hash = world.snapshot.reader().hash(before).expect("no faults").expect("it is there");
         assert_eq!(hash.hash, model.hash(to, -1, true));
-        while !world.compact_step(SMALL) {}
-        let left: Vec<(i64, u32)> = physical(&world);
-        assert_eq!(left, expected_after(&model, to));
+        while !world.compact_step(SMALL_BUDGET) {}
+        let remaining: Vec<(i64, u32)> = stored_versions(&world);
+        assert_eq!(remaining, retained_versions(&model, to));
         world.compact(model.revision());
-        let living = model.at(model.revision()).len();
+        let live = model.at(model.revision()).len();
         let tombstones = model.log.iter().filter(|one| one.main == model.revision());
-        let dead = tombstones.filter(|one| one.tombstone).count();
-        assert_eq!(heads(&world), living + dead);
+        let deleted = tombstones.filter(|one| one.tombstone).count();
+        assert_eq!(count_heads(&world), live + deleted);
     }
 }
 
 /// The versions that a compaction keeps. A tombstone at the compacted revision stays even if a put
 /// of the same revision superseded it.
-fn expected_after(model: &Model, to: i64) -> Vec<(i64, u32)> {
-    let stays = |one: &&super::model::Change| {
+fn retained_versions(model: &Model, to: i64) -> Vec<(i64, u32)> {
+    let is_retained = |change: &&super::model::Change| {
         let superseded = model.log.iter().any(|other| {
-            let later = (other.main, other.sub) > (one.main, one.sub);
-            later && other.main <= to && other.kv.key == one.kv.key
+            let later = (other.main, other.sub) > (change.main, change.sub);
+            later && other.main <= to && other.kv.key == change.kv.key
         });
-        one.main > to || if one.tombstone { one.main == to } else { !superseded }
+        change.main > to || if change.tombstone { change.main == to } else { !superseded }
     };
-    model.log.iter().filter(stays).map(|one| (one.main, one.sub)).collect()
+    model.log.iter().filter(is_retained).map(|change| (change.main, change.sub)).collect()
 }
 
-fn physical(world: &World) -> Vec<(i64, u32)> {
+fn stored_versions(world: &World) -> Vec<(i64, u32)> {
     let mut all = Vec::new();
     scan_all(world.snapshot.view().as_ref(), REVISIONS, &mut |key| {
         let at = RevisionKey::decode(key).expect("a key is a revision");
@@ -274,7 +274,7 @@ fn physical(world: &World) -> Vec<(i64, u32)> {
     all
 }
 
-fn heads(world: &World) -> usize {
+fn count_heads(world: &World) -> usize {
     let mut count = 0;
     scan_all(world.snapshot.view().as_ref(), HEADS, &mut |_| count += 1);
     count
@@ -295,8 +295,8 @@ fn a_compaction_is_pending_until_it_is_finished() {
     let mut world = World::new();
     world.run(&[super::world::put("a", "1")]);
     assert!(Compaction::pending(world.snapshot.store()).is_none());
-    world.schedule(2).expect("it can be compacted");
+    world.schedule_compaction(2).expect("it can be compacted");
     assert!(Compaction::pending(world.snapshot.store()).is_some());
-    while !world.compact_step(SMALL) {}
+    while !world.compact_step(SMALL_BUDGET) {}
     assert!(Compaction::pending(world.snapshot.store()).is_none());
 }

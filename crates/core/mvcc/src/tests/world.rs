@@ -13,7 +13,7 @@ use units::{LeaseId, Revision};
 
 use crate::{Budget, Changes, Compaction, Group, Heads, Interval, Snapshot, Walk};
 
-pub(super) const SMALL: Budget = Budget { versions_max: 3, bytes_max: 1 << 20 };
+pub(super) const SMALL_BUDGET: Budget = Budget { versions_max: 3, bytes_max: 1 << 20 };
 
 /// One change within a command.
 #[derive(Clone, Debug)]
@@ -54,9 +54,9 @@ impl World {
         Self { disk, backend, snapshot, compaction, heads: Heads::new() }
     }
 
-    /// Crashes and opens the engine again. Only the first `survivors` unsynced batches are kept.
-    pub(super) fn crash(self, survivors: usize) -> Self {
-        self.disk.crash(survivors);
+    /// Crashes and opens the engine again. Only the first `surviving_batches` unsynced batches are kept.
+    pub(super) fn crash(self, surviving_batches: usize) -> Self {
+        self.disk.crash(surviving_batches);
         let disk = self.disk.clone();
         drop(self);
         Self::open(disk)
@@ -78,7 +78,7 @@ impl World {
     /// Applies commands in one batch.
     pub(super) fn apply(&mut self, commands: &[Vec<Op>]) -> Vec<Option<Arc<Changes>>> {
         let mut group = self.group();
-        let changes = commands.iter().map(|ops| command(&mut group, ops)).collect();
+        let changes = commands.iter().map(|ops| apply_command(&mut group, ops)).collect();
         self.commit(group);
         changes
     }
@@ -96,7 +96,7 @@ impl World {
         }
     }
 
-    pub(super) fn schedule(&mut self, to: i64) -> Result<(), crate::Refused> {
+    pub(super) fn schedule_compaction(&mut self, to: i64) -> Result<(), crate::Refused> {
         let mut group = self.group();
         group.compact(Revision(to))?;
         self.commit(group);
@@ -122,8 +122,8 @@ impl World {
     }
 
     pub(super) fn compact(&mut self, to: i64) {
-        self.schedule(to).expect("the revision can be compacted");
-        while !self.compact_step(SMALL) {}
+        self.schedule_compaction(to).expect("the revision can be compacted");
+        while !self.compact_step(SMALL_BUDGET) {}
     }
 
     pub(super) fn get(&self, key: impl AsRef<[u8]>, at: i64) -> Option<KeyValue> {
@@ -131,7 +131,7 @@ impl World {
         record.map(|record| decode(&record.bytes))
     }
 
-    pub(super) fn now(&self, key: impl AsRef<[u8]>) -> Option<KeyValue> {
+    pub(super) fn newest_value(&self, key: impl AsRef<[u8]>) -> Option<KeyValue> {
         self.get(key, self.snapshot.revision().0)
     }
 
@@ -151,8 +151,8 @@ impl World {
         let walk = Walk { order, projection, ahead: limit };
         let reader = self.snapshot.reader();
         reader
-            .scan(keys, Revision(at), walk, &mut |found| {
-                all.push(decode(found.bytes()));
+            .scan(keys, Revision(at), walk, &mut |record| {
+                all.push(decode(record.bytes()));
                 if all.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })
             .expect("no faults");
@@ -165,7 +165,7 @@ impl World {
 
     /// Like [`count`](Self::count), but with a counter that has seen the first `read` keys. `None`
     /// if there is no counter for this interval.
-    pub(super) fn counter(&self, keys: &Interval, at: i64, read: usize) -> Option<u64> {
+    pub(super) fn count_with_counter(&self, keys: &Interval, at: i64, read: usize) -> Option<u64> {
         let reader = self.snapshot.reader();
         let mut counter = reader.counter(keys, Revision(at))?;
         for kv in self.scan_some(keys, at, Direction::Ascending, read) {
@@ -178,11 +178,11 @@ impl World {
     pub(super) fn history(&self, from: i64) -> Vec<String> {
         let to = self.snapshot.revision();
         let changes = self.snapshot.changes(Revision(from), to, usize::MAX).expect("no faults");
-        changes.iter().flat_map(|changes| words(changes)).collect()
+        changes.iter().flat_map(|changes| format_events(changes)).collect()
     }
 }
 
-pub(super) fn command(group: &mut Group, ops: &[Op]) -> Option<Arc<Changes>> {
+pub(super) fn apply_command(group: &mut Group, ops: &[Op]) -> Option<Arc<Changes>> {
     for op in ops {
         match op {
             Op::Put(key, value, lease) => {
@@ -202,10 +202,10 @@ pub(super) fn decode(bytes: &[u8]) -> KeyValue {
 }
 
 /// The changes as text, for example `5 put k` and `6 delete k`.
-pub(super) fn words(changes: &Changes) -> Vec<String> {
-    let one = |event: &crate::Event| {
+pub(super) fn format_events(changes: &Changes) -> Vec<String> {
+    let format_event = |event: &crate::Event| {
         let kind = if event.kind == crate::EventKind::Put { "put" } else { "delete" };
         alloc::format!("{} {kind} {}", changes.revision, String::from_utf8_lossy(&event.key))
     };
-    changes.events.iter().map(one).collect()
+    changes.events.iter().map(format_event).collect()
 }

@@ -76,7 +76,7 @@ fn messages() -> Vec<Message> {
 }
 
 /// A frame of version 1 with this message.
-fn framed(wire: &raftpb::Message) -> Bytes {
+fn to_v1_frame(wire: &raftpb::Message) -> Bytes {
     let mut frame = vec![VERSION];
     wire.encode(&mut frame).expect("a vector grows");
     frame.into()
@@ -84,18 +84,22 @@ fn framed(wire: &raftpb::Message) -> Bytes {
 
 /// A leader that accepts no commands says so in each of its messages. Other messages do not change.
 #[test]
-fn every_message_comes_back_as_it_was_with_the_intake_of_a_leader() {
+fn every_message_round_trips_with_the_intake_of_its_leader() {
     for message in messages() {
-        let of_leader = matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. });
+        let is_from_leader = matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. });
         for intake in [Intake::Open, Intake::Closed] {
             let decoded = decode(FROM, TO, &encode(&message, intake));
-            assert_eq!(decoded, Ok((message.clone(), of_leader.then_some(intake))), "{intake:?}");
+            assert_eq!(
+                decoded,
+                Ok((message.clone(), is_from_leader.then_some(intake))),
+                "{intake:?}"
+            );
         }
     }
 }
 
 #[test]
-fn a_frame_is_a_version_and_what_etcd_would_send() {
+fn a_frame_is_a_version_byte_followed_by_etcds_encoding() {
     let frame =
         |term, body| encode(&Message { from: NodeId(1), to: NodeId(2), term, body }, Intake::Open);
     let heartbeat = Body::Heartbeat { commit: Index(5), context: Bytes::new() };
@@ -119,21 +123,21 @@ fn entries_share_the_memory_of_their_frame() {
 }
 
 #[test]
-fn a_message_for_or_from_another_is_refused() {
+fn a_wrong_sender_or_recipient_is_rejected() {
     for message in messages() {
         let frame = encode(&message, Intake::Open);
-        assert_eq!(decode(FROM, NodeId(9), &frame), Err(FrameError::ForAnother { to: TO.0 }));
+        assert_eq!(decode(FROM, NodeId(9), &frame), Err(FrameError::WrongRecipient { to: TO.0 }));
         if !matches!(message.body, Body::TransferLeader { .. }) {
             assert_eq!(
                 decode(NodeId(9), TO, &frame),
-                Err(FrameError::FromAnother { from: FROM.0 })
+                Err(FrameError::WrongSender { from: FROM.0 })
             );
         }
     }
 }
 
 #[test]
-fn another_version_is_refused() {
+fn an_unknown_version_is_rejected() {
     assert_eq!(decode(FROM, TO, &Bytes::new()), Err(FrameError::UnknownVersion { version: None }));
     let mut frame = encode(&messages()[0], Intake::Open).to_vec();
     frame[0] = 2;
@@ -144,7 +148,7 @@ fn another_version_is_refused() {
 }
 
 #[test]
-fn frames_that_no_member_sends_are_refused() {
+fn invalid_messages_are_rejected() {
     use MessageType::{MsgApp, MsgHeartbeat, MsgHup, MsgProp, MsgReadIndex, MsgSnap};
     let kind = |kind: MessageType| raftpb::Message {
         r#type: Some(kind as i32),
@@ -186,7 +190,7 @@ fn frames_that_no_member_sends_are_refused() {
         ("a bare entry", raftpb::Message { entries: vec![bare], ..kind(MsgProp) }),
     ];
     for (name, wire) in refused {
-        let answer = decode(FROM, TO, &framed(&wire));
+        let answer = decode(FROM, TO, &to_v1_frame(&wire));
         assert!(answer.is_err(), "{name}: {answer:?}");
     }
 }
@@ -194,10 +198,10 @@ fn frames_that_no_member_sends_are_refused() {
 /// The first bytes of a frame tell whether it contains proposals, and a frame that hides its kind
 /// is invalid.
 #[test]
-fn a_proposal_is_known_by_its_first_bytes() {
+fn a_proposal_is_recognized_by_its_first_bytes() {
     for message in messages() {
         let proposal = matches!(message.body, Body::Propose { .. });
-        assert_eq!(proposes(&encode(&message, Intake::Open)), proposal, "{message:?}");
+        assert_eq!(is_proposal(&encode(&message, Intake::Open)), proposal, "{message:?}");
     }
     let body = b"\x10\x22\x18\x11\x3a\x03\x22\x01x";
     let heads: [(&[u8], bool); 5] = [
@@ -207,38 +211,42 @@ fn a_proposal_is_known_by_its_first_bytes() {
         (b"\x08\x00\x08\x02", false),
         (b"\x88\x00\x02", false),
     ];
-    for (head, fine) in heads {
+    for (head, is_valid) in heads {
         let frame = Bytes::from([&[VERSION], head, body].concat());
-        assert_eq!((decode(FROM, TO, &frame).is_ok(), proposes(&frame)), (fine, fine), "{head:?}");
+        assert_eq!(
+            (decode(FROM, TO, &frame).is_ok(), is_proposal(&frame)),
+            (is_valid, is_valid),
+            "{head:?}"
+        );
         let last = Bytes::from([&[VERSION], &body[..], head].concat());
-        assert!(decode(FROM, TO, &last).is_err() && !proposes(&last), "{head:?} comes last");
+        assert!(decode(FROM, TO, &last).is_err() && !is_proposal(&last), "{head:?} comes last");
     }
 }
 
 #[test]
-fn only_appends_and_heartbeats_contain_the_offer() {
+fn only_appends_and_heartbeats_advertise_bound_proposals() {
     for message in messages() {
         let (plain, offering) =
             (encode(&message, Intake::Closed), encode_with_offer(&message, Intake::Closed));
         let offers = |frame: &Bytes| decode_all(FROM, TO, frame).map(|all| all.offers_binding);
         assert_eq!(
             (offers(&plain), offers(&offering)),
-            (Ok(false), Ok(is_a_leaders(&message.body)))
+            (Ok(false), Ok(is_leader_message(&message.body)))
         );
         assert_eq!(decode(FROM, TO, &offering), decode(FROM, TO, &plain));
         assert!(offering[0] == VERSION && !is_bound(&offering));
     }
 }
 
-fn bound_frame(binding: Binding) -> Bytes {
+fn bound_frame(binding: TermBinding) -> Bytes {
     encode_bound(FROM, TO, binding, vec![(EntryKind::Normal, Bytes::from_static(b"x"))])
 }
 
 #[test]
 fn a_bound_frame_has_version_2_and_keeps_its_binding() {
-    let binding = Binding::new(Term(5), u64::MAX - 1, 9);
+    let binding = TermBinding::new(Term(5), u64::MAX - 1, 9);
     let frame = bound_frame(binding);
-    assert!(frame[0] == 2 && is_bound(&frame) && proposes(&frame));
+    assert!(frame[0] == 2 && is_bound(&frame) && is_proposal(&frame));
     let body = Body::Propose { entries: vec![(EntryKind::Normal, Bytes::from_static(b"x"))] };
     let message = Message { from: FROM, to: TO, term: None, body };
     assert_eq!(decode(FROM, TO, &frame), Ok((message, None)));
@@ -246,8 +254,8 @@ fn a_bound_frame_has_version_2_and_keeps_its_binding() {
 }
 
 #[test]
-fn an_invalid_binding_is_refused() {
-    let frame = bound_frame(Binding::new(Term(5), 7, 9));
+fn an_invalid_binding_is_rejected() {
+    let frame = bound_frame(TermBinding::new(Term(5), 7, 9));
     let valid = raftpb::Message::decode(frame.slice(1..)).expect("the frame was just encoded");
     let refused = [
         ("no life", raftpb::Message { context: None, ..valid.clone() }),
@@ -259,7 +267,7 @@ fn an_invalid_binding_is_refused() {
     ];
     for (name, wire) in refused {
         let answer = decode(FROM, TO, &to_frame(VERSION_BOUND, &wire, &[]));
-        assert!(matches!(answer, Err(FrameError::Nonsense { .. })), "{name}: {answer:?}");
+        assert!(matches!(answer, Err(FrameError::Invalid { .. })), "{name}: {answer:?}");
     }
     for end in 0..frame.len() {
         assert!(decode(FROM, TO, &frame.slice(..end)).is_err(), "{end} bytes");
@@ -267,7 +275,7 @@ fn an_invalid_binding_is_refused() {
 }
 
 #[test]
-fn a_snapshot_names_members_once_and_in_order() {
+fn snapshot_members_are_sorted_and_deduplicated() {
     let metadata = raftpb::SnapshotMetadata {
         conf_state: Some(raftpb::ConfState {
             voters: vec![9, 3, 9, 5],
@@ -284,9 +292,9 @@ fn a_snapshot_names_members_once_and_in_order() {
 /// A frame that was cut, changed or replaced by random bytes causes an error or decodes to a
 /// message, but never a panic. A decoded message can be encoded and decoded again.
 #[test]
-fn damaged_frames_do_no_harm() {
+fn corrupt_frames_never_cause_a_panic() {
     let mut random = fastrand::Rng::with_seed(1);
-    let judge = |frame: Vec<u8>| {
+    let check = |frame: Vec<u8>| {
         if let Ok((message, intake)) = decode(FROM, TO, &frame.into()) {
             let again = decode(FROM, TO, &encode(&message, intake.unwrap_or_default()));
             assert_eq!(again, Ok((message, intake)));
@@ -295,27 +303,27 @@ fn damaged_frames_do_no_harm() {
     for message in messages() {
         let frame = encode(&message, Intake::Open);
         for end in 0..frame.len() {
-            judge(frame[..end].to_vec());
+            check(frame[..end].to_vec());
         }
-        for place in 0..frame.len() {
+        for offset in 0..frame.len() {
             for bit in 0..8 {
                 let mut damaged = frame.to_vec();
-                damaged[place] ^= 1 << bit;
-                judge(damaged);
+                damaged[offset] ^= 1 << bit;
+                check(damaged);
             }
         }
         for _ in 0..500 {
             let mut damaged = frame.to_vec();
             for _ in 0..random.u8(1..=4) {
-                let place = random.usize(..damaged.len());
-                damaged[place] = random.u8(..);
+                let offset = random.usize(..damaged.len());
+                damaged[offset] = random.u8(..);
             }
-            judge(damaged);
+            check(damaged);
         }
     }
     for length in 0..2000 {
         let mut noise = vec![VERSION];
         noise.extend((0..length % 64).map(|_| random.u8(..)));
-        judge(noise);
+        check(noise);
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use consensus::{Body, FailoverTiming, Message, PeerState, PeerStatus, Role, Status};
 use units::{ConfState, Index, NodeId, Position, Term, Time};
 
-use super::{SAMPLES_MAX, StallWatch};
+use super::{DiskStallDetector, SAMPLES_MAX};
 
 /// The delay of a disk that finishes no write.
 const STALLED: u64 = u64::MAX;
@@ -14,7 +14,7 @@ const STALLED: u64 = u64::MAX;
 /// Member 1, which leads the other members. It appends one entry in each millisecond, so the end of
 /// its log is the time.
 struct Leader {
-    watch: StallWatch,
+    detector: DiskStallDetector,
     status: Status,
     heartbeat: u64,
     now: u64,
@@ -54,7 +54,7 @@ impl Leader {
             peers: (2..=voters).map(peer).collect(),
         };
         let timing = FailoverTiming::new(Duration::from_millis(heartbeat), Duration::from_secs(1));
-        Self { watch: StallWatch::new(timing), status, heartbeat, now: 0, silent: None }
+        Self { detector: DiskStallDetector::new(timing), status, heartbeat, now: 0, silent: None }
     }
 
     /// Takes a sample at each heartbeat for `span`, while each member's writes take its delay.
@@ -77,20 +77,20 @@ impl Leader {
         for peer in self.status.peers.iter().filter(|peer| Some(peer.id) != self.silent) {
             let (to, term) = (self.status.id, Some(self.status.term));
             let body = Body::HeartbeatAnswer { context: Bytes::new() };
-            self.watch.received(now, &Message { from: peer.id, to, term, body });
+            self.detector.observe_received(now, &Message { from: peer.id, to, term, body });
         }
-        let (to, lag) = self.watch.sample(now, &self.status)?;
+        let (to, lag) = self.detector.sample(now, &self.status)?;
         Some((to.0, lag.as_millis()))
     }
 }
 
 #[test]
-fn a_leader_hands_over_at_a_lag_of_half_an_election_timeout() {
+fn a_leader_transfers_at_a_lag_of_half_an_election_timeout() {
     let mut leader = Leader::new();
     assert_eq!(leader.run(20_000, [0, 0, 0]), None);
     assert_eq!(leader.run(10_000, [STALLED, 0, 0]), Some((2, 500)));
     assert_eq!(leader.now, 20_600);
-    assert_eq!(leader.watch.samples.len(), SAMPLES_MAX);
+    assert_eq!(leader.detector.samples.len(), SAMPLES_MAX);
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn a_smaller_lag_is_tolerated() {
 }
 
 #[test]
-fn the_samples_cover_a_stall_also_with_a_short_heartbeat() {
+fn a_stall_is_detected_with_a_short_heartbeat_interval() {
     assert_eq!(Leader::with(3, 1).run(10_000, [STALLED, 0, 0]), Some((2, 500)));
 }
 
@@ -115,7 +115,7 @@ fn an_idle_cluster_has_no_lag() {
 }
 
 #[test]
-fn the_voter_with_the_smallest_worst_lag_succeeds() {
+fn the_voter_with_the_smallest_worst_lag_is_chosen() {
     let mut leader = Leader::new();
     leader.run(1_000, [0, 150, 0]);
     assert_eq!(leader.run(10_000, [STALLED, 0, 50]), Some((3, 500)));
@@ -161,7 +161,7 @@ fn disks_that_stall_together_cause_no_transfer() {
 }
 
 #[test]
-fn only_an_incoming_voter_that_replicates_succeeds() {
+fn only_a_replicating_voter_of_the_incoming_half_is_chosen() {
     let changes: [fn(&mut Status); 4] = [
         |status| status.peers[0].state = PeerState::Probe,
         |status| status.peers[0].state = PeerState::Snapshot,
@@ -189,7 +189,7 @@ fn a_leader_without_other_voters_keeps_its_leadership() {
 }
 
 #[test]
-fn a_leader_stays_if_the_healthy_voters_are_no_quorum_without_it() {
+fn a_transfer_needs_a_healthy_quorum_without_the_leader() {
     assert_eq!(Leader::with(2, 100).run(10_000, [STALLED, 0]), None);
     assert_eq!(Leader::new().run(10_000, [STALLED, 0, STALLED]), None);
     assert_eq!(Leader::with(4, 100).run(10_000, [STALLED, 0, 0, STALLED]), None);
@@ -198,7 +198,7 @@ fn a_leader_stays_if_the_healthy_voters_are_no_quorum_without_it() {
 }
 
 #[test]
-fn a_voter_without_lag_counts_only_while_it_is_in_contact() {
+fn a_voter_without_lag_is_healthy_only_while_it_responds() {
     let changes: [fn(&mut Leader); 3] = [
         |leader| leader.silent = Some(NodeId(3)),
         |leader| leader.status.peers[1].state = PeerState::Probe,
@@ -257,7 +257,7 @@ fn after_a_failed_transfer_the_leader_waits_and_prefers_another_voter() {
 }
 
 #[test]
-fn a_failed_voter_is_tried_again_if_no_other_one_may_lead() {
+fn a_failed_target_is_retried_if_no_other_voter_is_eligible() {
     let mut leader = Leader::new();
     leader.status.conf_state.voters_outgoing = leader.status.conf_state.voters.clone();
     leader.status.conf_state.voters = [NodeId(2)].into();
@@ -266,7 +266,7 @@ fn a_failed_voter_is_tried_again_if_no_other_one_may_lead() {
 }
 
 #[test]
-fn a_member_that_has_handed_over_needs_a_longer_stall_for_a_while() {
+fn only_a_long_stall_causes_a_transfer_during_the_cooldown() {
     for (healthy, lag) in [(0, 3_000), (26_000, 3_000), (30_000, 500)] {
         let mut leader = Leader::new();
         assert_eq!(leader.run(10_000, [STALLED, 0, 0]), Some((2, 500)));

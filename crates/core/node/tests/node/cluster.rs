@@ -10,8 +10,8 @@ use bytes::Bytes;
 use consensus::suite::{self, Image};
 use consensus::{Config as ConsensusConfig, Consensus, Limits, Solo};
 use node::{
-    Config, Effect, Event, Intake, Marker, Node, ReadTicket, SpoolTicket, Start, Ticket,
-    TrimPolicy, Urgency, Verdict,
+    Config, Effect, Event, Intake, Marker, Node, ProposalPriority, ReadTicket, SpoolTicket,
+    StartPositions, Ticket, TrimPolicy, Verdict,
 };
 use raft::Raft;
 use units::{
@@ -20,37 +20,37 @@ use units::{
 };
 
 /// Longer than any election in these tests.
-const LONG: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-struct Member {
+struct TestMember {
     node: Node,
     log: Image,
     /// The commands that the state machine has applied.
     applied: Vec<Bytes>,
     marker: Marker,
     /// The snapshots that were taken for peers.
-    taken: BTreeMap<NodeId, (Marker, Vec<Bytes>)>,
-    spooled: Option<(Marker, Vec<Bytes>)>,
-    done: BTreeSet<Ticket>,
+    outgoing_snapshots: BTreeMap<NodeId, (Marker, Vec<Bytes>)>,
+    incoming_snapshot: Option<(Marker, Vec<Bytes>)>,
+    completed_reads: BTreeSet<Ticket>,
     refused: BTreeSet<Ticket>,
     removed: bool,
     up: bool,
     /// Whether the log's writes never become durable.
-    stalls: bool,
+    is_disk_stalled: bool,
     /// The member to which it has handed over because of that.
-    successor: Option<NodeId>,
+    transferee: Option<NodeId>,
 }
 
-struct World {
+struct TestCluster {
     now: Time,
-    members: BTreeMap<NodeId, Member>,
+    members: BTreeMap<NodeId, TestMember>,
     /// The frames and snapshots in flight.
     frames: VecDeque<(NodeId, NodeId, Bytes)>,
     snapshots: VecDeque<(NodeId, NodeId, Bytes)>,
     next_ticket: u64,
 }
 
-type Part = fn(ConsensusConfig, consensus::Start) -> Box<dyn Consensus>;
+type ConsensusFactory = fn(ConsensusConfig, consensus::Start) -> Box<dyn Consensus>;
 
 fn solo(config: ConsensusConfig, start: consensus::Start) -> Box<dyn Consensus> {
     Box::new(Solo::new(&config, &start))
@@ -60,7 +60,7 @@ fn raft(config: ConsensusConfig, start: consensus::Start) -> Box<dyn Consensus> 
     Box::new(Raft::new(Time::ZERO, config, start))
 }
 
-fn founders(count: u64) -> Marker {
+fn bootstrap_marker(count: u64) -> Marker {
     let voters = (1..=count).map(NodeId).collect();
     let conf_state = ConfState { voters, ..ConfState::default() };
     Marker { position: Position { term: Term(1), index: Index(1) }, conf_state }
@@ -77,8 +77,8 @@ fn limits() -> Limits {
     }
 }
 
-impl Member {
-    fn new(part: Part, id: NodeId, marker: Marker) -> Self {
+impl TestMember {
+    fn new(make_consensus: ConsensusFactory, id: NodeId, marker: Marker) -> Self {
         let config = ConsensusConfig { limits: limits(), ..suite::config(id) };
         let Position { term, index } = marker.position;
         let state = HardState { term, vote: None, commit: index };
@@ -90,22 +90,22 @@ impl Member {
             step_entries: 4,
             step_bytes: 400,
         };
-        let consensus = part(config, start);
+        let consensus = make_consensus(config, start);
         let config = Config { id, first_read: ReadTicket(id.0 << 48), trim: policy };
-        let start = Start { applied: marker.clone(), log: marker.position };
+        let start = StartPositions { applied: marker.clone(), log: marker.position };
         Self {
             node: Node::new(config, start, consensus),
             log,
             applied: Vec::new(),
             marker,
-            taken: BTreeMap::new(),
-            spooled: None,
-            done: BTreeSet::new(),
+            outgoing_snapshots: BTreeMap::new(),
+            incoming_snapshot: None,
+            completed_reads: BTreeSet::new(),
             refused: BTreeSet::new(),
             removed: false,
             up: true,
-            stalls: false,
-            successor: None,
+            is_disk_stalled: false,
+            transferee: None,
         }
     }
 
@@ -128,9 +128,10 @@ impl Member {
     }
 }
 
-impl World {
-    fn new(part: Part, count: u64) -> Self {
-        let start = |id| (NodeId(id), Member::new(part, NodeId(id), founders(count)));
+impl TestCluster {
+    fn new(make_consensus: ConsensusFactory, count: u64) -> Self {
+        let start =
+            |id| (NodeId(id), TestMember::new(make_consensus, NodeId(id), bootstrap_marker(count)));
         let mut world = Self {
             now: Time::ZERO,
             members: (1..=count).map(start).collect(),
@@ -138,11 +139,11 @@ impl World {
             snapshots: VecDeque::new(),
             next_ticket: 1,
         };
-        world.settle();
+        world.run_until_idle();
         world
     }
 
-    fn member(&mut self, id: NodeId) -> &mut Member {
+    fn member(&mut self, id: NodeId) -> &mut TestMember {
         self.members.get_mut(&id).expect("the test uses only existing members")
     }
 
@@ -152,16 +153,16 @@ impl World {
     }
 
     /// Carries out all effects and delivers all frames, until nothing is left. No time passes.
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         loop {
             let ids: Vec<_> = self.members.keys().copied().collect();
             for id in ids {
                 while let Some(effect) = self.member(id).node.poll() {
-                    self.carry_out(id, effect);
+                    self.perform(id, effect);
                 }
             }
             if let Some((from, to, frame)) = self.frames.pop_front() {
-                if self.reaches(from, to) {
+                if self.can_reach(from, to) {
                     self.handle(to, Event::Receive { from, frame });
                 } else {
                     self.handle(from, Event::Unreachable { peer: to });
@@ -174,25 +175,25 @@ impl World {
         }
     }
 
-    fn reaches(&self, from: NodeId, to: NodeId) -> bool {
+    fn can_reach(&self, from: NodeId, to: NodeId) -> bool {
         [from, to].iter().all(|id| self.members.get(id).is_some_and(|member| member.up))
     }
 
     fn deliver_snapshot(&mut self, from: NodeId, to: NodeId, header: Bytes) {
-        let content = self.member(from).taken.remove(&to);
-        let arrived = self.reaches(from, to);
+        let content = self.member(from).outgoing_snapshots.remove(&to);
+        let arrived = self.can_reach(from, to);
         if arrived {
-            self.member(to).spooled = content;
+            self.member(to).incoming_snapshot = content;
             self.handle(to, Event::SnapshotReceived { from, header, spool: SpoolTicket(1) });
         }
         self.handle(from, Event::SnapshotSent { to, arrived });
     }
 
-    fn carry_out(&mut self, id: NodeId, effect: Effect) {
+    fn perform(&mut self, id: NodeId, effect: Effect) {
         match effect {
             Effect::Append { ticket, entries, .. } => {
                 self.member(id).log.append(&entries, None);
-                if !self.member(id).stalls {
+                if !self.member(id).is_disk_stalled {
                     self.handle(id, Event::Persisted { ticket });
                 }
             }
@@ -204,12 +205,12 @@ impl World {
                 self.member(id).marker.conf_state = conf_state;
                 self.handle(id, Event::Durable { index });
             }
-            Effect::DiscardSnapshot { .. } => self.member(id).spooled = None,
-            Effect::ForgoSnapshot { to } => drop(self.member(id).taken.remove(&to)),
-            Effect::HandingOver { to, .. } => self.member(id).successor = Some(to),
+            Effect::DiscardSnapshot { .. } => self.member(id).incoming_snapshot = None,
+            Effect::ForgoSnapshot { to } => drop(self.member(id).outgoing_snapshots.remove(&to)),
+            Effect::HandingOver { to, .. } => self.member(id).transferee = Some(to),
             Effect::InstallSnapshot { marker, .. } => {
                 let member = self.member(id);
-                let spooled = member.spooled.take();
+                let spooled = member.incoming_snapshot.take();
                 (member.marker, member.applied) =
                     spooled.expect("only a received snapshot is installed");
                 assert_eq!(member.marker, marker);
@@ -221,7 +222,7 @@ impl World {
             | Effect::RivalLeader { .. } => {
                 panic!("no member loses its log")
             }
-            Effect::ReadDone { ticket } => drop(self.member(id).done.insert(ticket)),
+            Effect::ReadDone { ticket } => drop(self.member(id).completed_reads.insert(ticket)),
             Effect::ReadLog { first, last, .. } => {
                 let wanted = first..=last;
                 let log = &self.member(id).log.entries;
@@ -236,7 +237,7 @@ impl World {
             Effect::SnapshotWanted { to } => {
                 let member = self.member(id);
                 let taken = (member.marker.clone(), member.applied.clone());
-                member.taken.insert(to, taken.clone());
+                member.outgoing_snapshots.insert(to, taken.clone());
                 self.handle(id, Event::SnapshotTaken { to, marker: taken.0 });
             }
             Effect::Trim { marker } => {
@@ -249,8 +250,8 @@ impl World {
 
     /// Lets time pass until the condition holds.
     fn run_until(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
-        let deadline = self.now + LONG;
-        self.settle();
+        let deadline = self.now + TIMEOUT;
+        self.run_until_idle();
         while !condition(self) {
             assert!(
                 self.now < deadline,
@@ -262,7 +263,7 @@ impl World {
             for member in self.members.values_mut().filter(|member| member.up) {
                 member.node.handle_timeout(now);
             }
-            self.settle();
+            self.run_until_idle();
         }
     }
 
@@ -285,8 +286,8 @@ impl World {
     fn propose(&mut self, at: NodeId, command: &'static str) -> Ticket {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
-        let (command, urgency) = (command.into(), Urgency::Ordinary);
-        self.handle(at, Event::Propose { ticket, command, urgency, by_leader_of: None });
+        let (command, urgency) = (command.into(), ProposalPriority::Normal);
+        self.handle(at, Event::Propose { ticket, command, priority: urgency, required_term: None });
         ticket
     }
 
@@ -301,7 +302,7 @@ impl World {
         let change = ConfChange { id: 0, kind, node: Some(node), context: Bytes::new() };
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
-        self.handle(at, Event::ProposeChange { ticket, change, by_leader_of: None });
+        self.handle(at, Event::ProposeChange { ticket, change, required_term: None });
     }
 
     fn has_applied(&self, id: NodeId, command: &'static str) -> bool {
@@ -326,17 +327,17 @@ impl World {
     }
 }
 
-fn writes_and_reads(part: Part) {
-    let mut world = World::new(part, 1);
+fn writes_and_reads(make_consensus: ConsensusFactory) {
+    let mut world = TestCluster::new(make_consensus, 1);
     let only = NodeId(1);
     world.propose(only, "a");
     world.propose(only, "b");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.member(only).applied, ["a", "b"]);
     let first = world.read(only);
     let second = world.read(only);
-    world.settle();
-    assert_eq!(world.member(only).done, BTreeSet::from([first, second]));
+    world.run_until_idle();
+    assert_eq!(world.member(only).completed_reads, BTreeSet::from([first, second]));
 }
 
 #[test]
@@ -347,7 +348,7 @@ fn one_member_writes_and_reads() {
 
 #[test]
 fn any_member_writes_and_reads() {
-    let mut world = World::new(raft, 3);
+    let mut world = TestCluster::new(raft, 3);
     let leader = world.elect();
     for id in [1, 2, 3].map(NodeId) {
         world.propose(id, "a");
@@ -358,43 +359,43 @@ fn any_member_writes_and_reads() {
     let follower = world.other_than(leader);
     let tickets = [world.read(leader), world.read(follower)];
     world.run_until("two reads", |world| {
-        world.members[&leader].done.contains(&tickets[0])
-            && world.members[&follower].done.contains(&tickets[1])
+        world.members[&leader].completed_reads.contains(&tickets[0])
+            && world.members[&follower].completed_reads.contains(&tickets[1])
     });
 }
 
 #[test]
 fn a_proposal_waits_until_a_leader_is_elected() {
-    let mut world = World::new(raft, 3);
+    let mut world = TestCluster::new(raft, 3);
     let leader = world.elect();
-    let stays = world.other_than(leader);
+    let survivor = world.other_than(leader);
     for member in world.members.values_mut() {
         member.up = false;
     }
-    world.member(stays).up = true;
+    world.member(survivor).up = true;
     world.run_until("the leader to be missed", |world| {
-        world.members[&stays].node.leadership().leader.is_none()
+        world.members[&survivor].node.leadership().leader.is_none()
     });
-    world.propose(stays, "late");
-    let read = world.read(stays);
-    world.settle();
-    assert_eq!(world.member(stays).node.status().proposals_waiting, 1);
+    world.propose(survivor, "late");
+    let read = world.read(survivor);
+    world.run_until_idle();
+    assert_eq!(world.member(survivor).node.status().proposals_waiting, 1);
     for member in world.members.values_mut() {
         member.up = true;
     }
     world.run_until("the write", |world| world.all_have("late"));
-    world.run_until("the read", |world| world.members[&stays].done.contains(&read));
+    world.run_until("the read", |world| world.members[&survivor].completed_reads.contains(&read));
 }
 
 #[test]
-fn a_member_that_was_away_for_long_gets_a_snapshot() {
-    let mut world = World::new(raft, 3);
+fn a_member_behind_the_trimmed_log_gets_a_snapshot() {
+    let mut world = TestCluster::new(raft, 3);
     let leader = world.elect();
     let away = world.other_than(leader);
     world.member(away).up = false;
     for _ in 0..100 {
         world.propose(leader, "many");
-        world.settle();
+        world.run_until_idle();
     }
     assert!(world.member(leader).log.head.index > Index(50), "the log is trimmed");
     world.member(away).up = true;
@@ -406,11 +407,11 @@ fn a_member_that_was_away_for_long_gets_a_snapshot() {
 }
 
 #[test]
-fn members_come_and_go() {
-    let mut world = World::new(raft, 3);
+fn members_can_be_added_promoted_and_removed() {
+    let mut world = TestCluster::new(raft, 3);
     let leader = world.elect();
     let new = NodeId(4);
-    world.members.insert(new, Member::new(raft, new, Marker::default()));
+    world.members.insert(new, TestMember::new(raft, new, Marker::default()));
     world.change(leader, ConfChangeKind::AddLearnerNode, new);
     world.propose(leader, "for a learner");
     world.run_until("the learner", |world| world.all_have("for a learner"));
@@ -427,15 +428,15 @@ fn members_come_and_go() {
 }
 
 #[test]
-fn a_member_without_room_is_left_behind_and_catches_up() {
-    let mut world = World::new(raft, 3);
+fn a_member_with_a_full_disk_lags_and_then_catches_up() {
+    let mut world = TestCluster::new(raft, 3);
     let leader = world.elect();
     let full = world.other_than(leader);
     world.handle(full, Event::Intake(Intake::Closed));
     // Fewer entries than the leader keeps in its log.
     for _ in 0..8 {
         world.propose(leader, "many");
-        world.settle();
+        world.run_until_idle();
     }
     let (read, late) = (world.read(full), Duration::from_secs(3));
     world.run_for(late);
@@ -445,12 +446,12 @@ fn a_member_without_room_is_left_behind_and_catches_up() {
     let read = world.read(full);
     world.propose(leader, "last");
     world.run_until("the rest", |world| world.all_have("last"));
-    assert!(world.members[&full].done.contains(&read));
+    assert!(world.members[&full].completed_reads.contains(&read));
 }
 
 #[test]
-fn members_without_room_elect_a_leader_and_read() {
-    let mut world = World::new(raft, 3);
+fn members_with_full_disks_elect_a_leader_and_serve_reads() {
+    let mut world = TestCluster::new(raft, 3);
     let former = world.elect();
     world.propose(former, "before");
     world.run_until("a write", |world| world.all_have("before"));
@@ -461,21 +462,21 @@ fn members_without_room_elect_a_leader_and_read() {
     world.run_until("another leader", |world| world.leader().is_some_and(|id| id != former));
     let reader = world.other_than(former);
     let read = world.read(reader);
-    world.run_until("a read", |world| world.members[&reader].done.contains(&read));
+    world.run_until("a read", |world| world.members[&reader].completed_reads.contains(&read));
     let refused = world.propose(reader, "after");
-    world.settle();
+    world.run_until_idle();
     assert!(world.member(reader).refused.contains(&refused));
 }
 
 #[test]
-fn an_entry_that_closed_members_do_not_accept_blocks_no_reads() {
-    let mut world = World::new(raft, 3);
+fn an_entry_dropped_by_full_members_does_not_block_reads() {
+    let mut world = TestCluster::new(raft, 3);
     let former = world.elect();
     let (one, other) = (world.other_than(former), world.third(former));
     world.handle(one, Event::Intake(Intake::Closed));
     world.handle(other, Event::Intake(Intake::Closed));
     world.propose(former, "left over");
-    world.settle();
+    world.run_until_idle();
     assert!(!world.has_applied(former, "left over"), "the others do not accept the entry");
     world.handle(former, Event::Intake(Intake::Closed));
     world.member(one).up = false;
@@ -486,20 +487,20 @@ fn an_entry_that_closed_members_do_not_accept_blocks_no_reads() {
     world.member(other).up = true;
     world.run_until("a leader of another term", |world| world.leader().is_some());
     let read = world.read(other);
-    world.run_until("a read", |world| world.members[&other].done.contains(&read));
+    world.run_until("a read", |world| world.members[&other].completed_reads.contains(&read));
     assert!(world.has_applied(other, "left over"));
 }
 
 #[test]
 fn proposals_resume_when_the_last_peer_is_removed_during_a_transfer_to_it() {
-    let mut world = World::new(raft, 2);
+    let mut world = TestCluster::new(raft, 2);
     let leader = world.elect();
     let other = world.other_than(leader);
     // A full member accepts its removal, but not the leadership.
     world.handle(other, Event::Intake(Intake::Closed));
     world.change(leader, ConfChangeKind::RemoveNode, other);
     while let Some(effect) = world.member(leader).node.poll() {
-        world.carry_out(leader, effect);
+        world.perform(leader, effect);
     }
     world.handle(leader, Event::Transfer { ticket: Ticket(100), to: other });
     world.propose(leader, "held");
@@ -508,8 +509,8 @@ fn proposals_resume_when_the_last_peer_is_removed_during_a_transfer_to_it() {
 }
 
 #[test]
-fn leadership_goes_to_where_there_is_room() {
-    let mut world = World::new(raft, 3);
+fn leadership_transfers_only_to_a_member_with_free_space() {
+    let mut world = TestCluster::new(raft, 3);
     let leader = world.elect();
     let (full, other) = (world.other_than(leader), world.third(leader));
     world.handle(leader, Event::Intake(Intake::Closed));
@@ -520,7 +521,7 @@ fn leadership_goes_to_where_there_is_room() {
     world.handle(leader, Event::Transfer { ticket: Ticket(101), to: other });
     world.run_until("another leader", |world| world.leader() == Some(other));
     world.propose(other, "only here");
-    world.settle();
+    world.run_until_idle();
     assert!(!world.all_have("only here"), "one member with space is not a majority");
     world.handle(leader, Event::Intake(Intake::Open));
     world.run_until("a majority with room", |world| world.has_applied(other, "only here"));

@@ -46,8 +46,8 @@ use bytes::Bytes;
 use consensus::{Body, FailoverTiming, Message, PeerState, PeerStatus, Refused};
 use goldenscript::{ArgumentConsumer, Command, Context, Runner};
 use node::{
-    Config, Effect, Event, Intake, Leadership, Marker, Node, ReadTicket, Role, SpoolTicket, Start,
-    Ticket, TrimPolicy, Urgency, Verdict, WriteTicket, frame,
+    Config, Effect, Event, Intake, Leadership, Marker, Node, ProposalPriority, ReadTicket, Role,
+    SpoolTicket, StartPositions, Ticket, TrimPolicy, Verdict, WriteTicket, frame,
 };
 use parking_lot::Mutex;
 use units::{
@@ -55,19 +55,19 @@ use units::{
     Term, Time,
 };
 
-use crate::scripted::{Script, Scripted};
+use crate::scripted::{MockConsensus, MockState};
 
 const SELF: NodeId = NodeId(1);
 
 pub(crate) struct Driver {
     now: Time,
     node: Node,
-    script: Arc<Mutex<Script>>,
+    script: Arc<Mutex<MockState>>,
     trims: Vec<Marker>,
     installs: Vec<Marker>,
 }
 
-type Answer<T> = Result<T, Box<dyn Error>>;
+type ScriptResult<T> = Result<T, Box<dyn Error>>;
 
 impl Driver {
     pub(crate) fn new() -> Self {
@@ -81,19 +81,19 @@ impl Driver {
     }
 
     fn start(applied: Marker, log: Position, trim: TrimPolicy, words: &[&str]) -> Self {
-        let scripted = Scripted::new(SELF, &applied);
+        let scripted = MockConsensus::new(SELF, &applied);
         let script = Arc::clone(&scripted.0);
         let timing = FailoverTiming::new(Duration::from_millis(100), Duration::from_secs(1));
         script.lock().timing = words.contains(&"timed").then_some(timing);
         let config = Config { id: SELF, first_read: ReadTicket(1), trim };
-        let node = Node::new(config, Start { applied, log }, Box::new(scripted));
+        let node = Node::new(config, StartPositions { applied, log }, Box::new(scripted));
         let node = if words.contains(&"without-binding") { node.without_binding() } else { node };
         Self { now: Time::ZERO, node, script, trims: Vec::new(), installs: Vec::new() }
     }
 
     /// Queues an effect of consensus. The node takes it at once, because the scripted deadline has
     /// passed.
-    fn consensus_wants(&mut self, effect: consensus::Effect) {
+    fn emit_consensus_effect(&mut self, effect: consensus::Effect) {
         self.script.lock().effects.push_back(effect);
         self.node.handle_timeout(self.now);
     }
@@ -119,10 +119,10 @@ impl Driver {
             }
             lines.push(format!("{}\n", show(&effect)));
         }
-        fold_refusals(&lines)
+        fold_rejections(&lines)
     }
 
-    fn run_event(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Answer<bool> {
+    fn run_event(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> ScriptResult<bool> {
         match name {
             "propose" => self.propose(args)?,
             "read" => {
@@ -135,9 +135,9 @@ impl Driver {
                     self.handle(Event::Withdraw { ticket });
                 }
             }
-            "offers" => self.offers(args)?,
+            "offers" => self.deliver_offer(args)?,
             "time" => {
-                self.now = self.now + Duration::from_millis(position(args)?);
+                self.now = self.now + Duration::from_millis(positional(args)?);
                 self.node.handle_timeout(self.now);
             }
             _ => {
@@ -149,16 +149,20 @@ impl Driver {
     }
 
     /// The event of a command that stands for exactly one event.
-    fn event(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Answer<Option<Event>> {
+    fn event(
+        &mut self,
+        name: &str,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> ScriptResult<Option<Event>> {
         Ok(Some(match name {
             "change" => {
-                let ticket = Ticket(position(args)?);
-                let by_leader_of = optional_key(args, "by-leader-of")?.map(Term);
+                let ticket = Ticket(positional(args)?);
+                let required_term = optional_key(args, "by-leader-of")?.map(Term);
                 let (kind, node) = args.next_key().ok_or("the kind of the change is missing")?;
-                Event::ProposeChange { ticket, change: change(kind, node.parse()?)?, by_leader_of }
+                Event::ProposeChange { ticket, change: change(kind, node.parse()?)?, required_term }
             }
             "transfer" => {
-                Event::Transfer { ticket: Ticket(position(args)?), to: NodeId(key(args, "to")?) }
+                Event::Transfer { ticket: Ticket(positional(args)?), to: NodeId(key(args, "to")?) }
             }
             "receive" => {
                 let from = NodeId(key(args, "from")?);
@@ -173,21 +177,21 @@ impl Driver {
                 let text = args.next_pos().ok_or("the frame is missing")?;
                 Event::Receive { from, frame: Bytes::copy_from_slice(text.as_bytes()) }
             }
-            "persisted" => Event::Persisted { ticket: WriteTicket(position(args)?) },
+            "persisted" => Event::Persisted { ticket: WriteTicket(positional(args)?) },
             "free-space" => {
-                let bytes: u64 = position(args)?;
+                let bytes: u64 = positional(args)?;
                 Event::FreeSpace { bytes, spare_bytes: bytes.saturating_sub(100) }
             }
             "intake" => Event::Intake(intake(args.next_pos().ok_or("the intake is missing")?)?),
-            "hasten" => Event::HastenElection { by: Duration::from_millis(position(args)?) },
-            "unreachable" => Event::Unreachable { peer: NodeId(position(args)?) },
+            "hasten" => Event::HastenElection { by: Duration::from_millis(positional(args)?) },
+            "unreachable" => Event::Unreachable { peer: NodeId(positional(args)?) },
             "entries" => {
-                let first = Index(position(args)?);
+                let first = Index(positional(args)?);
                 Event::EntriesRead { first, entries: vec![entry(first.0, 1, 0)] }
             }
             "applied" => applied(args)?,
-            "durable" => Event::Durable { index: Index(position(args)?) },
-            "floor" => Event::Floor { position: marker(position(args)?).position },
+            "durable" => Event::Durable { index: Index(positional(args)?) },
+            "floor" => Event::ReplicationFloor { position: marker(positional(args)?).position },
             "trimmed" => {
                 let marker = self.trims.pop().ok_or("the node has requested no trim")?;
                 Event::Trimmed { marker }
@@ -210,7 +214,7 @@ impl Driver {
     }
 
     /// Delivers a leader's heartbeat, without showing that consensus receives it.
-    fn offers(&mut self, args: &mut ArgumentConsumer<'_>) -> Answer<()> {
+    fn deliver_offer(&mut self, args: &mut ArgumentConsumer<'_>) -> ScriptResult<()> {
         let (from, term) = (NodeId(key(args, "from")?), Some(Term(key(args, "term")?)));
         let body = Body::Heartbeat { commit: Index(0), context: Bytes::new() };
         let message = Message { from, to: SELF, term, body };
@@ -223,7 +227,7 @@ impl Driver {
         Ok(())
     }
 
-    fn snapshot(&self, args: &mut ArgumentConsumer<'_>) -> Answer<Event> {
+    fn snapshot(&self, args: &mut ArgumentConsumer<'_>) -> ScriptResult<Event> {
         let from = NodeId(key(args, "from")?);
         let mut marker = marker(key(args, "at")?);
         if let Some(term) = optional_key(args, "term")? {
@@ -242,14 +246,14 @@ impl Driver {
         Ok(Event::SnapshotReceived { from, header, spool })
     }
 
-    fn propose(&mut self, args: &mut ArgumentConsumer<'_>) -> Answer<()> {
+    fn propose(&mut self, args: &mut ArgumentConsumer<'_>) -> ScriptResult<()> {
         let bytes: usize = optional_key(args, "bytes")?.unwrap_or(0);
-        let by_leader_of = optional_key(args, "by-leader-of")?.map(Term);
-        let mut urgency = Urgency::Ordinary;
+        let required_term = optional_key(args, "by-leader-of")?.map(Term);
+        let mut priority = ProposalPriority::Normal;
         let mut tickets = Vec::new();
         while let Some(word) = args.next_pos() {
             match word.split_once("..") {
-                _ if word == "urgent" => urgency = Urgency::Urgent,
+                _ if word == "urgent" => priority = ProposalPriority::Urgent,
                 Some((first, last)) => tickets.extend(first.parse::<u64>()?..=last.parse()?),
                 None => tickets.push(word.parse()?),
             }
@@ -259,25 +263,29 @@ impl Driver {
             command.resize(command.len().max(bytes), b'.');
             let command = command.into();
             let ticket = Ticket(ticket);
-            self.handle(Event::Propose { ticket, command, urgency, by_leader_of });
+            self.handle(Event::Propose { ticket, command, priority, required_term });
         }
         Ok(())
     }
 
     /// Changes how the scripted consensus behaves.
-    fn set_consensus(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Answer<bool> {
+    fn configure_consensus(
+        &mut self,
+        name: &str,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> ScriptResult<bool> {
         match name {
             "answers" => {
-                self.script.lock().answer =
-                    answer(args.next_pos().ok_or("the answer is missing")?)?;
+                self.script.lock().result =
+                    parse_result(args.next_pos().ok_or("the answer is missing")?)?;
             }
             "unreported-term" => {
                 let status = &mut self.script.lock().status;
-                (status.term, status.role) = (Term(position(args)?), Role::Follower);
+                (status.term, status.role) = (Term(positional(args)?), Role::Follower);
             }
-            "takes" => self.script.lock().commands_max = position(args)?,
+            "takes" => self.script.lock().commands_max = positional(args)?,
             "lags" => {
-                let lag: u64 = position(args)?;
+                let lag: u64 = positional(args)?;
                 let mut script = self.script.lock();
                 script.status.commit = Index(script.status.applied.0 + lag);
             }
@@ -294,7 +302,7 @@ impl Driver {
     }
 
     /// Queues an effect of the scripted consensus.
-    fn run_consensus(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Answer<bool> {
+    fn run_consensus(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> ScriptResult<bool> {
         match name {
             "leader" => {
                 let term = Term(key(args, "term")?);
@@ -310,17 +318,17 @@ impl Driver {
                     (script.status.leader, script.status.role) = (leader, role);
                     script.status.term = term;
                 }
-                self.consensus_wants(consensus::Effect::Changed(leadership));
+                self.emit_consensus_effect(consensus::Effect::Changed(leadership));
             }
-            "hands-out" => self.hand_out(args)?,
+            "hands-out" => self.commit_entries(args)?,
             "reads-ready" => {
-                let ticket = question(args)?;
+                let ticket = read_ticket(args)?;
                 let index = Index(key(args, "at")?);
-                self.consensus_wants(consensus::Effect::ReadReady { ticket, index });
+                self.emit_consensus_effect(consensus::Effect::ReadReady { ticket, index });
             }
             "reads-lost" => {
-                let ticket = question(args)?;
-                self.consensus_wants(consensus::Effect::ReadLost { ticket });
+                let ticket = read_ticket(args)?;
+                self.emit_consensus_effect(consensus::Effect::ReadLost { ticket });
             }
             "appends" => {
                 let word = args.next_pos().ok_or("the write's ticket is missing")?;
@@ -329,38 +337,38 @@ impl Driver {
                 let entries = (1..=count).map(|index| entry(index, 1, 0)).collect();
                 let hard_state = Some(HardState::default());
                 let effect = consensus::Effect::Append { ticket, entries, hard_state, sync: true };
-                self.consensus_wants(effect);
+                self.emit_consensus_effect(effect);
             }
             "sends" => {
                 let to = NodeId(key(args, "to")?);
                 let message = Message { from: SELF, to, term: Some(Term(9)), body: body(args)? };
-                self.consensus_wants(consensus::Effect::Send(message));
+                self.emit_consensus_effect(consensus::Effect::Send(message));
             }
             "wants-snapshot" => {
                 while let Some(to) = args.next_pos() {
                     let to = NodeId(to.parse()?);
-                    self.consensus_wants(consensus::Effect::SnapshotWanted { to });
+                    self.emit_consensus_effect(consensus::Effect::SnapshotWanted { to });
                 }
             }
             "reads-log" => {
-                let first = Index(position(args)?);
+                let first = Index(positional(args)?);
                 let effect = consensus::Effect::ReadLog { first, last: first, bytes_max: 100 };
-                self.consensus_wants(effect);
+                self.emit_consensus_effect(effect);
             }
             _ => return Ok(false),
         }
         Ok(true)
     }
 
-    fn hand_out(&mut self, args: &mut ArgumentConsumer<'_>) -> Answer<()> {
-        let last: u64 = position(args)?;
+    fn commit_entries(&mut self, args: &mut ArgumentConsumer<'_>) -> ScriptResult<()> {
+        let last: u64 = positional(args)?;
         let term = key(args, "term")?;
         let bytes: usize = optional_key(args, "bytes")?.unwrap_or(0);
-        let first = self.script.lock().handed_out.0 + 1;
+        let first = self.script.lock().delivered.0 + 1;
         let mut entries: Vec<_> = (first..=last).map(|at| entry(at, term, bytes)).collect();
         while let Some((at, what)) = args.next_key() {
-            let place = usize::try_from(at.parse::<u64>()? - first)?;
-            let entry = entries.get_mut(place).ok_or("no such entry")?;
+            let offset = usize::try_from(at.parse::<u64>()? - first)?;
+            let entry = entries.get_mut(offset).ok_or("no such entry")?;
             if what == "garbage" {
                 entry.kind = EntryKind::ConfChange;
                 entry.data = Bytes::from_static(b"\xff");
@@ -377,10 +385,10 @@ impl Driver {
         }
         {
             let mut script = self.script.lock();
-            script.handed_out = Index(last);
+            script.delivered = Index(last);
             script.status.commit = script.status.commit.max(Index(last));
         }
-        self.consensus_wants(consensus::Effect::Apply { entries });
+        self.emit_consensus_effect(consensus::Effect::Apply { entries });
         Ok(())
     }
 }
@@ -388,7 +396,7 @@ impl Driver {
 impl Runner for Driver {
     type Command = Command;
 
-    fn run(&mut self, command: &Command, _: &Context) -> Answer<String> {
+    fn run(&mut self, command: &Command, _: &Context) -> ScriptResult<String> {
         let mut args = command.consume_args();
         let name = &*command.name;
         if name == "start" {
@@ -417,7 +425,7 @@ impl Runner for Driver {
                 self.node.deadline().map(|deadline| deadline.0),
             ));
         } else if !self.run_event(name, &mut args)?
-            && !self.set_consensus(name, &mut args)?
+            && !self.configure_consensus(name, &mut args)?
             && !self.run_consensus(name, &mut args)?
         {
             return Err(format!("unknown command {name}").into());
@@ -428,7 +436,7 @@ impl Runner for Driver {
 }
 
 /// Shortens long runs of refusals to the first and the last one.
-fn fold_refusals(lines: &[String]) -> String {
+fn fold_rejections(lines: &[String]) -> String {
     let mut text = String::new();
     for run in lines.chunk_by(|a, b| a.starts_with("Refused") && b.starts_with("Refused")) {
         match run {
@@ -482,32 +490,37 @@ fn show(effect: &Effect) -> String {
     }
 }
 
-fn show_frame(all: &frame::Decoded) -> String {
+fn show_frame(all: &frame::DecodedFrame) -> String {
     if let (Some(binding), Body::Propose { entries }) = (all.binding, &all.message.body) {
         let name = |(kind, data): &(EntryKind, Bytes)| match kind {
             EntryKind::Normal => data.escape_ascii().to_string(),
             _ => "a change".to_owned(),
         };
         let names: Vec<_> = entries.iter().map(name).collect();
-        return format!("{} for term {}, frame {}", names.join(" "), binding.term, binding.number);
+        return format!(
+            "{} for term {}, frame {}",
+            names.join(" "),
+            binding.term,
+            binding.sequence
+        );
     }
     let closed = if all.intake == Some(Intake::Closed) { ", takes no commands" } else { "" };
     let offer = if all.offers_binding { ", offers to bind" } else { "" };
     format!("{:?}{closed}{offer}", all.message.body)
 }
 
-fn bound(args: &mut ArgumentConsumer<'_>) -> Answer<Event> {
+fn bound(args: &mut ArgumentConsumer<'_>) -> ScriptResult<Event> {
     let (from, term) = (NodeId(key(args, "from")?), Term(key(args, "term")?));
-    let life = optional_key(args, "life")?.unwrap_or(7);
-    let binding = frame::Binding::new(term, life, key(args, "number")?);
+    let incarnation = optional_key(args, "life")?.unwrap_or(7);
+    let binding = frame::TermBinding::new(term, incarnation, key(args, "number")?);
     let Body::Propose { entries } = body(args)? else {
         return Err("only proposals can be bound".into());
     };
     Ok(Event::Receive { from, frame: frame::encode_bound(from, SELF, binding, entries) })
 }
 
-fn applied(args: &mut ArgumentConsumer<'_>) -> Answer<Event> {
-    let index = Index(position(args)?);
+fn applied(args: &mut ArgumentConsumer<'_>) -> ScriptResult<Event> {
+    let index = Index(positional(args)?);
     let mut changes = Vec::new();
     while let Some((at, verdict)) = args.next_key() {
         let verdict = match verdict {
@@ -520,7 +533,7 @@ fn applied(args: &mut ArgumentConsumer<'_>) -> Answer<Event> {
     Ok(Event::Applied { index, changes })
 }
 
-fn answer(name: &str) -> Answer<Result<(), Refused>> {
+fn parse_result(name: &str) -> ScriptResult<Result<(), Refused>> {
     Ok(match name {
         "Ok" => Ok(()),
         "NoLeader" => Err(Refused::NoLeader),
@@ -545,7 +558,7 @@ fn entry(index: u64, term: u64, bytes: usize) -> Entry {
     Entry { kind: EntryKind::Normal, term: Term(term), index: Index(index), data }
 }
 
-fn intake(word: &str) -> Answer<Intake> {
+fn intake(word: &str) -> ScriptResult<Intake> {
     match word {
         "closed" => Ok(Intake::Closed),
         "open" => Ok(Intake::Open),
@@ -558,7 +571,7 @@ fn peer(id: NodeId, matched: Index) -> PeerStatus {
     PeerStatus { id, matched, next, state, active: true, learner: false }
 }
 
-fn change(kind: &str, node: u64) -> Answer<ConfChange> {
+fn change(kind: &str, node: u64) -> ScriptResult<ConfChange> {
     let kind = match kind {
         "add" => ConfChangeKind::AddNode,
         "learner" => ConfChangeKind::AddLearnerNode,
@@ -569,7 +582,7 @@ fn change(kind: &str, node: u64) -> Answer<ConfChange> {
     Ok(ConfChange { id: 0, kind, node: Some(NodeId(node)), context: Bytes::new() })
 }
 
-fn body(args: &mut ArgumentConsumer<'_>) -> Answer<Body> {
+fn body(args: &mut ArgumentConsumer<'_>) -> ScriptResult<Body> {
     let last = Position { term: Term(1), index: Index(1) };
     let append = |entries| Body::Append { previous: last, entries, commit: Index(1) };
     Ok(match args.next_pos().ok_or("the message is missing")? {
@@ -603,26 +616,31 @@ fn body(args: &mut ArgumentConsumer<'_>) -> Answer<Body> {
     })
 }
 
-fn position<T: FromStr<Err: Error + 'static>>(args: &mut ArgumentConsumer<'_>) -> Answer<T> {
+fn positional<T: FromStr<Err: Error + 'static>>(
+    args: &mut ArgumentConsumer<'_>,
+) -> ScriptResult<T> {
     Ok(args.next_pos().ok_or("a number is missing")?.parse()?)
 }
 
-fn key<T: FromStr<Err: Error + 'static>>(args: &mut ArgumentConsumer<'_>, name: &str) -> Answer<T> {
+fn key<T: FromStr<Err: Error + 'static>>(
+    args: &mut ArgumentConsumer<'_>,
+    name: &str,
+) -> ScriptResult<T> {
     optional_key(args, name)?.ok_or_else(|| format!("{name}= is missing").into())
 }
 
 fn optional_key<T: FromStr<Err: Error + 'static>>(
     args: &mut ArgumentConsumer<'_>,
     name: &str,
-) -> Answer<Option<T>> {
+) -> ScriptResult<Option<T>> {
     Ok(args.take_key(name).map(str::parse).transpose()?)
 }
 
-fn tickets(args: &mut ArgumentConsumer<'_>) -> Answer<Vec<Ticket>> {
+fn tickets(args: &mut ArgumentConsumer<'_>) -> ScriptResult<Vec<Ticket>> {
     std::iter::from_fn(|| args.next_pos()).map(|word| Ok(Ticket(word.parse()?))).collect()
 }
 
-fn question(args: &mut ArgumentConsumer<'_>) -> Answer<ReadTicket> {
+fn read_ticket(args: &mut ArgumentConsumer<'_>) -> ScriptResult<ReadTicket> {
     let word = args.next_pos().ok_or("the read request's ticket is missing")?;
     Ok(ReadTicket(word.trim_start_matches('q').parse()?))
 }

@@ -12,13 +12,13 @@ use driver::Driver;
 
 /// Runs every script of a topic, each with a new node.
 fn run(topic: &str) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(topic);
-    let mut scripts: Vec<_> = fs::read_dir(&folder)
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(topic);
+    let mut scripts: Vec<_> = fs::read_dir(&directory)
         .expect("every topic has a folder")
         .map(|entry| entry.expect("the folder can be listed").path())
         .collect();
     scripts.sort();
-    assert!(!scripts.is_empty(), "no scripts in {}", folder.display());
+    assert!(!scripts.is_empty(), "no scripts in {}", directory.display());
     for script in scripts {
         goldenscript::run(&mut Driver::new(), &script)
             .unwrap_or_else(|error| panic!("{}: {error}", script.display()));

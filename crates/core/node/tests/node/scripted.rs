@@ -13,27 +13,27 @@ use parking_lot::Mutex;
 use units::{ConfChangeKind, ConfState, Entry, EntryKind, Index, NodeId, Position, Term, Time};
 
 /// The state that the script and the machine share.
-pub(crate) struct Script {
+pub(crate) struct MockState {
     /// The calls since the last poll, one line each.
     pub(crate) calls: Vec<String>,
     /// The machine's next effects.
     pub(crate) effects: VecDeque<Effect>,
     /// The answer to every request.
-    pub(crate) answer: Result<(), Refused>,
+    pub(crate) result: Result<(), Refused>,
     /// The machine refuses proposals of more commands than this.
     pub(crate) commands_max: usize,
     /// The machine's status.
     pub(crate) status: Status,
     /// The last index handed out.
-    pub(crate) handed_out: Index,
+    pub(crate) delivered: Index,
     /// The timers that the machine reports.
     pub(crate) timing: Option<FailoverTiming>,
 }
 
 /// The machine with the state that a script controls.
-pub(crate) struct Scripted(pub(crate) Arc<Mutex<Script>>);
+pub(crate) struct MockConsensus(pub(crate) Arc<Mutex<MockState>>);
 
-impl Scripted {
+impl MockConsensus {
     /// Creates member `id`, which has applied all entries up to the marker.
     pub(crate) fn new(id: NodeId, applied: &Marker) -> Self {
         let status = Status {
@@ -50,35 +50,35 @@ impl Scripted {
             transferee: None,
             peers: Vec::new(),
         };
-        Self(Arc::new(Mutex::new(Script {
+        Self(Arc::new(Mutex::new(MockState {
             calls: Vec::new(),
             effects: VecDeque::new(),
-            answer: Ok(()),
+            result: Ok(()),
             commands_max: usize::MAX,
-            handed_out: status.applied,
+            delivered: status.applied,
             timing: None,
             status,
         })))
     }
 
-    fn call(&self, line: String) {
+    fn record_call(&self, line: String) {
         self.0.lock().calls.push(line);
     }
 
-    fn request(&self, line: String) -> Result<(), Refused> {
+    fn record_request(&self, line: String) -> Result<(), Refused> {
         let mut script = self.0.lock();
-        let answer = script.answer;
-        script.calls.push(match answer {
+        let result = script.result;
+        script.calls.push(match result {
             Ok(()) => line,
             Err(why) => format!("{line} → {why:?}"),
         });
-        answer
+        result
     }
 }
 
-impl Consensus for Scripted {
+impl Consensus for MockConsensus {
     fn step(&mut self, _: Time, message: Message) {
-        self.call(format!("step {message:?}"));
+        self.record_call(format!("step {message:?}"));
     }
 
     fn propose(&mut self, _: Time, commands: Vec<Bytes>) -> Result<(), Refused> {
@@ -91,19 +91,19 @@ impl Consensus for Scripted {
             names => format!("propose {}", names.join(" ")),
         };
         if commands.len() > self.0.lock().commands_max {
-            self.call(format!("{line} → {:?}", Refused::TooMuchUncommitted));
+            self.record_call(format!("{line} → {:?}", Refused::TooMuchUncommitted));
             return Err(Refused::TooMuchUncommitted);
         }
-        self.request(line)
+        self.record_request(line)
     }
 
     fn propose_change(&mut self, _: Time, kind: EntryKind, data: Bytes) -> Result<(), Refused> {
         let change = node::decode_change(kind, &data).expect("the node encodes changes");
-        self.request(format!("propose_change {}", show(&change)))
+        self.record_request(format!("propose_change {}", show(&change)))
     }
 
     fn apply_change(&mut self, _: Time, change: &Change) -> ConfState {
-        self.call(format!("apply_change {}", show(change)));
+        self.record_call(format!("apply_change {}", show(change)));
         let mut script = self.0.lock();
         let conf_state = &mut script.status.conf_state;
         for step in &change.steps {
@@ -123,34 +123,34 @@ impl Consensus for Scripted {
     }
 
     fn read_index(&mut self, _: Time, ticket: ReadTicket) -> Result<(), Refused> {
-        self.request(format!("read_index q{}", ticket.0))
+        self.record_request(format!("read_index q{}", ticket.0))
     }
 
     fn transfer(&mut self, _: Time, to: NodeId) -> Result<(), Refused> {
-        self.request(format!("transfer to {to}"))
+        self.record_request(format!("transfer to {to}"))
     }
 
     fn persisted(&mut self, _: Time, ticket: WriteTicket) {
-        self.call(format!("persisted w{}", ticket.0));
+        self.record_call(format!("persisted w{}", ticket.0));
     }
 
     fn entries_read(&mut self, _: Time, first: Index, entries: Vec<Entry>) {
-        self.call(format!("entries_read {first} ({})", entries.len()));
+        self.record_call(format!("entries_read {first} ({})", entries.len()));
     }
 
     fn applied(&mut self, _: Time, index: Index) {
-        self.call(format!("applied {index}"));
+        self.record_call(format!("applied {index}"));
         let mut script = self.0.lock();
         script.status.applied = index;
         script.status.commit = script.status.commit.max(index);
     }
 
     fn trimmed(&mut self, marker: &Marker) {
-        self.call(format!("trimmed {}", marker.position.index));
+        self.record_call(format!("trimmed {}", marker.position.index));
     }
 
     fn snapshot_started(&mut self, to: NodeId, marker: &Marker) {
-        self.call(format!("snapshot_started to {to} at {}", marker.position.index));
+        self.record_call(format!("snapshot_started to {to} at {}", marker.position.index));
         let mut script = self.0.lock();
         let Status { id: from, term, leader, .. } = script.status;
         if leader == Some(from) {
@@ -161,24 +161,24 @@ impl Consensus for Scripted {
     }
 
     fn snapshot_ended(&mut self, _: Time, to: NodeId, arrived: bool) {
-        self.call(format!("snapshot_ended to {to} arrived={arrived}"));
+        self.record_call(format!("snapshot_ended to {to} arrived={arrived}"));
     }
 
     fn snapshot_installed(&mut self, _: Time, marker: &Marker) {
-        self.call(format!("snapshot_installed {}", marker.position.index));
+        self.record_call(format!("snapshot_installed {}", marker.position.index));
         let mut script = self.0.lock();
         script.status.applied = marker.position.index;
         script.status.commit = marker.position.index;
-        script.handed_out = marker.position.index;
+        script.delivered = marker.position.index;
         script.status.conf_state = marker.conf_state.clone();
     }
 
     fn unreachable(&mut self, peer: NodeId) {
-        self.call(format!("unreachable {peer}"));
+        self.record_call(format!("unreachable {peer}"));
     }
 
     fn hasten_election(&mut self, _: Time, by: Duration) {
-        self.call(format!("hasten_election by {by:?}"));
+        self.record_call(format!("hasten_election by {by:?}"));
     }
 
     /// The deadline has passed whenever the script has queued effects.

@@ -19,17 +19,20 @@ fn writer(disk: &Disk) -> LogWriter {
 }
 
 /// Does the same as the log's thread.
-fn keep(writer: &mut LogWriter, work: impl IntoIterator<Item = Work>) -> Result<Vec<Event>, Fault> {
+fn write_and_sync(
+    writer: &mut LogWriter,
+    work: impl IntoIterator<Item = LogWork>,
+) -> Result<Vec<Event>, Fault> {
     let mut events = writer.write(work)?;
     events.extend(writer.sync()?);
     Ok(events)
 }
 
-fn append(ticket: u64, index: u64, sync: bool) -> Work {
+fn append(ticket: u64, index: u64, sync: bool) -> LogWork {
     let data = Bytes::from_static(b"command");
     let entry = Entry { kind: EntryKind::Normal, term: Term(1), index: Index(index), data };
     let hard_state = HardState { term: Term(1), vote: None, commit: Index(index) };
-    Work::Append {
+    LogWork::Append {
         ticket: WriteTicket(ticket),
         entries: vec![entry],
         hard_state: Some(hard_state),
@@ -53,11 +56,11 @@ fn names(events: &[Event]) -> Vec<String> {
 }
 
 #[test]
-fn writes_that_wait_together_share_one_sync() {
+fn queued_writes_share_one_sync() {
     let disk = Disk::new();
     let mut writer = writer(&disk);
     let work = (1..=3).map(|number| append(number, number, true));
-    let events = keep(&mut writer, work).expect("the disk is sound");
+    let events = write_and_sync(&mut writer, work).expect("the disk is sound");
     assert_eq!(names(&events), ["persisted 3"]);
     assert_eq!(disk.unsynced(), 0);
     disk.crash(0);
@@ -68,12 +71,13 @@ fn writes_that_wait_together_share_one_sync() {
 fn a_write_that_needs_no_sync_is_persisted_with_the_next_one() {
     let disk = Disk::new();
     let mut writer = writer(&disk);
-    let mut keep = |work| names(&keep(&mut writer, [work]).expect("the disk is sound"));
-    assert!(keep(append(1, 1, false)).is_empty());
+    let mut write_and_sync =
+        |work| names(&write_and_sync(&mut writer, [work]).expect("the disk is sound"));
+    assert!(write_and_sync(append(1, 1, false)).is_empty());
     assert!(disk.unsynced() > 0);
-    assert_eq!(keep(append(2, 2, true)), ["persisted 2"]);
-    assert!(keep(append(3, 3, false)).is_empty());
-    keep(Work::Finish);
+    assert_eq!(write_and_sync(append(2, 2, true)), ["persisted 2"]);
+    assert!(write_and_sync(append(3, 3, false)).is_empty());
+    write_and_sync(LogWork::Finish);
     assert_eq!(disk.unsynced(), 0);
 }
 
@@ -84,24 +88,24 @@ fn trims_and_installs_are_reported_in_order() {
     let work = [
         append(1, 1, false),
         append(2, 2, true),
-        Work::Trim { marker: marker(1) },
+        LogWork::Trim { marker: marker(1) },
         append(3, 3, true),
-        Work::Install { marker: marker(9) },
+        LogWork::Install { marker: marker(9) },
         append(4, 10, true),
     ];
-    let events = keep(&mut writer, work).expect("the disk is sound");
-    let told = ["persisted 2", "trimmed 1", "persisted 3", "installed 9", "persisted 4"];
-    assert_eq!(names(&events), told);
+    let events = write_and_sync(&mut writer, work).expect("the disk is sound");
+    let expected = ["persisted 2", "trimmed 1", "persisted 3", "installed 9", "persisted 4"];
+    assert_eq!(names(&events), expected);
     disk.crash(0);
     let opened = open(&disk);
     assert_eq!((opened.marker, opened.last.index), (marker(9), Index(10)));
 }
 
 #[test]
-fn a_fault_acknowledges_nothing() {
+fn a_disk_fault_acknowledges_no_write() {
     let disk = Disk::new();
     let mut writer = writer(&disk);
     let fault = Fault::Io { doing: "syncing".into(), error: "no such luck".into() };
     disk.fail(fault.clone());
-    assert_eq!(keep(&mut writer, [append(1, 1, true)]).err(), Some(fault));
+    assert_eq!(write_and_sync(&mut writer, [append(1, 1, true)]).err(), Some(fault));
 }

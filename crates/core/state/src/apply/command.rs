@@ -13,27 +13,27 @@ use recovery::TimelineRelation;
 use units::Revision;
 
 use crate::Command;
-use crate::apply::keys::{check_put, revision};
-use crate::apply::tally::CommandKind;
-use crate::apply::work::Work;
-use crate::codec::entry::{known_from, raised_by};
-use crate::codec::operation::Operation;
+use crate::apply::context::ApplyContext;
+use crate::apply::keys::{check_put, current_revision};
+use crate::apply::stats::CommandKind;
+use crate::codec::entry::{introduced_at, target_level};
+use crate::codec::operation::CommandOp;
 use crate::halt::Halt;
-use crate::level::{CLOSED_ONLY_ID, CommonVersion, Level, Version};
-use crate::permit::{self, Rules};
-use crate::queries::answer::Answering;
+use crate::level::{CommonVersion, ETCDD_ONLY_ID, Level, Version};
+use crate::permit::{self, PermissionRules};
+use crate::queries::response::ResponseCollector;
 use crate::records::alarm::{self, Alarms};
-use crate::records::limits::{ChangeError, KeyChange};
+use crate::records::limits::{KeyChange, LimitChangeError};
 use crate::records::members::apply_attributes;
-use crate::records::quota::{self, Quota, cost, txn_cost};
+use crate::records::quota::{self, StorageQuota, cost, txn_cost};
 use crate::records::{backups, downgrade, registry, timeline};
 use crate::refusal::{Refusal, header};
 use crate::tables::{CLUSTER, CLUSTER_VERSION, FLOOR, OPEN, TIMELINE, V2_INDEX, encode_position};
 use crate::verdict::Verdict;
 
-impl Work<'_> {
+impl ApplyContext<'_> {
     /// Applies one command, and counts it. `data` is the content of its entry.
-    pub(crate) fn command(
+    pub(crate) fn apply_command(
         &mut self,
         command: &Command,
         data: &[u8],
@@ -41,58 +41,61 @@ impl Work<'_> {
         let before = self.group.operations();
         let result = if self.level == Level::FIRST {
             self.apply_as_etcd(command, data)?
-        } else if known_from(Operation::of(command)) > self.level {
+        } else if introduced_at(CommandOp::of(command)) > self.level {
             // Older members skip commands that they do not know. Until the cluster reaches the
             // command's level, all members must do the same.
             Err(Refusal::Unsupported)
         } else {
-            self.chain(command)?
+            self.check_and_execute(command)?
         };
-        self.tally.count(
+        self.stats.record(
             CommandKind::of(command),
             has_succeeded(&result),
             before,
             self.group.operations(),
         );
-        match self.answering {
-            Answering::Collected(bytes) => self.answered_bytes += bytes,
-            Answering::TooLarge => return Ok(result.map(|_| Verdict::Done)),
-            Answering::Unwanted => {}
+        match self.collector {
+            ResponseCollector::Collecting(bytes) => self.response_bytes += bytes,
+            ResponseCollector::TooLarge => return Ok(result.map(|_| Verdict::Done)),
+            ResponseCollector::NotAwaited => {}
         }
         Ok(result)
     }
 
     /// Checks alarms, then permissions, then the quota, and then runs the command, in the order of
     /// etcd's chain of appliers.
-    pub(crate) fn chain(&mut self, command: &Command) -> Result<Result<Verdict, Refusal>, Fault> {
-        let operation = Operation::of(command);
-        if let Operation::V2(write) = operation {
+    pub(crate) fn check_and_execute(
+        &mut self,
+        command: &Command,
+    ) -> Result<Result<Verdict, Refusal>, Fault> {
+        let operation = CommandOp::of(command);
+        if let CommandOp::V2(write) = operation {
             return self.apply_v2(command, write);
         }
-        if let Err(refusal) = gate(&self.alarms, operation) {
+        if let Err(refusal) = check_alarms(&self.alarms, operation) {
             return Ok(Err(refusal));
         }
-        if let Operation::ChangeLimits(change) = operation {
+        if let CommandOp::ChangeLimits(change) = operation {
             return self.change_limits(command, change);
         }
         if self.auth.is_enabled()
             && let Err(refusal) = permit::command(
                 &self.auth,
-                Rules::of(self.level, self.open_version),
+                PermissionRules::of(self.level, self.open_version),
                 command,
                 self.group.tables(),
-                self.writers,
+                self.lease_writers,
             )?
         {
             return Ok(Err(refusal));
         }
         let fits = self.fits_quota(cost(command));
         // The quota may differ between members, so it must not decide whether the command runs.
-        let result = self.run(command, operation)?;
+        let result = self.execute(command, operation)?;
         // This also ends a refused command. It has changed nothing, so it makes no revision.
         self.events.extend(self.group.end());
         if !fits && has_succeeded(&result) {
-            self.exceeded = true;
+            self.quota_exceeded = true;
             return Ok(Err(Refusal::NoSpace));
         }
         Ok(result)
@@ -101,77 +104,77 @@ impl Work<'_> {
     /// Whether this member's quota has space for a command of this cost. Call this before the
     /// command runs, because the cost estimates what the command adds to the current size.
     pub(crate) fn fits_quota(&self, cost: u64) -> bool {
-        let quota = Quota { bytes_max: self.config.quota_bytes }.or_shared(&self.registry);
+        let quota = StorageQuota { bytes_max: self.config.quota_bytes }.or_shared(&self.registry);
         quota.allows(quota::size(self.group.store(), self.lessor.count(), self.v2), cost)
     }
 
-    /// Executes a command that has passed the checks of [`chain`](Self::chain).
-    pub(crate) fn run(
+    /// Executes a command that has passed the checks of [`check_and_execute`](Self::check_and_execute).
+    pub(crate) fn execute(
         &mut self,
         command: &Command,
-        operation: Operation<'_>,
+        operation: CommandOp<'_>,
     ) -> Result<Result<Verdict, Refusal>, Fault> {
         Ok(match operation {
-            Operation::Put(request) => self.checked_put(request)?,
-            Operation::Txn(request) => self.txn(request)?,
-            Operation::DeleteRange(request) => {
+            CommandOp::Put(request) => self.checked_put(request)?,
+            CommandOp::Txn(request) => self.apply_txn(request)?,
+            CommandOp::DeleteRange(request) => {
                 Ok(Verdict::DeleteRange(self.delete_range(request, &|| command.clone())?))
             }
-            Operation::Range(request) => {
+            CommandOp::Range(request) => {
                 self.group.note_range();
-                self.answering.range(&self.group.reader(), request)?.map(Verdict::Range)
+                self.collector.range(&self.group.reader(), request)?.map(Verdict::Range)
             }
-            Operation::Alarm(request) => {
+            CommandOp::Alarm(request) => {
                 self.record_corruption(request)?;
-                self.alarm(request)
+                self.apply_alarm(request)
             }
-            Operation::ChangeUsers(change) => self.manage(command, change),
-            Operation::LogIn(request) => self.log_in(request).map(Verdict::Authenticate),
-            Operation::Checkpoint(request) => {
+            CommandOp::ChangeUsers(change) => self.apply_user_change(command, change),
+            CommandOp::LogIn(request) => self.log_in(request).map(Verdict::Authenticate),
+            CommandOp::Checkpoint(request) => {
                 self.checkpoint(command.id, request);
                 Ok(Verdict::Done)
             }
-            Operation::Compact(request) => {
+            CommandOp::Compact(request) => {
                 self.compact(Revision(request.revision)).map(Verdict::Compact)
             }
-            Operation::Grant(request) => self.grant(request).map(Verdict::LeaseGrant),
-            Operation::RememberOrigin(version, request) => {
+            CommandOp::Grant(request) => self.grant(request).map(Verdict::LeaseGrant),
+            CommandOp::RememberOrigin(version, request) => {
                 self.remember_origin(version);
-                self.alarm(request)
+                self.apply_alarm(request)
             }
-            Operation::Revoke(request) => self.revoke(request)?.map(Verdict::LeaseRevoke),
-            Operation::SetAttributes(request) => {
+            CommandOp::Revoke(request) => self.revoke(request)?.map(Verdict::LeaseRevoke),
+            CommandOp::SetAttributes(request) => {
                 let nothing = Attributes::default();
                 let attributes = request.member_attributes.as_ref().unwrap_or(&nothing);
                 let tables = self.group.tables_mut();
                 apply_attributes(request.member_id, attributes, &mut self.members, tables);
                 Ok(Verdict::Done)
             }
-            Operation::SetDowngrade(request) => downgrade::apply(request, self.group.tables_mut())
+            CommandOp::SetDowngrade(request) => downgrade::apply(request, self.group.tables_mut())
                 .map(|target| {
                     self.downgrade = target;
                     Verdict::Done
                 }),
-            Operation::SetVersion(request) => self.raise_level(command, &request.ver)?,
-            Operation::Transition(transition, members) => {
+            CommandOp::SetVersion(request) => self.apply_set_version(command, &request.ver)?,
+            CommandOp::Transition(transition, members) => {
                 self.apply_transition(command, transition, members)?
             }
             // These have no effect in etcd either.
-            Operation::ReadUsers(_) | Operation::TestDowngrade(_) => Ok(Verdict::Done),
+            CommandOp::ReadUsers(_) | CommandOp::TestDowngrade(_) => Ok(Verdict::Done),
             // The first two have checks of their own, so `chain` does not pass them on.
             // The cluster may have been opened for etcd since the command was proposed.
-            Operation::SetRegistry(next) if self.level >= Level::REGISTRY => {
+            CommandOp::SetRegistry(next) if self.level >= Level::REGISTRY => {
                 self.set_registry(next)
             }
-            Operation::RecordBackup(identity) if self.level >= Level::BACKUPS => {
+            CommandOp::RecordBackup(identity) if self.level >= Level::BACKUPS => {
                 backups::change(self.group.tables_mut(), |it| it.add_identity(identity))?;
                 Ok(Verdict::Done)
             }
-            Operation::ChangeLimits(_)
-            | Operation::RecordBackup(_)
-            | Operation::SetRegistry(_)
-            | Operation::V2(_)
-            | Operation::Unknown => Err(Refusal::Unsupported),
+            CommandOp::ChangeLimits(_)
+            | CommandOp::RecordBackup(_)
+            | CommandOp::SetRegistry(_)
+            | CommandOp::V2(_)
+            | CommandOp::Unknown => Err(Refusal::Unsupported),
         })
     }
 
@@ -188,8 +191,8 @@ impl Work<'_> {
         Ok(Ok(Verdict::Put(self.put(request)?)))
     }
 
-    fn alarm(&mut self, request: &AlarmRequest) -> Result<Verdict, Refusal> {
-        let revision = revision(&self.group);
+    fn apply_alarm(&mut self, request: &AlarmRequest) -> Result<Verdict, Refusal> {
+        let revision = current_revision(&self.group);
         let tables = self.group.tables_mut();
         alarm::apply(request, &mut self.alarms, tables, revision).map(Verdict::Alarm)
     }
@@ -198,39 +201,39 @@ impl Work<'_> {
     /// request, even if no alarm is active.
     fn record_corruption(&mut self, request: &AlarmRequest) -> Result<(), Fault> {
         let (member, index) = (request.member_id, self.position.index.0);
-        let is_news = match request.action() {
+        let should_record = match request.action() {
             AlarmAction::Activate => {
                 self.alarms.of(AlarmType::Corrupt).iter().all(|it| it.member_id != member)
             }
             AlarmAction::Deactivate => true,
             AlarmAction::Get => false,
         };
-        if !is_news || request.alarm() != AlarmType::Corrupt || self.level < Level::BACKUPS {
+        if !should_record || request.alarm() != AlarmType::Corrupt || self.level < Level::BACKUPS {
             return Ok(());
         }
         backups::change(self.group.tables_mut(), |ledger| ledger.add_corruption(member, index))
     }
 
     /// Applies a command that sets the cluster's version and level, which are in `text`.
-    fn raise_level(
+    fn apply_set_version(
         &mut self,
         command: &Command,
         text: &str,
     ) -> Result<Result<Verdict, Refusal>, Fault> {
         // The cluster has been opened for etcd since its leader proposed this level.
-        if command.id == CLOSED_ONLY_ID
+        if command.id == ETCDD_ONLY_ID
             && self.level < Level::MIGRATION
-            && raised_by(command) > Level::MIGRATION
+            && target_level(command) > Level::MIGRATION
         {
             return Ok(Err(Refusal::Unsupported));
         }
-        if self.level < Level::IMPORTED && raised_by(command) >= Level::IMPORTED {
-            self.reach_imported(command)?;
+        if self.level < Level::IMPORTED && target_level(command) >= Level::IMPORTED {
+            self.detach_orphaned_keys(command)?;
         }
-        let former = self.level;
+        let previous_level = self.level;
         let verdict = self.set_cluster_version(text).inspect(|_| self.adopt_timeline(command));
         // Without authentication, the certificate of a deleted user still works and may be in use.
-        if former < Level::SHARED_SETTINGS
+        if previous_level < Level::SHARED_SETTINGS
             && self.level >= Level::SHARED_SETTINGS
             && self.auth.is_enabled()
         {
@@ -288,8 +291,8 @@ impl Work<'_> {
         }
         Ok(match Arc::make_mut(&mut self.limits).change(change, &mut self.group)? {
             Ok(()) => Ok(Verdict::Done),
-            Err(ChangeError::Missing) => Err(Refusal::KeyNotFound),
-            Err(ChangeError::OutOfBounds) => Err(Refusal::KeyLength),
+            Err(LimitChangeError::Missing) => Err(Refusal::KeyNotFound),
+            Err(LimitChangeError::OutOfBounds) => Err(Refusal::KeyLength),
         })
     }
 
@@ -303,7 +306,7 @@ impl Work<'_> {
         self.group.compact(to)?;
         let is_first = self.compacted.replace(to).is_none();
         self.compacted_before = (is_first && before == finished).then_some(before);
-        Ok(CompactionResponse { header: header(revision(&self.group)) })
+        Ok(CompactionResponse { header: header(current_revision(&self.group)) })
     }
 
     /// Sets the cluster's version. Raises the level, but never lowers it. A raised level closes
@@ -345,8 +348,8 @@ fn has_succeeded(result: &Result<Verdict, Refusal>) -> bool {
 }
 
 /// Checks whether an alarm forbids the command.
-pub(crate) fn gate(alarms: &Alarms, operation: Operation<'_>) -> Result<(), Refusal> {
-    use Operation::{ChangeLimits, Compact, DeleteRange, Grant, Put, Range, Revoke, Txn, V2};
+pub(crate) fn check_alarms(alarms: &Alarms, operation: CommandOp<'_>) -> Result<(), Refusal> {
+    use CommandOp::{ChangeLimits, Compact, DeleteRange, Grant, Put, Range, Revoke, Txn, V2};
     let touches_keys = matches!(
         operation,
         ChangeLimits(_)
@@ -362,17 +365,17 @@ pub(crate) fn gate(alarms: &Alarms, operation: Operation<'_>) -> Result<(), Refu
     if touches_keys && alarms.any(AlarmType::Corrupt) {
         return Err(Refusal::Corrupt);
     }
-    if alarms.any(AlarmType::Nospace) && takes_space(operation) {
+    if alarms.any(AlarmType::Nospace) && consumes_space(operation) {
         return Err(Refusal::NoSpace);
     }
     Ok(())
 }
 
 /// Whether the alarm NOSPACE forbids the command.
-pub(crate) fn takes_space(operation: Operation<'_>) -> bool {
+pub(crate) fn consumes_space(operation: CommandOp<'_>) -> bool {
     match operation {
-        Operation::Grant(_) | Operation::Put(_) => true,
-        Operation::Txn(txn) => txn_cost(txn) > 0,
+        CommandOp::Grant(_) | CommandOp::Put(_) => true,
+        CommandOp::Txn(txn) => txn_cost(txn) > 0,
         _ => false,
     }
 }

@@ -15,14 +15,14 @@ use proto::raftpb;
 use units::{Entry, EntryKind, Index, Position};
 
 use crate::Command;
-use crate::apply::work::Work;
-use crate::codec::entry::{decode, raised_by};
+use crate::apply::context::ApplyContext;
+use crate::codec::entry::{decode, target_level};
 use crate::codec::etcd_v2::{V2Effect, V2Request};
-use crate::codec::operation::Operation;
-use crate::codec::undecoded::Undecoded;
-use crate::halt::{Halt, check};
+use crate::codec::operation::CommandOp;
+use crate::codec::undecodable::UndecodableCommand;
+use crate::halt::{Halt, check_level};
 use crate::published::Published;
-use crate::queries::answer::Answering;
+use crate::queries::response::ResponseCollector;
 use crate::records::members::{
     MemberChange, Members, apply_attributes, apply_change, learner_limit,
 };
@@ -31,86 +31,89 @@ use crate::refusal::Refusal;
 use crate::verdict::{Completion, Verdict};
 
 /// So many commands are decoded together, so that the processor can load their heads at once.
-const DECODED_AHEAD: usize = 16;
+const DECODE_AHEAD: usize = 16;
 
 /// What happens in an open cluster at an entry that cannot be applied as in etcd.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum IfIncompatible {
+pub(crate) enum OnIncompatible {
     Halt,
     LeaveService,
 }
 
-/// The fields `completions` and `changes` of [`Applied`](crate::Applied).
-pub(crate) type Results = (Vec<Completion>, Vec<(Index, bool)>);
+/// The fields `completions` and `changes` of [`AppliedGroup`](crate::AppliedGroup).
+pub(crate) type GroupResults = (Vec<Completion>, Vec<(Index, bool)>);
 
 /// A request id, 0 if there is none, and the result of the request.
-type End = (u64, Result<Verdict, Refusal>);
+type RequestResult = (u64, Result<Verdict, Refusal>);
 
-impl Work<'_> {
+impl ApplyContext<'_> {
     /// Applies entries until the group is full.
-    pub(crate) fn entries(
+    pub(crate) fn apply_entries(
         &mut self,
-        fresh: &[Entry],
+        unapplied: &[Entry],
         is_awaited: &dyn Fn(u64) -> bool,
-        if_incompatible: IfIncompatible,
-    ) -> Result<Results, Halt> {
-        let (mut completions, mut changes) = (Vec::with_capacity(fresh.len()), Vec::new());
-        let mut commands = Vec::with_capacity(fresh.len().min(DECODED_AHEAD));
-        for entries in fresh.chunks(DECODED_AHEAD) {
+        on_incompatible: OnIncompatible,
+    ) -> Result<GroupResults, Halt> {
+        let (mut completions, mut conf_changes) = (Vec::with_capacity(unapplied.len()), Vec::new());
+        let mut commands = Vec::with_capacity(unapplied.len().min(DECODE_AHEAD));
+        for entries in unapplied.chunks(DECODE_AHEAD) {
             commands.clear();
             commands.extend(entries.iter().map(|entry| match entry.kind {
                 EntryKind::Normal => decode(entry.data.clone()),
                 EntryKind::ConfChange | EntryKind::ConfChangeV2 => Ok(Command::default()),
             }));
-            self.group.prefetch(commands.iter().flatten().filter_map(main_key));
+            self.group.prefetch(commands.iter().flatten().filter_map(prefetch_key));
             for (entry, command) in entries.iter().zip(&commands) {
                 assert_eq!(entry.index, self.position.index.next(), "entries must be without gaps");
                 if entry.term != self.position.term {
                     self.lessor.begin_term(self.now);
                 }
                 self.position = Position { term: entry.term, index: entry.index };
-                let end = match self.entry(entry, command, is_awaited) {
+                let outcome = match self.apply_entry(entry, command, is_awaited) {
                     Err(Halt::Incompatible { why, .. })
-                        if if_incompatible == IfIncompatible::LeaveService
+                        if on_incompatible == OnIncompatible::LeaveService
                             && self.open_version.is_some() =>
                     {
                         self.leave_service(format!("which it cannot apply as etcd does: {why}"));
                         None
                     }
-                    end => end?,
+                    outcome => outcome?,
                 };
                 if entry.kind != EntryKind::Normal {
-                    changes.push((entry.index, end.as_ref().is_some_and(|(_, end)| end.is_ok())));
+                    conf_changes.push((
+                        entry.index,
+                        outcome.as_ref().is_some_and(|(_, outcome)| outcome.is_ok()),
+                    ));
                 }
-                if let Some((request, result)) = end.filter(|(request, _)| *request != 0) {
+                if let Some((request, result)) = outcome.filter(|(request, _)| *request != 0) {
                     completions.push(Completion { index: entry.index, request, result });
                 }
-                if self.group.is_full(self.batch_bytes_max.saturating_sub(self.answered_bytes)) {
-                    return Ok((completions, changes));
+                if self.group.is_full(self.batch_bytes_max.saturating_sub(self.response_bytes)) {
+                    return Ok((completions, conf_changes));
                 }
             }
         }
-        Ok((completions, changes))
+        Ok((completions, conf_changes))
     }
 
     /// Applies one entry. Returns `None` for an empty one, and for a successful command without a
     /// caller.
-    fn entry(
+    fn apply_entry(
         &mut self,
         entry: &Entry,
         command: &Result<Command, prost::DecodeError>,
         is_awaited: &dyn Fn(u64) -> bool,
-    ) -> Result<Option<End>, Halt> {
+    ) -> Result<Option<RequestResult>, Halt> {
         match entry.kind {
             EntryKind::Normal if entry.data.is_empty() => Ok(None),
             EntryKind::Normal if self.out_of_service.is_some() => {
-                self.follow_members(entry, command).map(|()| None)
+                self.apply_out_of_service(entry, command).map(|()| None)
             }
             EntryKind::Normal => {
                 let translated;
                 let command = match command {
                     Ok(command) => command,
-                    Err(error) => match self.translate(entry, error)? {
+                    Err(error) => match self.interpret_undecodable(entry, error)? {
                         V2Effect::Command(command) => {
                             translated = command;
                             &*translated
@@ -126,19 +129,22 @@ impl Work<'_> {
                 };
                 // The member stops before the entry takes effect. A newer version can then apply
                 // it.
-                check(raised_by(command), self.config.level)?;
-                let header = command.header.as_ref().map_or(0, |header| header.id);
-                let request = if header == 0 { command.id } else { header };
-                let is_wanted = request != 0 && is_awaited(request);
-                self.answering =
-                    if is_wanted { Answering::Collected(0) } else { Answering::Unwanted };
-                let result = self.command(command, &entry.data)?;
-                Ok((is_wanted || result.is_err()).then_some((request, result)))
+                check_level(target_level(command), self.config.level)?;
+                let header_id = command.header.as_ref().map_or(0, |header_id| header_id.id);
+                let request = if header_id == 0 { command.id } else { header_id };
+                let has_waiter = request != 0 && is_awaited(request);
+                self.collector = if has_waiter {
+                    ResponseCollector::Collecting(0)
+                } else {
+                    ResponseCollector::NotAwaited
+                };
+                let result = self.apply_command(command, &entry.data)?;
+                Ok((has_waiter || result.is_err()).then_some((request, result)))
             }
             EntryKind::ConfChange => {
                 let change = raftpb::ConfChange::decode(entry.data.clone())
-                    .map_err(|error| unreadable(entry, &error))?;
-                Ok(Some((change.id(), self.change(&change)?)))
+                    .map_err(|error| malformed_entry(entry, &error))?;
+                Ok(Some((change.id(), self.apply_conf_change(&change)?)))
             }
             // Members change one at a time, so no member proposes this kind of entry. If the log
             // has one, every member refuses it.
@@ -152,19 +158,23 @@ impl Work<'_> {
     /// This holds at every level, because a member can propose such a request just before the
     /// cluster is closed.
     #[cold]
-    fn translate(&self, entry: &Entry, error: &prost::DecodeError) -> Result<V2Effect, Halt> {
+    fn interpret_undecodable(
+        &self,
+        entry: &Entry,
+        error: &prost::DecodeError,
+    ) -> Result<V2Effect, Halt> {
         let incompatible = |why: String| Halt::Incompatible { index: entry.index, why };
         if let Some(request) = V2Request::read(&entry.data) {
             return request.effect().map_err(|why| incompatible(why.to_string()));
         }
-        match Undecoded::read(&entry.data) {
-            Some(Undecoded::Like(command)) => Ok(V2Effect::Command(command)),
+        match UndecodableCommand::read(&entry.data) {
+            Some(UndecodableCommand::Equivalent(command)) => Ok(V2Effect::Command(command)),
             Some(command) => match command.incompatibility(&self.auth) {
                 Some(why) => Err(incompatible(why.into())),
                 None => Ok(V2Effect::Read),
             },
             None if self.open_version.is_some() => Err(incompatible(format!("{error}"))),
-            None => Err(unreadable(entry, error).into()),
+            None => Err(malformed_entry(entry, error).into()),
         }
     }
 
@@ -181,19 +191,20 @@ impl Work<'_> {
     /// Applies a normal entry while the state is out of service. It only notes the names of
     /// members. A waiting caller gets no answer, because other members apply its command.
     #[cold]
-    fn follow_members(
+    fn apply_out_of_service(
         &mut self,
         entry: &Entry,
         command: &Result<Command, prost::DecodeError>,
     ) -> Result<(), Halt> {
-        let translated = command.as_ref().err().map(|error| self.translate(entry, error));
+        let translated =
+            command.as_ref().err().map(|error| self.interpret_undecodable(entry, error));
         let command = match (command, &translated) {
             (Ok(command), _) => command,
             (_, Some(Ok(V2Effect::Command(command)))) => &**command,
             _ => return Ok(()),
         };
-        check(raised_by(command), self.config.level)?;
-        if let Operation::SetAttributes(set) = Operation::of(command) {
+        check_level(target_level(command), self.config.level)?;
+        if let CommandOp::SetAttributes(set) = CommandOp::of(command) {
             let attributes = set.member_attributes.clone().unwrap_or_default();
             apply_attributes(
                 set.member_id,
@@ -205,7 +216,10 @@ impl Work<'_> {
         Ok(())
     }
 
-    fn change(&mut self, change: &raftpb::ConfChange) -> Result<Result<Verdict, Refusal>, Fault> {
+    fn apply_conf_change(
+        &mut self,
+        change: &raftpb::ConfChange,
+    ) -> Result<Result<Verdict, Refusal>, Fault> {
         let change = match MemberChange::read(change) {
             Ok(change) => change,
             Err(refusal) => return Ok(Err(refusal)),
@@ -215,13 +229,13 @@ impl Work<'_> {
         if let Err(refusal) = apply_change(change.clone(), state, self.group.tables_mut(), limit) {
             return Ok(Err(refusal));
         }
-        self.follow_v2_change(&change)?;
+        self.track_v2_member_change(&change)?;
         Ok(Ok(Verdict::Members(self.members.clone())))
     }
 
     pub(crate) fn proposals(&self) -> Vec<Command> {
         // An alarm of any member already makes all members refuse commands that take space.
-        if !self.exceeded || self.alarms.any(AlarmType::Nospace) {
+        if !self.quota_exceeded || self.alarms.any(AlarmType::Nospace) {
             return Vec::new();
         }
         let alarm = Some(AlarmRequest {
@@ -236,7 +250,7 @@ impl Work<'_> {
 /// The members after an entry, given the members before it. Nothing is written. An entry that the
 /// state machine would refuse changes nothing.
 #[must_use]
-pub fn foresee(
+pub fn predict_members(
     published: &Published,
     mut members: Arc<Members>,
     entry: &Entry,
@@ -252,16 +266,16 @@ pub fn foresee(
 }
 
 /// The key whose head a command most likely reads.
-fn main_key(command: &Command) -> Option<&[u8]> {
-    match Operation::of(command) {
-        Operation::Put(put) => Some(&put.key),
-        Operation::Txn(txn) => Some(&txn.compare.first()?.key),
+fn prefetch_key(command: &Command) -> Option<&[u8]> {
+    match CommandOp::of(command) {
+        CommandOp::Put(put) => Some(&put.key),
+        CommandOp::Txn(txn) => Some(&txn.compare.first()?.key),
         _ => None,
     }
 }
 
 /// The fault for a malformed committed entry. The member must stop, because it would otherwise
 /// differ from the others.
-fn unreadable(entry: &Entry, error: &prost::DecodeError) -> Fault {
+fn malformed_entry(entry: &Entry, error: &prost::DecodeError) -> Fault {
     Fault::Corrupt { file: format!("log entry {}", entry.index), what: format!("{error}") }
 }

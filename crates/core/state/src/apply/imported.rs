@@ -17,16 +17,17 @@ use mvcc::{Unfolded, change_memory};
 use units::LeaseId;
 
 use crate::Command;
+use crate::apply::context::ApplyContext;
 use crate::apply::keys::attach;
-use crate::apply::work::Work;
-use crate::codec::entry::needed_by;
-use crate::codec::operation::Operation;
+use crate::codec::entry::required_level;
+use crate::codec::operation::CommandOp;
 use crate::level::Level;
-use crate::permit::{self, Rules, Writers};
+use crate::permit::{self, LeaseWriterCache, PermissionRules};
 use crate::published::Published;
 use crate::refusal::Refusal;
 use crate::tables::{
-    LEASE_KEYS, after_lease, each_lease_key, lease_exists, lease_key_key, read_lease,
+    LEASE_KEYS, attachment_key, attachment_lease_id, attachments_end, for_each_attached_key,
+    lease_exists,
 };
 
 impl Level {
@@ -58,19 +59,19 @@ impl Published {
             && auth.has_empty_key(user)
             && let Err(refusal) = permit::command(
                 auth,
-                Rules::of(Level::IMPORTED, None),
+                PermissionRules::of(Level::IMPORTED, None),
                 command,
                 view,
-                &mut Writers::default(),
+                &mut LeaseWriterCache::default(),
             )?
         {
             return Ok(Err(refusal));
         }
-        let mut needed = needed_by(command);
-        if let Operation::Grant(grant) = Operation::of(command)
+        let mut needed = required_level(command);
+        if let CommandOp::Grant(grant) = CommandOp::of(command)
             && !lease_exists(view, LeaseId(grant.id))?
         {
-            each_lease_key(view, LeaseId(grant.id), &[], &mut |_| {
+            for_each_attached_key(view, LeaseId(grant.id), &[], &mut |_| {
                 needed = needed.max(Level::IMPORTED);
                 Step::Stop
             })?;
@@ -79,15 +80,15 @@ impl Published {
     }
 }
 
-impl Work<'_> {
+impl ApplyContext<'_> {
     /// Detaches all keys from leases that do not exist. `command` raises the cluster to
     /// [`Level::IMPORTED`], and repeats this after a crash.
-    pub(crate) fn reach_imported(&mut self, command: &Command) -> Result<(), Fault> {
+    pub(crate) fn detach_orphaned_keys(&mut self, command: &Command) -> Result<(), Fault> {
         // These checks have followed the rules of a lower level.
-        *self.writers = Writers::default();
+        *self.lease_writers = LeaseWriterCache::default();
         let mut first = Bytes::new();
         loop {
-            let (mut stray, mut bytes) = (Vec::new(), 0);
+            let (mut orphaned, mut bytes) = (Vec::new(), 0);
             let bounds = (Bound::Included(&first[..]), Bound::Unbounded);
             let view = Unfolded(self.group.tables());
             view.scan(
@@ -96,33 +97,33 @@ impl Work<'_> {
                 Direction::Ascending,
                 Projection::Keys,
                 &mut |key, _| {
-                    let id = read_lease(key);
+                    let id = attachment_lease_id(key);
                     if self.lessor.record(id).is_some() {
-                        return after_lease(id).map_or(Step::Stop, Step::Seek);
+                        return attachments_end(id).map_or(Step::Stop, Step::Seek);
                     }
-                    stray.push(Bytes::copy_from_slice(key));
+                    orphaned.push(Bytes::copy_from_slice(key));
                     bytes += change_memory(key.len(), 0);
                     if bytes < self.batch_bytes_max { Step::Next } else { Step::Stop }
                 },
             )?;
-            stray.iter().for_each(|key| self.group.tables_mut().delete_folded(LEASE_KEYS, key));
-            match stray.pop() {
+            orphaned.iter().for_each(|key| self.group.tables_mut().delete_folded(LEASE_KEYS, key));
+            match orphaned.pop() {
                 Some(last) if bytes >= self.batch_bytes_max => first = last,
                 Some(_) | None => return Ok(()),
             }
-            self.write_piece(command)?;
+            self.write_chunk(command)?;
         }
     }
 
     /// Attaches a key that is put with the lease that it already names, if the lease was granted
     /// after the key had named it.
-    pub(crate) fn attach_again(&mut self, key: &[u8], id: LeaseId) -> Result<(), Fault> {
+    pub(crate) fn reattach(&mut self, key: &[u8], id: LeaseId) -> Result<(), Fault> {
         if self.level.has_imported_rules()
             && self.lessor.record(id).is_some()
-            && Unfolded(self.group.tables()).get(LEASE_KEYS, &lease_key_key(id, key))?.is_none()
+            && Unfolded(self.group.tables()).get(LEASE_KEYS, &attachment_key(id, key))?.is_none()
         {
             attach(self.group.tables_mut(), key, LeaseId::NONE, id);
-            self.writers.forget(id);
+            self.lease_writers.forget(id);
         }
         Ok(())
     }

@@ -12,11 +12,11 @@ use proto::spliced::{DeleteRangeResponse, PutResponse};
 use units::{LeaseId, Revision, planted};
 
 use crate::Command;
-use crate::apply::work::Work;
-use crate::queries::range::wire;
-use crate::records::limits::Used;
+use crate::apply::context::ApplyContext;
+use crate::queries::range::count_to_i64;
+use crate::records::limits::QuotaUsage;
 use crate::refusal::{Refusal, header};
-use crate::tables::{LEASE_KEYS, lease_exists, lease_key_key};
+use crate::tables::{LEASE_KEYS, attachment_key, lease_exists};
 
 /// Checks whether a put is allowed. A put that passes cannot fail, except by a fault.
 pub(crate) fn check_put(
@@ -27,7 +27,7 @@ pub(crate) fn check_put(
     if let Err(refusal) = check_key(request).and_then(|()| check_lease(lessor, request)) {
         return Ok(Err(refusal));
     }
-    check_kept(reader, request)
+    check_key_exists(reader, request)
 }
 
 /// Like [`check_put`], for a caller without the lessor.
@@ -43,7 +43,7 @@ pub(crate) fn check_put_in_view(
     if lease != LeaseId::NONE && !lease_exists(view, lease)? {
         return Ok(Err(Refusal::LeaseNotFound));
     }
-    check_kept(reader, request)
+    check_key_exists(reader, request)
 }
 
 /// Checks the length of the key again, because other members may propose a put without checking it.
@@ -53,20 +53,23 @@ fn check_key(request: &PutRequest) -> Result<(), Refusal> {
 
 fn check_lease(lessor: &Lessor, request: &PutRequest) -> Result<(), Refusal> {
     let lease = LeaseId(request.lease);
-    let known = lease == LeaseId::NONE || lessor.record(lease).is_some();
-    if known { Ok(()) } else { Err(Refusal::LeaseNotFound) }
+    let exists = lease == LeaseId::NONE || lessor.record(lease).is_some();
+    if exists { Ok(()) } else { Err(Refusal::LeaseNotFound) }
 }
 
 /// Checks that the key exists, if the put keeps its value or its lease.
-fn check_kept(reader: &Reader<'_>, request: &PutRequest) -> Result<Result<(), Refusal>, Fault> {
-    let keeps = request.ignore_value || request.ignore_lease;
-    if keeps && reader.meta(&request.key)?.is_none() {
+fn check_key_exists(
+    reader: &Reader<'_>,
+    request: &PutRequest,
+) -> Result<Result<(), Refusal>, Fault> {
+    let needs_existing = request.ignore_value || request.ignore_lease;
+    if needs_existing && reader.meta(&request.key)?.is_none() {
         return Ok(Err(Refusal::KeyNotFound));
     }
     Ok(Ok(()))
 }
 
-impl Work<'_> {
+impl ApplyContext<'_> {
     /// Executes a put that has passed [`check_put`]. An earlier operation of the same transaction
     /// may have deleted the key whose value or lease is to be kept. The put then uses an empty
     /// value and no lease. etcd panics in this case.
@@ -74,64 +77,71 @@ impl Work<'_> {
         let (mut value, mut lease) = (request.value.clone(), LeaseId(request.lease));
         let reader = self.group.reader();
         if request.ignore_lease {
-            lease = reader.meta(&request.key)?.map_or(LeaseId::NONE, |kept| kept.lease);
+            lease = reader.meta(&request.key)?.map_or(LeaseId::NONE, |existing| existing.lease);
         }
         if request.ignore_value {
-            let kept = reader.get(&request.key, reader.newest())?;
-            value = kept.as_ref().map(Record::value).unwrap_or_default();
+            let existing = reader.get(&request.key, reader.newest())?;
+            value = existing.as_ref().map(Record::value).unwrap_or_default();
         }
         if self.limits.covers(&request.key) {
-            let before = Used::stored(&reader, &request.key)?;
-            self.count_change(&request.key, before, Used::of(&request.key, &value));
+            let before = QuotaUsage::stored(&reader, &request.key)?;
+            self.update_usage(&request.key, before, QuotaUsage::of(&request.key, &value));
         }
-        let former = self.group.put(&request.key, &value, lease)?;
-        let before = former.as_ref().map_or(LeaseId::NONE, |former| former.lease);
+        let previous = self.group.put(&request.key, &value, lease)?;
+        let before = previous.as_ref().map_or(LeaseId::NONE, |previous| previous.lease);
         attach(self.group.tables_mut(), &request.key, before, lease);
         if before == lease && lease != LeaseId::NONE {
-            self.attach_again(&request.key, lease)?;
+            self.reattach(&request.key, lease)?;
         }
-        let prev_kv = match former.filter(|_| request.prev_kv) {
-            Some(former) => self.answering.previous(&self.group.reader(), &former)?,
+        let prev_kv = match previous.filter(|_| request.prev_kv) {
+            Some(previous) => self.collector.prev_kv(&self.group.reader(), &previous)?,
             None => None,
         };
-        Ok(PutResponse { header: header(revision(&self.group)), prev_kv })
+        Ok(PutResponse { header: header(current_revision(&self.group)), prev_kv })
     }
 
-    /// Executes a deletion, and detaches the keys from their leases. `rest` returns a command that
+    /// Executes a deletion, and detaches the keys from their leases. `continuation` returns a command that
     /// begins with this deletion, and makes all later changes. After a crash, the deletion finds
     /// only the keys that it has not deleted yet.
     pub(crate) fn delete_range(
         &mut self,
         request: &DeleteRangeRequest,
-        rest: &dyn Fn() -> Command,
+        continuation: &dyn Fn() -> Command,
     ) -> Result<DeleteRangeResponse, Fault> {
         let (mut deleted, mut prev_kvs) = (0, Vec::new());
-        let mut left = Some(Interval::new(request.key.clone(), request.range_end.clone()));
-        while let Some(keys) = left {
-            self.make_room(rest)?;
-            let gone;
-            (gone, left) = self.group.delete_some(&keys, self.piece_bytes_max())?;
-            deleted += gone.len() as u64;
-            for former in &gone {
-                attach(self.group.tables_mut(), &former.key, former.lease, LeaseId::NONE);
-                if self.limits.covers(&former.key) {
-                    let before =
-                        Used::of(&former.key, &self.group.reader().record(former)?.value());
-                    self.count_change(&former.key, before, Used::default());
+        let mut remaining = Some(Interval::new(request.key.clone(), request.range_end.clone()));
+        while let Some(keys) = remaining {
+            self.write_chunk_if_full(continuation)?;
+            let removed;
+            (removed, remaining) = self.group.delete_some(&keys, self.chunk_bytes_max())?;
+            deleted += removed.len() as u64;
+            for previous in &removed {
+                attach(self.group.tables_mut(), &previous.key, previous.lease, LeaseId::NONE);
+                if self.limits.covers(&previous.key) {
+                    let before = QuotaUsage::of(
+                        &previous.key,
+                        &self.group.reader().record(previous)?.value(),
+                    );
+                    self.update_usage(&previous.key, before, QuotaUsage::default());
                 }
                 if request.prev_kv {
-                    prev_kvs.extend(self.answering.previous(&self.group.reader(), former)?);
+                    prev_kvs.extend(self.collector.prev_kv(&self.group.reader(), previous)?);
                 }
             }
         }
-        let header = header(revision(&self.group));
-        Ok(DeleteRangeResponse { header, deleted: wire(deleted), prev_kvs })
+        let header = header(current_revision(&self.group));
+        Ok(DeleteRangeResponse { header, deleted: count_to_i64(deleted), prev_kvs })
     }
 
     /// Counts the change of a key for the quotas of its prefixes.
-    fn count_change(&mut self, key: &[u8], before: Used, after: Used) {
+    fn update_usage(&mut self, key: &[u8], before: QuotaUsage, after: QuotaUsage) {
         if before != after {
-            Arc::make_mut(&mut self.limits).count(key, before, after, self.group.tables_mut());
+            Arc::make_mut(&mut self.limits).update_usage(
+                key,
+                before,
+                after,
+                self.group.tables_mut(),
+            );
         }
     }
 }
@@ -142,14 +152,14 @@ pub(crate) fn attach(tables: &mut Overlay, key: &[u8], from: LeaseId, to: LeaseI
         return;
     }
     if from != LeaseId::NONE && !planted!(LeaseKeyStays) {
-        tables.delete_folded(LEASE_KEYS, &lease_key_key(from, key));
+        tables.delete_folded(LEASE_KEYS, &attachment_key(from, key));
     }
     if to != LeaseId::NONE {
-        tables.put_folded(LEASE_KEYS, lease_key_key(to, key).into(), Bytes::new());
+        tables.put_folded(LEASE_KEYS, attachment_key(to, key).into(), Bytes::new());
     }
 }
 
 /// The revision for the header of the current command's response.
-pub(crate) fn revision(group: &Group) -> Revision {
+pub(crate) fn current_revision(group: &Group) -> Revision {
     group.reader().newest()
 }

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use backend::{Fault, Step, View};
 use bytes::Bytes;
-use lease::{Lessor, Record};
+use lease::{LeaseRecord, Lessor};
 use mvcc::{Overlay, change_memory};
 use prost::Message;
 use proto::etcdserverpb::{
@@ -15,40 +15,40 @@ use proto::leasepb;
 use units::LeaseId;
 
 use crate::Command;
-use crate::apply::keys::revision;
-use crate::apply::work::Work;
-use crate::level::{CLOSED_ONLY_ID, Level, Version};
+use crate::apply::context::ApplyContext;
+use crate::apply::keys::current_revision;
+use crate::level::{ETCDD_ONLY_ID, Level, Version};
 use crate::refusal::{Refusal, header};
-use crate::tables::{LEASES, damaged, each, each_lease_key, lease_key};
+use crate::tables::{LEASES, damaged, for_each_attached_key, for_each_record, lease_key};
 
 /// The first cluster version in which all members store checkpoints of leases.
-const CHECKPOINTS_STORED: Version = Version { major: 3, minor: 6, patch: 0 };
+const CHECKPOINTS_PERSISTED_SINCE: Version = Version { major: 3, minor: 6, patch: 0 };
 
 /// The most bytes of a stored lease: three numbers with their tags.
 const RECORD_BYTES_MAX: usize = 33;
 
 /// Passes the stored leases to the lessor.
 pub(crate) fn restore(lessor: &mut Lessor, view: &dyn View) -> Result<(), Fault> {
-    each_record(view, &mut |record| lessor.restore(record))
+    for_each_lease(view, &mut |record| lessor.restore(record))
 }
 
-fn each_record(view: &dyn View, visit: &mut dyn FnMut(Record)) -> Result<(), Fault> {
-    each(view, LEASES, &mut |_, value| {
+fn for_each_lease(view: &dyn View, visit: &mut dyn FnMut(LeaseRecord)) -> Result<(), Fault> {
+    for_each_record(view, LEASES, &mut |_, value| {
         let lease =
             leasepb::Lease::decode(value).map_err(|_| damaged(LEASES, "a lease is malformed"))?;
         let (id, ttl_s, remaining_s) = (LeaseId(lease.id), lease.ttl, lease.remaining_ttl);
-        visit(Record { id, ttl_s, remaining_s });
+        visit(LeaseRecord { id, ttl_s, remaining_s });
         Ok(())
     })
 }
 
-fn store(tables: &mut Overlay, record: Record) {
-    let Record { id, ttl_s, remaining_s } = record;
+fn store_lease(tables: &mut Overlay, record: LeaseRecord) {
+    let LeaseRecord { id, ttl_s, remaining_s } = record;
     let lease = leasepb::Lease { id: id.0, ttl: ttl_s, remaining_ttl: remaining_s };
     tables.put(LEASES, lease_key(id), lease.encode_to_vec());
 }
 
-impl Work<'_> {
+impl ApplyContext<'_> {
     pub(crate) fn grant(
         &mut self,
         request: &LeaseGrantRequest,
@@ -59,10 +59,10 @@ impl Work<'_> {
             return Err(Refusal::LeaseNotFound);
         }
         let record = self.lessor.grant(self.now, id, request.ttl)?;
-        store(self.group.tables_mut(), record);
-        self.tally.granted_s.push(record.ttl_s);
+        store_lease(self.group.tables_mut(), record);
+        self.stats.granted_ttls_s.push(record.ttl_s);
         Ok(LeaseGrantResponse {
-            header: header(revision(&self.group)),
+            header: header(current_revision(&self.group)),
             id: id.0,
             ttl: record.ttl_s,
             ..LeaseGrantResponse::default()
@@ -79,11 +79,11 @@ impl Work<'_> {
             return Ok(Err(refusal.into()));
         }
         // The lease's record is deleted last, so that the command can continue after a crash.
-        let rest = || Command { lease_revoke: Some(*request), ..Command::default() };
+        let continuation = || Command { lease_revoke: Some(*request), ..Command::default() };
         let mut next = Some(Bytes::new());
         while let Some(first) = next.take() {
             let (mut keys, mut bytes) = (Vec::new(), 0);
-            each_lease_key(self.group.tables(), id, &first, &mut |key| {
+            for_each_attached_key(self.group.tables(), id, &first, &mut |key| {
                 let key = Bytes::copy_from_slice(key);
                 if bytes >= self.batch_bytes_max {
                     next = Some(key);
@@ -95,28 +95,29 @@ impl Work<'_> {
             })?;
             for key in keys {
                 let request = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
-                self.delete_range(&request, &rest)?;
+                self.delete_range(&request, &continuation)?;
             }
         }
         self.group.tables_mut().delete(LEASES, lease_key(id));
-        self.tally.revoked += 1;
-        Ok(Ok(LeaseRevokeResponse { header: header(revision(&self.group)) }))
+        self.stats.revoked_leases += 1;
+        Ok(Ok(LeaseRevokeResponse { header: header(current_revision(&self.group)) }))
     }
 
     /// Stores or removes checkpoints. `command_id` is the field `ID` of the command.
     pub(crate) fn checkpoint(&mut self, command_id: u64, request: &LeaseCheckpointRequest) {
         // For its proposer, this command is lost.
-        if command_id == CLOSED_ONLY_ID && self.level < Level::MIGRATION {
+        if command_id == ETCDD_ONLY_ID && self.level < Level::MIGRATION {
             return;
         }
-        let stored = self.cluster_version.is_some_and(|version| version >= CHECKPOINTS_STORED)
-            || self.config.store_checkpoints;
+        let is_persisted =
+            self.cluster_version.is_some_and(|version| version >= CHECKPOINTS_PERSISTED_SINCE)
+                || self.config.store_checkpoints;
         for LeaseCheckpoint { id, remaining_ttl } in &request.checkpoints {
             // The lessor keeps the time even if it is not stored, because this member may lead
             // next.
             let record = self.lessor.checkpoint(self.now, LeaseId(*id), *remaining_ttl);
-            if let Some(record) = record.filter(|_| stored) {
-                store(self.group.tables_mut(), record);
+            if let Some(record) = record.filter(|_| is_persisted) {
+                store_lease(self.group.tables_mut(), record);
             }
         }
     }
@@ -128,18 +129,18 @@ impl Work<'_> {
         // The table decides what is written, because it is equal on all members. Their lessors can
         // have checkpoints that are not stored.
         let mut cleared = Vec::new();
-        each_record(self.group.tables(), &mut |record| {
+        for_each_lease(self.group.tables(), &mut |record| {
             if record.remaining_s != 0 {
-                cleared.push(Record { remaining_s: 0, ..record });
+                cleared.push(LeaseRecord { remaining_s: 0, ..record });
             }
         })?;
-        let per_piece = self.batch_bytes_max / change_memory(size_of::<i64>(), RECORD_BYTES_MAX);
-        for (number, piece) in cleared.chunks(per_piece.max(1)).enumerate() {
+        let per_chunk = self.batch_bytes_max / change_memory(size_of::<i64>(), RECORD_BYTES_MAX);
+        for (number, chunk) in cleared.chunks(per_chunk.max(1)).enumerate() {
             if number > 0 {
-                self.write_piece(command)?;
+                self.write_chunk(command)?;
             }
-            for record in piece {
-                store(self.group.tables_mut(), *record);
+            for record in chunk {
+                store_lease(self.group.tables_mut(), *record);
             }
         }
         Ok(())

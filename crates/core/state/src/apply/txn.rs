@@ -13,18 +13,20 @@ use proto::spliced::{RangeResponse, Response, ResponseOp, TxnResponse};
 use units::Revision;
 
 use crate::Command;
-use crate::apply::keys::{check_put, check_put_in_view, revision};
-use crate::apply::work::Work;
-use crate::queries::answer::{ANSWER_BYTES_MAX, Answering, PREVIOUS_FACTOR, PREVIOUS_OVERHEAD};
+use crate::apply::context::ApplyContext;
+use crate::apply::keys::{check_put, check_put_in_view, current_revision};
 use crate::queries::compare::all_hold;
-use crate::queries::range::Query;
+use crate::queries::range::RangeQuery;
+use crate::queries::response::{
+    PREV_KV_FACTOR, PREV_KV_OVERHEAD, RESPONSE_BYTES_MAX, ResponseCollector,
+};
 use crate::records::limits::KeyChange;
 use crate::refusal::{Refusal, header};
 use crate::verdict::Verdict;
 
 /// A range with a limit up to this one counts as small when the size of an answer is estimated.
 /// Locks read such ranges with each request.
-const FEW_RECORDS: i64 = 16;
+const SMALL_RANGE_LIMIT: i64 = 16;
 
 /// Whether a transaction only reads, so that it does not have to go through the log. A transaction
 /// that contains another one always goes through the log, as in etcd.
@@ -41,11 +43,14 @@ pub fn is_serializable(txn: &TxnRequest) -> bool {
     ops.all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
 }
 
-impl Work<'_> {
+impl ApplyContext<'_> {
     /// Executes a transaction that may write.
-    pub(crate) fn txn(&mut self, request: &TxnRequest) -> Result<Result<Verdict, Refusal>, Fault> {
+    pub(crate) fn apply_txn(
+        &mut self,
+        request: &TxnRequest,
+    ) -> Result<Result<Verdict, Refusal>, Fault> {
         let reader = self.group.reader();
-        let plan = Plan::choose(&reader, request)?;
+        let plan = TxnPlan::choose(&reader, request)?;
         if let Err(refusal) = plan.check(&reader, Some(self.lessor))? {
             return Ok(Err(refusal));
         }
@@ -55,36 +60,36 @@ impl Work<'_> {
             return Ok(Ok(Verdict::OverQuota(quota.into())));
         }
         let mut response = plan.run(self, &plan, &mut 0)?;
-        response.header = header(revision(&self.group));
+        response.header = header(current_revision(&self.group));
         Ok(Ok(Verdict::Txn(response)))
     }
 
-    /// Executes the [rest](Plan::rest) of a transaction. It is not checked again, because the
+    /// Executes the [rest](TxnPlan::continuation) of a transaction. It is not checked again, because the
     /// earlier operations have changed the state.
-    pub(crate) fn finish_txn(&mut self, rest: &TxnRequest) -> Result<(), Fault> {
-        let plan = Plan::choose(&self.group.reader(), rest)?;
+    pub(crate) fn finish_txn(&mut self, continuation: &TxnRequest) -> Result<(), Fault> {
+        let plan = TxnPlan::choose(&self.group.reader(), continuation)?;
         plan.run(self, &plan, &mut 0).map(drop)
     }
 
-    /// Executes an operation that is not a transaction. `rest` returns a command that makes its
+    /// Executes an operation that is not a transaction. `continuation` returns a command that makes its
     /// changes and all later ones.
-    fn operation(
+    fn execute_op(
         &mut self,
         op: &RequestOp,
-        rest: &dyn Fn() -> Command,
+        continuation: &dyn Fn() -> Command,
     ) -> Result<Option<Response>, Fault> {
         Ok(match &op.request {
             Some(Request::RequestDeleteRange(request)) => {
-                Some(Response::ResponseDeleteRange(self.delete_range(request, rest)?))
+                Some(Response::ResponseDeleteRange(self.delete_range(request, continuation)?))
             }
             Some(Request::RequestPut(request)) => {
-                self.make_room(rest)?;
+                self.write_chunk_if_full(continuation)?;
                 Some(Response::ResponsePut(self.put(request)?))
             }
             Some(Request::RequestRange(request)) => {
                 self.group.note_range();
-                let (answering, reader) = (&mut self.answering, self.group.reader());
-                Some(Response::ResponseRange(checked_range(answering, &reader, request)?))
+                let (collector, reader) = (&mut self.collector, self.group.reader());
+                Some(Response::ResponseRange(checked_range(collector, &reader, request)?))
             }
             Some(Request::RequestTxn(_)) | None => None,
         })
@@ -92,26 +97,26 @@ impl Work<'_> {
 }
 
 /// Executes a transaction that [only reads](is_read_only). `None` means too large an answer.
-pub(crate) fn read(
+pub(crate) fn execute_read_only(
     reader: &Reader<'_>,
     request: &TxnRequest,
     bytes_max: usize,
 ) -> Result<Result<Option<TxnResponse>, Refusal>, Fault> {
-    let plan = Plan::choose(reader, request)?;
+    let plan = TxnPlan::choose(reader, request)?;
     if let Err(refusal) = plan.check(reader, None)? {
         return Ok(Err(refusal));
     }
-    let (mut responses, mut answering) =
-        (Vec::with_capacity(plan.ops.len()), Answering::within(bytes_max));
+    let (mut responses, mut collector) =
+        (Vec::with_capacity(plan.ops.len()), ResponseCollector::with_limit(bytes_max));
     for op in plan.ops {
         let Some(Request::RequestRange(request)) = &op.request else {
             return Ok(Err(Refusal::Unsupported));
         };
-        let response = checked_range(&mut answering, reader, request)?;
-        if answering == Answering::TooLarge {
+        let response = checked_range(&mut collector, reader, request)?;
+        if collector == ResponseCollector::TooLarge {
             return Ok(Ok(None));
         }
-        responses.push(answer(Some(Response::ResponseRange(response))));
+        responses.push(response_op(Some(Response::ResponseRange(response))));
     }
     let header = header(reader.newest());
     Ok(Ok(Some(TxnResponse { header, succeeded: plan.succeeded, responses })))
@@ -124,7 +129,7 @@ pub(crate) fn checked_operations<'a>(
     view: &dyn View,
     request: &'a TxnRequest,
 ) -> Result<Result<Vec<&'a RequestOp>, Refusal>, Fault> {
-    let ops = Plan::choose(reader, request)?.flat();
+    let ops = TxnPlan::choose(reader, request)?.flatten();
     for op in &ops {
         let result = match &op.request {
             Some(Request::RequestRange(range)) => check_range(reader, range),
@@ -140,31 +145,34 @@ pub(crate) fn checked_operations<'a>(
 
 /// How many times the store's size the operations in all branches can answer with. Operations that
 /// read few records do not count.
-pub(crate) fn answer_factor(txn: &TxnRequest) -> u64 {
+pub(crate) fn response_size_factor(txn: &TxnRequest) -> u64 {
     let count = |op: &RequestOp| match &op.request {
         Some(Request::RequestDeleteRange(delete)) => {
-            PREVIOUS_FACTOR * u64::from(delete.prev_kv && !delete.range_end.is_empty())
+            PREV_KV_FACTOR * u64::from(delete.prev_kv && !delete.range_end.is_empty())
         }
         Some(Request::RequestRange(range)) => {
-            let is_few = range.count_only || (1..=FEW_RECORDS).contains(&range.limit);
-            u64::from(!is_few && !range.range_end.is_empty())
+            let is_small = range.count_only || (1..=SMALL_RANGE_LIMIT).contains(&range.limit);
+            u64::from(!is_small && !range.range_end.is_empty())
         }
-        Some(Request::RequestTxn(txn)) => answer_factor(txn),
+        Some(Request::RequestTxn(txn)) => response_size_factor(txn),
         Some(Request::RequestPut(_)) | None => 0,
     };
     txn.success.iter().chain(&txn.failure).map(count).sum()
 }
 
-/// See [`read::answer_bytes`](crate::read::answer_bytes).
-pub(crate) fn answer_bytes(reader: &Reader<'_>, txn: &TxnRequest) -> Result<usize, Fault> {
+/// See [`execute_read_only::estimate_response_bytes`](crate::execute_read_only::estimate_response_bytes).
+pub(crate) fn estimate_response_bytes(
+    reader: &Reader<'_>,
+    txn: &TxnRequest,
+) -> Result<usize, Fault> {
     let measure = |range: &RangeRequest| match reader.resolve(Revision(range.revision)) {
-        Ok(at) if !range.count_only => Query::new(range).measure(reader, at),
+        Ok(at) if !range.count_only => RangeQuery::new(range).measure(reader, at),
         Ok(_) | Err(_) => Ok((0, 0, false)),
     };
     let mut bytes = 0;
-    for op in Plan::choose(reader, txn)?.flat() {
+    for op in TxnPlan::choose(reader, txn)?.flatten() {
         match &op.request {
-            Some(Request::RequestRange(range)) if bytes <= ANSWER_BYTES_MAX => {
+            Some(Request::RequestRange(range)) if bytes <= RESPONSE_BYTES_MAX => {
                 bytes += measure(range)?.1;
             }
             Some(Request::RequestDeleteRange(delete)) => {
@@ -172,7 +180,7 @@ pub(crate) fn answer_bytes(reader: &Reader<'_>, txn: &TxnRequest) -> Result<usiz
                     let (key, range_end) = (delete.key.clone(), delete.range_end.clone());
                     let range = RangeRequest { key, range_end, ..RangeRequest::default() };
                     let (records, encoded, _) = measure(&range)?;
-                    bytes += encoded + records * PREVIOUS_OVERHEAD;
+                    bytes += encoded + records * PREV_KV_OVERHEAD;
                 }
                 // Later operations may find fewer keys than this state has.
                 break;
@@ -190,14 +198,14 @@ pub(crate) fn answer_bytes(reader: &Reader<'_>, txn: &TxnRequest) -> Result<usiz
 /// The branches that a transaction takes: its own, and those of nested transactions. All
 /// comparisons use the state before the transaction, so the branches are known before its first
 /// operation.
-struct Plan<'a> {
+struct TxnPlan<'a> {
     succeeded: bool,
     ops: &'a [RequestOp],
     /// The branches of each nested transaction in `ops`, in order.
-    nested: Vec<Plan<'a>>,
+    nested: Vec<TxnPlan<'a>>,
 }
 
-impl<'a> Plan<'a> {
+impl<'a> TxnPlan<'a> {
     fn choose(reader: &Reader<'_>, txn: &'a TxnRequest) -> Result<Self, Fault> {
         let succeeded = all_hold(reader, &txn.compare)?;
         let ops = if succeeded { &txn.success } else { &txn.failure };
@@ -236,11 +244,11 @@ impl<'a> Plan<'a> {
     }
 
     /// The operations of this and the nested branches, in the order in which they run.
-    fn flat(&self) -> Vec<&'a RequestOp> {
+    fn flatten(&self) -> Vec<&'a RequestOp> {
         let (mut nested, mut flat) = (self.nested.iter(), Vec::new());
         for op in self.ops {
             if let Some(Request::RequestTxn(_)) = op.request {
-                flat.extend(nested.next().expect("the plan contains each nested one").flat());
+                flat.extend(nested.next().expect("the plan contains each nested one").flatten());
             } else {
                 flat.push(op);
             }
@@ -248,7 +256,7 @@ impl<'a> Plan<'a> {
         flat
     }
 
-    /// The puts and deletions among the [operations](Self::flat).
+    /// The puts and deletions among the [operations](Self::flatten).
     fn key_changes(&self) -> Vec<KeyChange<'a>> {
         let change = |op: &'a RequestOp| match op.request.as_ref()? {
             Request::RequestPut(put) => Some(KeyChange::Put(put)),
@@ -257,32 +265,32 @@ impl<'a> Plan<'a> {
             }
             Request::RequestRange(_) | Request::RequestTxn(_) => None,
         };
-        self.flat().into_iter().filter_map(change).collect()
+        self.flatten().into_iter().filter_map(change).collect()
     }
 
-    /// A command that makes the changes after so many [operations](Self::flat).
-    fn rest(&self, done: usize) -> Command {
+    /// A command that makes the changes after so many [operations](Self::flatten).
+    fn continuation(&self, done: usize) -> Command {
         let writes = |op: &&RequestOp| !matches!(op.request, Some(Request::RequestRange(_)));
-        let success = self.flat().into_iter().skip(done).filter(writes).cloned().collect();
+        let success = self.flatten().into_iter().skip(done).filter(writes).cloned().collect();
         Command { txn: Some(TxnRequest { success, ..TxnRequest::default() }), ..Command::default() }
     }
 
-    /// Executes the operations. `done` counts the [operations](Self::flat) of the outermost plan.
+    /// Executes the operations. `done` counts the [operations](Self::flatten) of the outermost plan.
     fn run(
         &self,
-        work: &mut Work<'_>,
+        cx: &mut ApplyContext<'_>,
         outermost: &Self,
         done: &mut usize,
     ) -> Result<TxnResponse, Fault> {
         let mut nested = self.nested.iter();
         let mut responses = Vec::with_capacity(self.ops.len());
         for op in self.ops {
-            responses.push(answer(if let Some(Request::RequestTxn(_)) = op.request {
+            responses.push(response_op(if let Some(Request::RequestTxn(_)) = op.request {
                 let plan = nested.next().expect("the plan contains each nested one");
-                Some(Response::ResponseTxn(plan.run(work, outermost, done)?))
+                Some(Response::ResponseTxn(plan.run(cx, outermost, done)?))
             } else {
                 let before = mem::replace(done, *done + 1);
-                work.operation(op, &|| outermost.rest(before))?
+                cx.execute_op(op, &|| outermost.continuation(before))?
             }));
         }
         // Only the outermost transaction has a revision in its header, as in etcd. `txn` sets it.
@@ -306,14 +314,14 @@ fn check_range(reader: &Reader<'_>, request: &RangeRequest) -> Result<(), Refusa
 }
 
 fn checked_range(
-    answering: &mut Answering,
+    collector: &mut ResponseCollector,
     reader: &Reader<'_>,
     request: &RangeRequest,
 ) -> Result<RangeResponse, Fault> {
-    let response = answering.range(reader, request)?;
+    let response = collector.range(reader, request)?;
     Ok(response.expect("the revision was checked, and a txn cannot compact it"))
 }
 
-fn answer(response: Option<Response>) -> ResponseOp {
+fn response_op(response: Option<Response>) -> ResponseOp {
     ResponseOp { response }
 }

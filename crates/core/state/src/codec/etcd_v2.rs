@@ -24,7 +24,7 @@ const VERSION_PATH: &str = "/0/version";
 const ATTRIBUTES_PATH: [&str; 2] = ["/0/members/", "/attributes"];
 
 /// The longest part of a request that an error shows. It is enough to recognize a key.
-const SHOWN_BYTES_MAX: usize = 256;
+const DISPLAYED_BYTES_MAX: usize = 256;
 
 /// etcd creates a node without a TTL if its time of expiry is before the year 2000. A very long TTL
 /// overflows to such a time.
@@ -114,7 +114,7 @@ impl V2Request {
 
     /// The same request for the store; `None` for a read, and for a path of the cluster's own data.
     #[must_use]
-    pub fn for_store(&self) -> Option<Request> {
+    pub fn to_store_request(&self) -> Option<Request> {
         let method = match self.method.as_str() {
             "PUT" => Method::Put,
             "POST" => Method::Post,
@@ -122,10 +122,10 @@ impl V2Request {
             "SYNC" => return Some(Request::sync(self.time_ns)),
             _ => return None,
         };
-        let mut request = Request::new(method, &Path::stored(&as_in_json(&self.path))?);
-        request.value = as_in_json(&self.value);
+        let mut request = Request::new(method, &Path::stored(&replace_invalid_utf8(&self.path))?);
+        request.value = replace_invalid_utf8(&self.value);
         request.is_directory = self.is_directory;
-        request.prev_value = as_in_json(&self.prev_value);
+        request.prev_value = replace_invalid_utf8(&self.prev_value);
         request.prev_index = self.prev_index;
         request.prev_exist = self.prev_exist;
         let creates = matches!(request.action(), Action::Set | Action::Create);
@@ -142,7 +142,7 @@ impl V2Request {
     }
 
     /// The request with this id that sets the attributes of a member.
-    pub(crate) fn of_attributes(id: u64, set: &ClusterMemberAttrSetRequest) -> Self {
+    pub(crate) fn set_attributes(id: u64, set: &ClusterMemberAttrSetRequest) -> Self {
         let Attributes { name, client_urls } = set.member_attributes.clone().unwrap_or_default();
         let json = AttributesJson { name, client_urls: Some(client_urls) };
         let [prefix, suffix] = ATTRIBUTES_PATH;
@@ -156,7 +156,7 @@ impl V2Request {
     }
 
     /// The request with this id that sets the cluster's version.
-    pub(crate) fn of_version(id: u64, set: &ClusterVersionSetRequest) -> Self {
+    pub(crate) fn set_version(id: u64, set: &ClusterVersionSetRequest) -> Self {
         let (path, value) = (VERSION_PATH.into(), set.ver.clone().into());
         Self { id, method: "PUT".into(), path, value, ..Self::default() }
     }
@@ -169,14 +169,20 @@ impl V2Request {
 
     /// The error says what the request does that this program cannot do.
     pub(crate) fn effect(&self) -> Result<V2Effect, UnsupportedV2Write> {
-        let described = || format!("{} {}", shown(self.method.as_bytes()), shown(&self.path));
-        match self.for_store() {
+        let described = || {
+            format!(
+                "{} {}",
+                truncated_for_display(self.method.as_bytes()),
+                truncated_for_display(&self.path)
+            )
+        };
+        match self.to_store_request() {
             Some(request) if request.creates_too_long_path() => {
                 Err(UnsupportedV2Write::LongKey(described()))
             }
             Some(request) => Ok(V2Effect::Write(self.id, Box::new(request))),
             None if self.method == "QGET" => Ok(V2Effect::Read),
-            None => match self.put().filter(|_| self.method == "PUT") {
+            None => match self.to_command().filter(|_| self.method == "PUT") {
                 Some(command) => Ok(V2Effect::Command(Box::new(command))),
                 None => Err(UnsupportedV2Write::UnknownPath(described())),
             },
@@ -184,7 +190,7 @@ impl V2Request {
     }
 
     /// Returns `None` unless the request sets the cluster's version or the attributes of a member.
-    fn put(&self) -> Option<Command> {
+    fn to_command(&self) -> Option<Command> {
         let path = str::from_utf8(&self.path).ok()?;
         let mut command = Command { id: self.id, ..Command::default() };
         if path == VERSION_PATH {
@@ -206,7 +212,7 @@ impl V2Request {
 }
 
 /// Replaces each byte that is not UTF-8, as etcd does in its answers and in `.snap` files.
-fn as_in_json(bytes: &[u8]) -> Bytes {
+fn replace_invalid_utf8(bytes: &[u8]) -> Bytes {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());
@@ -215,6 +221,6 @@ fn as_in_json(bytes: &[u8]) -> Bytes {
     text.into()
 }
 
-fn shown(bytes: &[u8]) -> impl core::fmt::Display {
-    bytes[..bytes.len().min(SHOWN_BYTES_MAX)].escape_ascii()
+fn truncated_for_display(bytes: &[u8]) -> impl core::fmt::Display {
+    bytes[..bytes.len().min(DISPLAYED_BYTES_MAX)].escape_ascii()
 }

@@ -50,7 +50,7 @@ const ORIGIN_ID: u64 = b'V' as u64;
 /// The meaning of a command.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
-pub enum Operation<'a> {
+pub enum CommandOp<'a> {
     /// Lists, raises or clears alarms.
     Alarm(&'a AlarmRequest),
     /// An encoded [`LimitChange`].
@@ -118,7 +118,7 @@ pub struct MembersDigest(u32);
 #[derive(Clone, Copy)]
 pub struct V2Write<'a>(&'a RangeRequest);
 
-impl<'a> Operation<'a> {
+impl<'a> CommandOp<'a> {
     /// If a command has several fields, the first one in this function decides, on every member.
     #[inline]
     #[must_use]
@@ -126,19 +126,20 @@ impl<'a> Operation<'a> {
         match (&command.range, &command.put, &command.txn) {
             (None, Some(put), _) => Self::Put(put),
             (None, None, Some(txn)) => Self::Txn(txn),
-            _ => Self::of_any(command),
+            _ => Self::of_slow_path(command),
         }
     }
 
-    fn of_any(command: &'a Command) -> Self {
+    fn of_slow_path(command: &'a Command) -> Self {
         let (range, alarm) = (command.range.as_ref(), command.alarm.as_ref());
-        let own = range.and_then(Self::in_range);
-        own.or(command.put.as_ref().map(Self::Put))
+        let special = range.and_then(Self::from_special_range);
+        special
+            .or(command.put.as_ref().map(Self::Put))
             .or(command.txn.as_ref().map(Self::Txn))
             .or(command.delete_range.as_ref().map(Self::DeleteRange))
             .or(range.map(Self::Range))
             .or(command.lease_revoke.as_ref().map(Self::Revoke))
-            .or_else(|| Self::in_alarm(command.id, alarm?))
+            .or_else(|| Self::from_special_alarm(command.id, alarm?))
             .or(command.compaction.as_ref().map(Self::Compact))
             .or(command.lease_grant.as_ref().map(Self::Grant))
             .or(command.lease_checkpoint.as_ref().map(Self::Checkpoint))
@@ -153,7 +154,7 @@ impl<'a> Operation<'a> {
             .unwrap_or(Self::Unknown)
     }
 
-    fn in_range(range: &'a RangeRequest) -> Option<Self> {
+    fn from_special_range(range: &'a RangeRequest) -> Option<Self> {
         if range.key.is_empty() {
             return Some(Self::V2(V2Write(range)));
         }
@@ -167,7 +168,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    fn in_alarm(id: u64, request: &'a AlarmRequest) -> Option<Self> {
+    fn from_special_alarm(id: u64, request: &'a AlarmRequest) -> Option<Self> {
         let [digest @ .., major_high, major_low, minor_high, minor_low] =
             request.member_id.to_be_bytes();
         let major = u16::from_be_bytes([major_high, major_low]);
@@ -229,7 +230,7 @@ pub fn v2_command(request: &v2store::Request) -> Command {
 /// The request of the v2 API in a command, if it has one.
 #[must_use]
 pub fn v2_request(command: &Command) -> Option<v2store::Request> {
-    if let Operation::V2(write) = Operation::of(command) { write.decode() } else { None }
+    if let CommandOp::V2(write) = CommandOp::of(command) { write.decode() } else { None }
 }
 
 /// The command that stores a changed copy of the registry. Only members propose it, so it needs no
@@ -280,7 +281,7 @@ pub(crate) fn transition_command(transition: ClusterTransition, members: Members
 /// The transition that a command asks for, if it does.
 #[must_use]
 pub fn transition(command: &Command) -> Option<ClusterTransition> {
-    let Operation::Transition(transition, _) = Operation::of(command) else { return None };
+    let CommandOp::Transition(transition, _) = CommandOp::of(command) else { return None };
     Some(transition)
 }
 

@@ -4,7 +4,7 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 use units::{Entry, EntryKind};
 
 /// The low bits of the key of a field that contains a message.
-const MESSAGE: u8 = 2;
+const LENGTH_DELIMITED: u8 = 2;
 
 /// A command that changes only keys and leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,10 +29,10 @@ impl RoutineWrite {
     pub fn of(entry: &Entry) -> Option<Self> {
         let key = entry.data.first().filter(|_| entry.kind == EntryKind::Normal)?;
         match (key >> 3, key & 7) {
-            (4, MESSAGE) => Some(Self::Put),
-            (5, MESSAGE) => Some(Self::Delete),
-            (6, MESSAGE) => Some(Self::Txn),
-            (8 | 9, MESSAGE) => Some(Self::Lease),
+            (4, LENGTH_DELIMITED) => Some(Self::Put),
+            (5, LENGTH_DELIMITED) => Some(Self::Delete),
+            (6, LENGTH_DELIMITED) => Some(Self::Txn),
+            (8 | 9, LENGTH_DELIMITED) => Some(Self::Lease),
             _ => None,
         }
     }
@@ -48,9 +48,9 @@ impl RoutineWrite {
 
 fn deletes_many(command: &[u8]) -> bool {
     // Field 2 of a deletion is `range_end`.
-    let is_range = |deletion: &[u8]| fields(deletion).any(|(number, _)| number == 2);
+    let is_range = |delete: &[u8]| fields(delete).any(|(number, _)| number == 2);
     match fields(command).next() {
-        Some((5, deletion)) => is_range(deletion),
+        Some((5, delete)) => is_range(delete),
         Some((6, txn)) => {
             // Field 1 has the comparisons. Operation 3 is a deletion, and 4 a transaction.
             let branches = fields(txn).filter(|(number, _)| *number != 1);
@@ -89,21 +89,21 @@ mod tests {
     }
 
     #[test]
-    fn range_deletions_are_found_alone_and_in_transactions() {
+    fn range_deletes_are_detected_standalone_and_in_transactions() {
         use proto::etcdserverpb::{DeleteRangeRequest, RequestOp, request_op::Request};
         for (range_end, expected) in [("", false), ("b", true)] {
             let (key, range_end) = ("a".into(), range_end.into());
-            let deletion = DeleteRangeRequest { key, range_end, prev_kv: true };
+            let delete = DeleteRangeRequest { key, range_end, prev_kv: true };
             let (mut alone, mut txn) = (Command::default(), Command::default());
-            alone.delete_range = Some(deletion.clone());
-            let request = Some(Request::RequestDeleteRange(deletion));
+            alone.delete_range = Some(delete.clone());
+            let request = Some(Request::RequestDeleteRange(delete));
             txn.txn.get_or_insert_default().failure.push(RequestOp { request });
             assert_eq!([alone, txn].map(|command| deletes_many(&encode(&command))), [expected; 2]);
         }
     }
 
     #[test]
-    fn only_writes_of_keys_and_leases_are_routine() {
+    fn only_key_and_lease_writes_are_routine() {
         use RoutineWrite::{Delete, Lease, Put, Txn};
         let of = |set| kind_of(EntryKind::Normal, set);
         assert_eq!(of(|it| _ = it.put.get_or_insert_default()), Some(Put));

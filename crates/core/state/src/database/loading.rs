@@ -26,15 +26,16 @@ use recovery::ForkCause;
 use units::{LeaseId, NodeId, Position, Revision};
 
 use super::{
-    BUCKETS, Bucket, CLUSTER, CLUSTER_VERSION, CONF_STATE, FINISHED, KEY, LIMITS, MEMBERS,
-    MEMBERS_REMOVED, META, Origin, REGISTRY, SCHEDULED, TIMELINE, V2,
+    BUCKETS, BucketRecords, BucketSource, CLUSTER, CLUSTER_VERSION, CONF_STATE,
+    FINISHED_COMPACT_REV, KEY, LIMITS, MEMBERS, MEMBERS_REMOVED, META, REGISTRY,
+    SCHEDULED_COMPACT_REV, TIMELINE, V2,
 };
 use crate::apply::keys::attach;
 use crate::published::Published;
 use crate::records::limits::Limits;
 use crate::records::timeline;
 use crate::tables::is_first_auth_revision;
-use crate::{CommonVersion, Export, Level, Member, Members, Version, tables};
+use crate::{CommonVersion, Level, Member, Members, StateExport, Version, tables};
 
 /// Limit of the records in one batch of the scratch engine, in bytes.
 const BATCH_BYTES: usize = 1 << 20;
@@ -45,18 +46,18 @@ const RECORD_OVERHEAD: usize = 256;
 /// The version and the level of a loaded state. The level is the lowest that has users. It does not
 /// follow the newest level, because different versions of this program may load the members of one
 /// cluster.
-const LOADED: CommonVersion =
+const LOADED_VERSION: CommonVersion =
     CommonVersion { version: Version { major: 3, minor: 7, patch: 0 }, level: Level::LOADED };
 
 /// Why a file with the empty record of `--bump-revision` cannot be loaded beside etcd. etcd treats
 /// it as a key that cannot be deleted, so no compaction removes it from the hash.
-const BUMPED: &str = "it was restored with --bump-revision, which leaves a record that only etcd \
+const BUMPED_REVISION_ERROR: &str = "it was restored with --bump-revision, which leaves a record that only etcd \
     hashes; stop all members and start them with etcdd together, or copy the keys to a new cluster";
 
-type OpenBucket<'a> = Box<dyn Fn(&str) -> Result<Bucket<'a>, Fault> + 'a>;
+type OpenBucket<'a> = Box<dyn Fn(&str) -> Result<BucketRecords<'a>, Fault> + 'a>;
 
 /// A database file of etcd that can be read.
-pub struct File<'a> {
+pub struct DatabaseFile<'a> {
     /// The name of the file in errors.
     pub name: String,
     /// Opens a bucket by its name. A missing bucket has no records.
@@ -65,14 +66,14 @@ pub struct File<'a> {
 
 /// How far the history in a file is compacted; −1 stands for no compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Compactions {
+pub struct CompactionRevisions {
     /// Reads below this revision are refused.
     pub scheduled: Revision,
     /// History below this revision has been removed.
     pub finished: Revision,
 }
 
-impl File<'_> {
+impl DatabaseFile<'_> {
     /// The fault for a record that cannot be used.
     pub fn damaged(&self, bucket: &str, key: &[u8], what: impl fmt::Display) -> Fault {
         let record = match RevisionKey::of_etcd_key(key).filter(|_| bucket == KEY) {
@@ -84,20 +85,20 @@ impl File<'_> {
     }
 
     /// The fault for a sound file that a member of an open cluster cannot use.
-    pub(super) fn unsuitable(&self, why: &str) -> Fault {
-        Fault::Io { doing: self.loading(), error: why.into() }
+    pub(super) fn incompatible(&self, why: &str) -> Fault {
+        Fault::Io { doing: self.load_description(), error: why.into() }
     }
 
     /// Whether the fault is about the content of a file, so that another attempt would fail, too.
     #[must_use]
-    pub fn is_refused_by(&self, fault: &Fault) -> bool {
+    pub fn is_permanent_fault(&self, fault: &Fault) -> bool {
         match fault {
-            Fault::Io { doing, .. } => *doing == self.loading(),
+            Fault::Io { doing, .. } => *doing == self.load_description(),
             fault => matches!(fault, Fault::Corrupt { .. }),
         }
     }
 
-    fn loading(&self) -> String {
+    fn load_description(&self) -> String {
         format!("loading {} beside members of etcd", self.name)
     }
 
@@ -106,7 +107,7 @@ impl File<'_> {
     /// # Errors
     ///
     /// The record is malformed.
-    pub fn stored(&self, key: &[u8], value: Bytes) -> Result<Stored, Fault> {
+    pub fn parse_version(&self, key: &[u8], value: Bytes) -> Result<Stored, Fault> {
         Stored::read(key, value).map_err(|what| self.damaged(KEY, key, what))
     }
 
@@ -115,7 +116,7 @@ impl File<'_> {
     /// # Errors
     ///
     /// The bucket cannot be read, or `parse` returns `None`.
-    pub fn value<T>(
+    pub fn read_value<T>(
         &self,
         bucket: &str,
         key: &[u8],
@@ -136,13 +137,13 @@ impl File<'_> {
     /// # Errors
     ///
     /// The file is damaged.
-    pub fn compactions(&self) -> Result<Compactions, Fault> {
+    pub fn compactions(&self) -> Result<CompactionRevisions, Fault> {
         let read = |name| {
-            let found = self.value(META, name, RevisionKey::of_etcd_key);
+            let found = self.read_value(META, name, RevisionKey::of_etcd_key);
             found.map(|found| found.map_or(Revision(-1), |(at, _)| at.main))
         };
-        let finished = read(FINISHED)?;
-        Ok(Compactions { scheduled: read(SCHEDULED)?.max(finished), finished })
+        let finished = read(FINISHED_COMPACT_REV)?;
+        Ok(CompactionRevisions { scheduled: read(SCHEDULED_COMPACT_REV)?.max(finished), finished })
     }
 
     /// The cluster's version; `None` if the file has none, like a saved snapshot of this program.
@@ -151,7 +152,7 @@ impl File<'_> {
     ///
     /// The file is damaged.
     pub fn cluster_version(&self) -> Result<Option<Version>, Fault> {
-        self.value(CLUSTER, CLUSTER_VERSION, |text| str::from_utf8(text).ok()?.parse().ok())
+        self.read_value(CLUSTER, CLUSTER_VERSION, |text| str::from_utf8(text).ok()?.parse().ok())
     }
 
     /// The members that the file lists.
@@ -172,7 +173,7 @@ impl File<'_> {
             let malformed = || self.damaged(MEMBERS_REMOVED, &key, "it is not a member's id");
             members.removed.insert(tables::read_member_key(&key).ok_or_else(malformed)?);
         }
-        let learners = self.value(META, CONF_STATE, |json| {
+        let learners = self.read_value(META, CONF_STATE, |json| {
             let state: serde_json::Value = serde_json::from_slice(json).ok()?;
             let learners = state["learners"].as_array().into_iter().flatten();
             learners.map(serde_json::Value::as_u64).collect::<Option<Vec<_>>>()
@@ -188,28 +189,32 @@ impl File<'_> {
 /// # Errors
 ///
 /// A fault of an engine, or a record of the file that cannot be used.
-pub fn load(file: &File<'_>, scratch: &dyn Backend, into: &dyn Backend) -> Result<(), Fault> {
-    let mut loading = Loading::begin(file, scratch, Purpose::ClosedCluster)?;
+pub fn load(
+    file: &DatabaseFile<'_>,
+    scratch: &dyn Backend,
+    into: &dyn Backend,
+) -> Result<(), Fault> {
+    let mut loader = DatabaseLoader::new(file, scratch, LoadTarget::EtcddOnly)?;
     for record in (file.bucket)(V2)? {
         let (number, record) = record?;
         let malformed = || file.damaged(V2, &number, "it is malformed");
         let (key, value) = split_v2(&record).ok_or_else(malformed)?;
-        loading.group.tables_mut().put(v2store::TABLE, key.to_vec(), value.to_vec());
-        loading.count(record.len())?;
+        loader.group.tables_mut().put(v2store::TABLE, key.to_vec(), value.to_vec());
+        loader.count_and_flush(record.len())?;
     }
     if let Some(registry) =
-        file.value(REGISTRY, tables::REGISTRY, |it| Registry::decode(it).ok())?
+        file.read_value(REGISTRY, tables::REGISTRY, |it| Registry::decode(it).ok())?
     {
-        loading.group.tables_mut().put(tables::CLUSTER, tables::REGISTRY, registry.encode_to_vec());
+        loader.group.tables_mut().put(tables::CLUSTER, tables::REGISTRY, registry.encode_to_vec());
     }
-    if let Some(saved) = file.value(TIMELINE, tables::TIMELINE, timeline::parse)? {
-        loading.group.tables_mut().put(
+    if let Some(saved) = file.read_value(TIMELINE, tables::TIMELINE, timeline::parse)? {
+        loader.group.tables_mut().put(
             tables::CLUSTER,
             tables::TIMELINE,
             saved.to_string().into_bytes(),
         );
     }
-    into.replace(&mut loading)?;
+    into.replace(&mut loader)?;
     load_limits(file, into)
 }
 
@@ -219,8 +224,10 @@ pub fn load(file: &File<'_>, scratch: &dyn Backend, into: &dyn Backend) -> Resul
 /// # Errors
 ///
 /// A fault of the engine, or limits that cannot be used.
-pub fn load_limits(file: &File<'_>, into: &dyn Backend) -> Result<(), Fault> {
-    let Some(list) = file.value(LIMITS, RECORD_KEY, LimitList::from_record)? else { return Ok(()) };
+pub fn load_limits(file: &DatabaseFile<'_>, into: &dyn Backend) -> Result<(), Fault> {
+    let Some(list) = file.read_value(LIMITS, RECORD_KEY, LimitList::from_record)? else {
+        return Ok(());
+    };
     let mut group = Group::new(&Snapshot::open(into.view())?, Heads::new());
     let mut limits = Limits::default();
     let quotas = list.quotas.into_iter().map(LimitChange::SetQuota);
@@ -248,18 +255,19 @@ pub fn set_members(into: &dyn Backend, members: &Members, applied: Position) -> 
     let mut overlay = Overlay::new(into.view());
     members.store(&mut overlay);
     overlay.put(tables::META, tables::APPLIED, tables::encode_position(applied));
-    overlay.put(tables::CLUSTER, tables::CLUSTER_VERSION, LOADED.to_string().into_bytes());
+    overlay.put(tables::CLUSTER, tables::CLUSTER_VERSION, LOADED_VERSION.to_string().into_bytes());
     into.write(overlay.into_batch())
 }
 
-/// Makes a loaded state leave the timeline of its file, if that has one. This precedes [`bump`].
+/// Makes a loaded state leave the timeline of its file, if that has one. This precedes [`bump_revision`].
 ///
 /// # Errors
 ///
 /// A fault of the engine.
-pub fn fork_timeline(backend: &dyn Backend, bump: u64) -> Result<(), Fault> {
+pub fn fork_timeline(backend: &dyn Backend, bump_amount: u64) -> Result<(), Fault> {
     let revision = Snapshot::open(backend.view())?.revision();
-    let forked = timeline::open(&*backend.view())?.fork(revision.0, ForkCause::Restored(bump));
+    let forked =
+        timeline::open(&*backend.view())?.fork(revision.0, ForkCause::Restored(bump_amount));
     if forked.is_unknown() {
         return Ok(());
     }
@@ -274,7 +282,7 @@ pub fn fork_timeline(backend: &dyn Backend, bump: u64) -> Result<(), Fault> {
 /// # Errors
 ///
 /// A fault of the engine.
-pub fn bump(backend: &dyn Backend, by: u64) -> Result<Option<Revision>, Fault> {
+pub fn bump_revision(backend: &dyn Backend, by: u64) -> Result<Option<Revision>, Fault> {
     let snapshot = Snapshot::open(backend.view())?;
     let to = Revision(snapshot.revision().0.saturating_add_unsigned(by));
     if to > RevisionKey::MAIN_MAX {
@@ -288,37 +296,37 @@ pub fn bump(backend: &dyn Backend, by: u64) -> Result<Option<Revision>, Fault> {
 
 /// The cluster for which a file is loaded.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum LoadTarget {
     /// All members load the same data, and begin below [`Level::IMPORTED`].
-    ClosedCluster,
+    EtcddOnly,
     /// Other members run etcd, so the state must behave exactly like theirs.
-    OpenCluster,
+    Mixed,
 }
 
 /// The records of the new engine. The versions come first, and then all tables of the scratch
 /// engine.
-pub(super) struct Loading<'a, 'f> {
-    purpose: Purpose,
-    file: &'a File<'f>,
+pub(super) struct DatabaseLoader<'a, 'f> {
+    target: LoadTarget,
+    file: &'a DatabaseFile<'f>,
     scratch: &'a dyn Backend,
     group: Group,
     group_bytes: usize,
-    versions: Bucket<'f>,
+    versions: BucketRecords<'f>,
     /// The position of the last version.
     last: RevisionKey,
     /// The content of the scratch engine, after the last version.
-    sorted: Option<Export>,
+    sorted: Option<StateExport>,
 }
 
-impl<'a, 'f> Loading<'a, 'f> {
+impl<'a, 'f> DatabaseLoader<'a, 'f> {
     /// Copies the buckets whose records are those of a table to the scratch engine.
-    pub(super) fn begin(
-        file: &'a File<'f>,
+    pub(super) fn new(
+        file: &'a DatabaseFile<'f>,
         scratch: &'a dyn Backend,
-        purpose: Purpose,
+        target: LoadTarget,
     ) -> Result<Self, Fault> {
-        let mut loading = Self {
-            purpose,
+        let mut loader = Self {
+            target,
             file,
             scratch,
             group: Group::new(&Snapshot::open(scratch.view())?, Heads::new()),
@@ -328,18 +336,18 @@ impl<'a, 'f> Loading<'a, 'f> {
             sorted: None,
         };
         for (name, origin) in BUCKETS {
-            let Origin::Table(table) = origin else { continue };
+            let BucketSource::Table(table) = origin else { continue };
             for record in (file.bucket)(name)? {
                 let (key, value) = record?;
-                if purpose == Purpose::OpenCluster && is_first_auth_revision(table, &key, &value) {
+                if target == LoadTarget::Mixed && is_first_auth_revision(table, &key, &value) {
                     continue;
                 }
                 let bytes = key.len() + value.len();
-                loading.group.tables_mut().put(table, key.to_vec(), value.to_vec());
-                loading.count(bytes)?;
+                loader.group.tables_mut().put(table, key.to_vec(), value.to_vec());
+                loader.count_and_flush(bytes)?;
             }
         }
-        Ok(loading)
+        Ok(loader)
     }
 
     /// The tables with all records so far.
@@ -347,22 +355,26 @@ impl<'a, 'f> Loading<'a, 'f> {
         self.group.tables()
     }
 
-    fn version(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
-        while let Some((place, value)) = self.versions.next().transpose()? {
-            self.count(value.len())?;
-            let stored = self.file.stored(&place, value)?;
+    fn next_version(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
+        while let Some((etcd_key, value)) = self.versions.next().transpose()? {
+            self.count_and_flush(value.len())?;
+            let stored = self.file.parse_version(&etcd_key, value)?;
             if mem::replace(&mut self.last, stored.at) >= stored.at {
-                return Err(self.file.damaged(KEY, &place, "its position is not after the last"));
+                return Err(self.file.damaged(
+                    KEY,
+                    &etcd_key,
+                    "its position is not after the last",
+                ));
             }
-            let is_open = self.purpose == Purpose::OpenCluster;
-            if is_open && stored.record.is_none() {
-                return Err(self.file.unsuitable(BUMPED));
+            let is_mixed = self.target == LoadTarget::Mixed;
+            if is_mixed && stored.record.is_none() {
+                return Err(self.file.incompatible(BUMPED_REVISION_ERROR));
             }
             let key = stored.record.as_ref().map(mvcc::Record::key).unwrap_or_default();
             let Some(inserted) = self.group.insert(&stored)? else { continue };
-            let living = stored.record.filter(|_| !stored.tombstone);
-            let mut lease = living.map_or(LeaseId::NONE, |record| record.meta.lease);
-            if is_open && lease != LeaseId::NONE && !tables::lease_exists(self.tables(), lease)? {
+            let live = stored.record.filter(|_| !stored.tombstone);
+            let mut lease = live.map_or(LeaseId::NONE, |record| record.meta.lease);
+            if is_mixed && lease != LeaseId::NONE && !tables::lease_exists(self.tables(), lease)? {
                 lease = LeaseId::NONE;
             }
             attach(self.group.tables_mut(), &key, inserted.former_lease, lease);
@@ -372,12 +384,12 @@ impl<'a, 'f> Loading<'a, 'f> {
     }
 
     /// Counts a record of this size, and writes the group if it is full.
-    fn count(&mut self, bytes: usize) -> Result<(), Fault> {
+    fn count_and_flush(&mut self, bytes: usize) -> Result<(), Fault> {
         self.group_bytes += RECORD_OVERHEAD + bytes;
-        if self.group_bytes < BATCH_BYTES { Ok(()) } else { self.write() }
+        if self.group_bytes < BATCH_BYTES { Ok(()) } else { self.flush() }
     }
 
-    fn write(&mut self) -> Result<(), Fault> {
+    fn flush(&mut self) -> Result<(), Fault> {
         let (scratch, store) = (self.scratch, Arc::new(self.group.store().clone()));
         let empty = || Group::new(&Snapshot::new(scratch.view(), Arc::clone(&store)), Heads::new());
         scratch.write(mem::replace(&mut self.group, empty()).finish().0)?;
@@ -387,18 +399,18 @@ impl<'a, 'f> Loading<'a, 'f> {
     }
 }
 
-impl Records for Loading<'_, '_> {
+impl Records for DatabaseLoader<'_, '_> {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         if let Some(sorted) = &mut self.sorted {
             return sorted.next();
         }
-        if let Some(version) = self.version()? {
+        if let Some(version) = self.next_version()? {
             return Ok(Some(version));
         }
-        let Compactions { scheduled, finished } = self.file.compactions()?;
+        let CompactionRevisions { scheduled, finished } = self.file.compactions()?;
         self.group.set_compacted(scheduled, finished);
-        self.write()?;
-        self.sorted.insert(Export::of_view(self.scratch.view())).next()
+        self.flush()?;
+        self.sorted.insert(StateExport::of_view(self.scratch.view())).next()
     }
 }
 
@@ -408,32 +420,35 @@ impl Records for Loading<'_, '_> {
 /// # Errors
 ///
 /// A fault of the engine or of the file, or the first record that differs.
-pub fn compare(published: &Published, file: &File<'_>) -> Result<u64, Fault> {
+pub fn compare(published: &Published, file: &DatabaseFile<'_>) -> Result<u64, Fault> {
     let mut count = 0;
     for (name, origin) in BUCKETS {
-        if matches!(origin, Origin::Computed(_)) {
+        if matches!(origin, BucketSource::Computed(_)) {
             continue;
         }
         let differs = |key: &[u8]| file.damaged(name, key, "it differs from its copy");
         let is_optional = |key: &[u8], value: &[u8]| match origin {
-            Origin::Table(table) => is_first_auth_revision(table, key, value),
+            BucketSource::Table(table) => is_first_auth_revision(table, key, value),
             // The keyspace does not store the empty record of `--bump-revision`.
-            Origin::Versions => value.is_empty(),
-            Origin::Limits | Origin::Registry | Origin::V2 | Origin::Computed(_) => false,
+            BucketSource::Versions => value.is_empty(),
+            BucketSource::Limits
+            | BucketSource::Registry
+            | BucketSource::V2
+            | BucketSource::Computed(_) => false,
         };
-        let mut theirs = (file.bucket)(name)?
+        let mut file_records = (file.bucket)(name)?
             .filter(|record| !matches!(record, Ok((key, value)) if is_optional(key, value)));
-        origin.each(published, &mut |key, value| {
+        origin.for_each_record(published, &mut |key, value| {
             count += 1;
             if is_optional(key, value) {
                 return Ok(());
             }
-            match theirs.next().transpose()? {
+            match file_records.next().transpose()? {
                 Some(record) if record.0 == key && record.1 == value => Ok(()),
                 _ => Err(differs(key)),
             }
         })??;
-        if let Some((key, _)) = theirs.next().transpose()? {
+        if let Some((key, _)) = file_records.next().transpose()? {
             return Err(differs(&key));
         }
     }

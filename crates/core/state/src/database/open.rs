@@ -13,9 +13,11 @@ use bytes::Bytes;
 use mvcc::Overlay;
 use units::Position;
 
-use super::loading::{File, Loading, Purpose};
-use super::{AUTH_BUCKET, CLUSTER, CLUSTER_VERSION, Item, LIMITS, META, STORAGE_VERSION, V2, dump};
-use crate::export::Export;
+use super::loading::{DatabaseFile, DatabaseLoader, LoadTarget};
+use super::{
+    AUTH_BUCKET, CLUSTER, CLUSTER_VERSION, DumpItem, LIMITS, META, STORAGE_VERSION, V2, dump,
+};
+use crate::export::StateExport;
 use crate::level::Version;
 use crate::open::V2Content;
 use crate::published::Published;
@@ -27,7 +29,7 @@ use crate::tables::{self, AUTH_REVISION, DOWNGRADE};
 
 /// The parts of an open state that are not taken from a database file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OpenState {
+pub struct MixedClusterState {
     /// The members. The raft configuration follows from them.
     pub members: Members,
     /// The last entry whose effect the state has.
@@ -45,9 +47,9 @@ pub struct OpenState {
 /// # Errors
 ///
 /// A fault of the engine. The inner error is the visitor's first one, which ends the dump.
-pub fn dump_open<E>(
+pub fn dump_for_etcd<E>(
     published: &Published,
-    visit: &mut dyn FnMut(Item<'_>) -> Result<(), E>,
+    visit: &mut dyn FnMut(DumpItem<'_>) -> Result<(), E>,
 ) -> Result<Result<(), E>, Fault> {
     let text = |version: Version| Bytes::from(format!("{version}"));
     let version = published.cluster_version;
@@ -56,30 +58,30 @@ pub fn dump_open<E>(
     let cluster = [(CLUSTER_VERSION, version.map(text)), (DOWNGRADE, downgrade)];
     let mut bucket = "";
     dump(published, &mut |item| {
-        if let Item::Bucket(name) = item {
+        if let DumpItem::BucketRecords(name) = item {
             // This is the last key of its bucket. A state lacks it until its users or roles change.
             // etcd stores the first revision only when it starts, so after a snapshot without the
             // key it would count from 0, and stay one behind the other members.
             if bucket == AUTH_BUCKET {
-                visit(Item::Record(AUTH_REVISION, &published.auth.revision().to_be_bytes()))?;
+                visit(DumpItem::Record(AUTH_REVISION, &published.auth.revision().to_be_bytes()))?;
             }
             bucket = name;
         }
         match item {
             _ if bucket == V2 || bucket == LIMITS => Ok(()),
-            Item::Record(key, _) if bucket == AUTH_BUCKET && key == AUTH_REVISION => Ok(()),
-            Item::Bucket(CLUSTER) => {
+            DumpItem::Record(key, _) if bucket == AUTH_BUCKET && key == AUTH_REVISION => Ok(()),
+            DumpItem::BucketRecords(CLUSTER) => {
                 visit(item)?;
                 for (key, value) in &cluster {
                     if let Some(value) = value {
-                        visit(Item::Record(key, value))?;
+                        visit(DumpItem::Record(key, value))?;
                     }
                 }
                 Ok(())
             }
-            Item::Record(key, _) if bucket == META && key == STORAGE_VERSION => {
+            DumpItem::Record(key, _) if bucket == META && key == STORAGE_VERSION => {
                 match &storage_version {
-                    Some(value) => visit(Item::Record(key, value)),
+                    Some(value) => visit(DumpItem::Record(key, value)),
                     None => Ok(()),
                 }
             }
@@ -88,57 +90,57 @@ pub fn dump_open<E>(
     })
 }
 
-/// Gives `take` all records of the open state in a file, in the order of
+/// Gives `consume` all records of the open state in a file, in the order of
 /// [`TABLES`](crate::TABLES). `scratch` must be empty, and can be removed afterwards.
 ///
 /// # Errors
 ///
-/// A fault of the scratch engine or of `take`, or a record of the file that cannot be used. Also if
+/// A fault of the scratch engine or of `consume`, or a record of the file that cannot be used. Also if
 /// the state would not behave as in etcd; that error names the remedy.
-pub fn stream_open(
-    file: &File<'_>,
+pub fn stream_from_etcd(
+    file: &DatabaseFile<'_>,
     scratch: &dyn Backend,
-    state: &OpenState,
-    take: &mut dyn FnMut(&mut dyn Records) -> Result<(), Fault>,
+    state: &MixedClusterState,
+    consume: &mut dyn FnMut(&mut dyn Records) -> Result<(), Fault>,
 ) -> Result<(), Fault> {
     write_cluster(file, scratch, state)?;
     state.v2.write(scratch, state.version)?;
-    let meta = Some(Export::of_view(scratch.view()));
-    let rest = Loading::begin(file, scratch, Purpose::OpenCluster)?;
+    let meta = Some(StateExport::of_view(scratch.view()));
+    let loader = DatabaseLoader::new(file, scratch, LoadTarget::Mixed)?;
     // A malformed record must fail here, because the machine could not open the installed state.
-    downgrade::open(rest.tables())?;
-    Alarms::open(rest.tables())?;
-    let has_auth = users::open(rest.tables())?.is_enabled();
+    downgrade::open(loader.tables())?;
+    Alarms::open(loader.tables())?;
+    let has_auth = users::open(loader.tables())?.is_enabled();
     if has_auth && state.version.unwrap_or(state.open_version) == Version::etcd(4) {
-        return Err(file.unsuitable(
+        return Err(file.incompatible(
             "authentication is enabled in a cluster of etcd 3.4; disable it, or upgrade the \
              cluster to etcd 3.5 first",
         ));
     }
-    take(&mut MetaFirst { meta, rest })
+    consume(&mut MetaFirst { meta, loader })
 }
 
-/// Like [`stream_open`], for a file that this program cannot use. The records have only the members
+/// Like [`stream_from_etcd`], for a file that this program cannot use. The records have only the members
 /// and the versions of the state, which is [out of service](Published::out_of_service).
 ///
 /// # Errors
 ///
-/// A fault of the scratch engine or of `take`.
+/// A fault of the scratch engine or of `consume`.
 pub fn stream_out_of_service(
     scratch: &dyn Backend,
-    state: &OpenState,
+    state: &MixedClusterState,
     why: String,
-    take: &mut dyn FnMut(&mut dyn Records) -> Result<(), Fault>,
+    consume: &mut dyn FnMut(&mut dyn Records) -> Result<(), Fault>,
 ) -> Result<(), Fault> {
     let mut overlay = Overlay::new(scratch.view());
     let open_version = write_members(&mut overlay, state);
     OutOfService { index: state.applied.index, why }.write(&mut overlay, open_version);
     scratch.write(overlay.into_batch())?;
-    take(&mut Export::of_view(scratch.view()))
+    consume(&mut StateExport::of_view(scratch.view()))
 }
 
 /// Writes the members, the applied position and the versions. Returns the open version.
-fn write_members(overlay: &mut Overlay, state: &OpenState) -> Version {
+fn write_members(overlay: &mut Overlay, state: &MixedClusterState) -> Version {
     state.members.store(overlay);
     overlay.put(tables::META, tables::APPLIED, tables::encode_position(state.applied));
     let open_version = state.open_version.without_patch();
@@ -151,20 +153,24 @@ fn write_members(overlay: &mut Overlay, state: &OpenState) -> Version {
 }
 
 /// Writes the same, and the file's downgrade.
-fn write_cluster(file: &File<'_>, scratch: &dyn Backend, state: &OpenState) -> Result<(), Fault> {
+fn write_cluster(
+    file: &DatabaseFile<'_>,
+    scratch: &dyn Backend,
+    state: &MixedClusterState,
+) -> Result<(), Fault> {
     let mut overlay = Overlay::new(scratch.view());
     write_members(&mut overlay, state);
-    if let Some(json) = file.value(CLUSTER, DOWNGRADE, |json| Some(Vec::from(json)))? {
+    if let Some(json) = file.read_value(CLUSTER, DOWNGRADE, |json| Some(Vec::from(json)))? {
         overlay.put(tables::CLUSTER, DOWNGRADE, json);
     }
     scratch.write(overlay.into_batch())
 }
 
-/// Moves the table `meta` before the versions, which [`Loading`] returns first.
+/// Moves the table `meta` before the versions, which [`DatabaseLoader`] returns first.
 struct MetaFirst<'a, 'f> {
     /// An export that begins with that table, until the table has ended.
-    meta: Option<Export>,
-    rest: Loading<'a, 'f>,
+    meta: Option<StateExport>,
+    loader: DatabaseLoader<'a, 'f>,
 }
 
 impl Records for MetaFirst<'_, '_> {
@@ -175,7 +181,7 @@ impl Records for MetaFirst<'_, '_> {
                 Some(_) | None => self.meta = None,
             }
         }
-        while let Some(record) = self.rest.next()? {
+        while let Some(record) = self.loader.next()? {
             if record.0 != tables::META {
                 return Ok(Some(record));
             }

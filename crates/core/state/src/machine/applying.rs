@@ -7,33 +7,33 @@ use core::num::NonZeroUsize;
 use core::{fmt, mem};
 
 use backend::{Backend, Fault, View};
-use lease::{Lessor, Renewal};
+use lease::{Lessor, RenewalOutcome};
 use mvcc::{Budget, Changes, Compaction, Group, Heads, LargeRevision, Snapshot};
 use proto::etcdserverpb::AlarmType;
 use units::{Entry, Index, LeaseId, Revision, Time, planted};
 
 use crate::Command;
-use crate::apply::entries::{IfIncompatible, Results};
+use crate::apply::chunks::{BATCH_BYTES_MAX, UnfinishedCommand};
+use crate::apply::context::ApplyContext;
+use crate::apply::entries::{GroupResults, OnIncompatible};
 use crate::apply::leases;
-use crate::apply::pieces::{BATCH_BYTES_MAX, Unfinished};
-use crate::apply::tally::Tally;
-use crate::apply::work::Work;
-use crate::codec::entry::raised_by;
+use crate::apply::stats::ApplyStats;
+use crate::codec::entry::target_level;
 use crate::config::Config;
-use crate::doubt::Doubt;
-use crate::halt::{Halt, check};
+use crate::divergence::DivergenceRisk;
+use crate::halt::{Halt, check_level};
 use crate::level::{CommonVersion, Level};
-use crate::permit::Writers;
+use crate::permit::LeaseWriterCache;
 use crate::published::Published;
-use crate::queries::answer::Answering;
+use crate::queries::response::ResponseCollector;
 use crate::records::alarm::Alarms;
-use crate::records::attached::Attached;
+use crate::records::attached::LastAttached;
 use crate::records::limits::Limits;
 use crate::records::members::Members;
-use crate::records::out_of_service::read_open;
+use crate::records::out_of_service::read_open_record;
 use crate::records::users::{self, AuthCommandReport, TokenChange};
 use crate::records::{downgrade, registry, timeline};
-use crate::retention::Compactor;
+use crate::retention::AutoCompactor;
 use crate::tables::{
     APPLIED, CLUSTER, CLUSTER_VERSION, META, damaged, encode_position, read_conf_state, read_floor,
     read_position,
@@ -48,8 +48,8 @@ pub struct Machine {
     batch_bytes_max: usize,
     pub(crate) lessor: Lessor,
     published: Arc<Published>,
-    writers: Writers,
-    /// An active alarm that etcd 3.4 and 3.5 ignore. It only decides about a [`Doubt`].
+    lease_writers: LeaseWriterCache,
+    /// An active alarm that etcd 3.4 and 3.5 ignore. It only decides about a [`DivergenceRisk`].
     ignored_alarm: Option<AlarmType>,
     /// The cache of heads for the next group. A running group takes it, so it is lost if the group
     /// fails.
@@ -57,21 +57,21 @@ pub struct Machine {
     /// The running compaction.
     compaction: Option<Compaction>,
     /// Decides when to compact automatically, if that is enabled.
-    compactor: Option<Compactor>,
+    compactor: Option<AutoCompactor>,
 }
 
 /// The result of applying a group of entries.
 #[derive(Clone, Debug)]
-pub struct Applied {
+pub struct AppliedGroup {
     /// The result of each entry that has a request id, in the order of the log. Successful commands
     /// for which no caller waits are left out.
     pub completions: Vec<Completion>,
     /// For each membership change, in order, whether it takes effect.
-    pub changes: Vec<(Index, bool)>,
+    pub conf_changes: Vec<(Index, bool)>,
     /// The events for watchers, one element for each new revision, without gaps.
     pub events: Vec<Arc<Changes>>,
     /// The revision after these, if it has too many events to keep them in memory.
-    pub unlisted: Option<LargeRevision>,
+    pub large_revision: Option<LargeRevision>,
     /// The state after the group. It is written to the engine, but not yet durable.
     pub published: Arc<Published>,
     /// The revision of a compaction in the group, below which reads are refused. If it is present,
@@ -85,18 +85,18 @@ pub struct Applied {
     /// reached.
     pub proposals: Vec<Command>,
     /// The changes of the tokens that members accept, in the order of the log.
-    pub tokens: Vec<TokenChange>,
+    pub token_changes: Vec<TokenChange>,
     /// The commands about users and roles, in the order of the log.
-    pub managed: Vec<AuthCommandReport>,
+    pub auth_reports: Vec<AuthCommandReport>,
     /// What the entries have done, for metrics.
-    pub tally: Tally,
+    pub stats: ApplyStats,
     /// The entries that this member has refused, and that an outdated etcd would have applied.
-    pub doubts: Vec<Doubt>,
+    pub divergence_risks: Vec<DivergenceRisk>,
 }
 
 /// The result of one step of a compaction.
 #[derive(Clone, Debug)]
-pub struct Compacted {
+pub struct CompactionProgress {
     /// The state after the step. Reads give the same results as before.
     pub published: Arc<Published>,
     /// The revision of the compaction, if this step has finished it.
@@ -115,17 +115,17 @@ impl Machine {
     /// know.
     pub fn open(backend: Arc<dyn Backend>, config: Config) -> Result<Self, Halt> {
         let view = backend.view();
-        let common = read_common(&*view)?;
+        let common = read_common_version(&*view)?;
         let level = common.map_or(Level::FIRST, |common| common.level);
-        check(level, config.level)?;
+        check_level(level, config.level)?;
         let mut lessor = Lessor::new(config.lease);
         leases::restore(&mut lessor, &*view)?;
         let (applied, unfinished) = read_position(&*view)?;
         let v2 = v2store::Store::open(&*view)?.summary();
-        let (open_version, out_of_service) = read_open(&*view)?;
+        let (open_version, out_of_service) = read_open_record(&*view)?;
         let published = Arc::new(Published {
             applied,
-            attached: Arc::new(Attached::new(applied.index)),
+            last_attached: Arc::new(LastAttached::new(applied.index)),
             conf_state: Arc::new(read_conf_state(&*view)?),
             members: Arc::new(Members::open(&*view)?),
             alarms: Arc::new(Alarms::open(&*view)?),
@@ -144,27 +144,27 @@ impl Machine {
             snapshot: Snapshot::open(view)?,
         });
         let compaction = Compaction::pending(published.snapshot.store());
-        let (writers, heads) = (Writers::default(), Heads::new());
+        let (lease_writers, heads) = (LeaseWriterCache::default(), Heads::new());
         let mut machine = Self {
             backend,
             config,
             batch_bytes_max: BATCH_BYTES_MAX,
             lessor,
             published,
-            writers,
+            lease_writers,
             ignored_alarm: None,
             heads,
             compaction,
             compactor: None,
         };
-        machine.follow_retention();
+        machine.update_compactor();
         if !unfinished.is_empty() {
-            let Unfinished { changes, rest } = Unfinished::read(unfinished)?;
+            let UnfinishedCommand { changes, continuation } = UnfinishedCommand::read(unfinished)?;
             let group = Group::resume(&machine.published.snapshot, changes);
-            machine.run_group(Time::ZERO, group, None, |work| {
-                check(raised_by(&rest), config.level)?;
-                work.finish_command(&rest)?;
-                Ok(Some(Results::default()))
+            machine.run_group(Time::ZERO, group, None, |cx| {
+                check_level(target_level(&continuation), config.level)?;
+                cx.finish_command(&continuation)?;
+                Ok(Some(GroupResults::default()))
             })?;
         }
         Ok(machine)
@@ -177,7 +177,7 @@ impl Machine {
     }
 
     /// Empties the cache of the newest versions of keys, and limits its memory.
-    pub fn limit_cache(&mut self, bytes_max: usize) {
+    pub fn set_cache_limit(&mut self, bytes_max: usize) {
         self.heads = Heads::within(bytes_max);
     }
 
@@ -193,9 +193,10 @@ impl Machine {
     /// # Errors
     ///
     /// A [`Halt`], also at an entry that would take a member out of service.
-    pub fn apply(&mut self, now: Time, entries: &[Entry]) -> Result<Applied, Halt> {
+    pub fn apply(&mut self, now: Time, entries: &[Entry]) -> Result<AppliedGroup, Halt> {
         loop {
-            let applied = self.apply_some(now, entries, &|_| false, IfIncompatible::Halt, None)?;
+            let applied =
+                self.apply_next_group(now, entries, &|_| false, OnIncompatible::Halt, None)?;
             if entries.last().is_none_or(|last| last.index <= applied.published.applied.index) {
                 return Ok(applied);
             }
@@ -215,8 +216,8 @@ impl Machine {
         now: Time,
         entries: &[Entry],
         is_awaited: &dyn Fn(u64) -> bool,
-    ) -> Result<Applied, Halt> {
-        self.apply_some(now, entries, is_awaited, IfIncompatible::LeaveService, None)
+    ) -> Result<AppliedGroup, Halt> {
+        self.apply_next_group(now, entries, is_awaited, OnIncompatible::LeaveService, None)
     }
 
     /// Like [`apply_group`](Self::apply_group). During a large command, it calls `keep_alive`
@@ -231,10 +232,10 @@ impl Machine {
         now: Time,
         entries: &[Entry],
         is_awaited: &dyn Fn(u64) -> bool,
-        mut keep_alive: impl FnMut(&mut dyn FnMut(Time, LeaseId) -> Renewal),
-    ) -> Result<Applied, Halt> {
+        mut keep_alive: impl FnMut(&mut dyn FnMut(Time, LeaseId) -> RenewalOutcome),
+    ) -> Result<AppliedGroup, Halt> {
         let renew = &mut |lessor: &mut Lessor| keep_alive(&mut |now, id| lessor.renew(now, id));
-        self.apply_some(now, entries, is_awaited, IfIncompatible::LeaveService, Some(renew))
+        self.apply_next_group(now, entries, is_awaited, OnIncompatible::LeaveService, Some(renew))
     }
 
     /// Takes the state out of service, unless its cluster is closed.
@@ -244,11 +245,11 @@ impl Machine {
     /// A [`Halt`]: the member must stop.
     pub fn leave_service(&mut self, now: Time, why: String) -> Result<(), Halt> {
         let group = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
-        let left = self.run_group(now, group, None, |work| {
-            work.leave_service(why);
-            Ok(Some(Results::default()))
+        let result = self.run_group(now, group, None, |cx| {
+            cx.leave_service(why);
+            Ok(Some(GroupResults::default()))
         });
-        left.map(drop)
+        result.map(drop)
     }
 
     /// Opens a cluster that [is undecided](Published::is_undecided) for etcd of this version. The
@@ -257,33 +258,33 @@ impl Machine {
     /// # Errors
     ///
     /// A fault of the engine.
-    pub fn open_for_founder(&mut self, now: Time, version: crate::Version) -> Result<(), Halt> {
+    pub fn bootstrap_as_mixed(&mut self, now: Time, version: crate::Version) -> Result<(), Halt> {
         if !self.published.is_undecided() {
             return Ok(());
         }
         let group = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
-        self.run_group(now, group, None, |work| {
-            work.open_for_founder(version)?;
-            Ok(Some(Results::default()))
+        self.run_group(now, group, None, |cx| {
+            cx.bootstrap_as_mixed(version)?;
+            Ok(Some(GroupResults::default()))
         })?;
         // No entry repeats this after a crash, and etcd's later entries decide the cluster.
         Ok(self.backend.sync()?)
     }
 
-    fn apply_some(
+    fn apply_next_group(
         &mut self,
         now: Time,
         entries: &[Entry],
         is_awaited: &dyn Fn(u64) -> bool,
-        if_incompatible: IfIncompatible,
-        after_piece: Option<&mut dyn FnMut(&mut Lessor)>,
-    ) -> Result<Applied, Halt> {
+        on_incompatible: OnIncompatible,
+        after_chunk: Option<&mut dyn FnMut(&mut Lessor)>,
+    ) -> Result<AppliedGroup, Halt> {
         let applied = self.published.applied.index;
-        let fresh = &entries[entries.partition_point(|entry| entry.index <= applied)..];
+        let unapplied = &entries[entries.partition_point(|entry| entry.index <= applied)..];
         let group = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
-        self.run_group(now, group, after_piece, |work| {
-            (!fresh.is_empty())
-                .then(|| work.entries(fresh, is_awaited, if_incompatible))
+        self.run_group(now, group, after_chunk, |cx| {
+            (!unapplied.is_empty())
+                .then(|| cx.apply_entries(unapplied, is_awaited, on_incompatible))
                 .transpose()
         })
     }
@@ -294,20 +295,31 @@ impl Machine {
         &mut self,
         now: Time,
         group: Group,
-        after_piece: Option<&mut dyn FnMut(&mut Lessor)>,
-        run: impl FnOnce(&mut Work<'_>) -> Result<Option<Results>, Halt>,
-    ) -> Result<Applied, Halt> {
-        let mut work = Work::new(self, group, now);
-        work.after_piece = after_piece.map(|hook| hook as _);
-        let results = run(&mut work)?;
-        let proposals = work.proposals();
-        work.mark_applied(&[]);
-        let Work { group, members, conf_state, alarms, auth, limits, tokens, managed, .. } = work;
-        let Work { cluster_version, downgrade, level, registry, timeline, .. } = work;
-        let (events, compacted, tally) = (work.events, work.compacted, work.tally);
-        let (applied, compacted_before, v2) = (work.position, work.compacted_before, work.v2);
-        let (open_version, floor, doubts) = (work.open_version, work.floor, work.doubts);
-        let (unlisted, out_of_service) = (group.unlisted().cloned(), work.out_of_service);
+        after_chunk: Option<&mut dyn FnMut(&mut Lessor)>,
+        run: impl FnOnce(&mut ApplyContext<'_>) -> Result<Option<GroupResults>, Halt>,
+    ) -> Result<AppliedGroup, Halt> {
+        let mut cx = ApplyContext::new(self, group, now);
+        cx.after_chunk = after_chunk.map(|hook| hook as _);
+        let results = run(&mut cx)?;
+        let proposals = cx.proposals();
+        cx.mark_applied(&[]);
+        let ApplyContext {
+            group,
+            members,
+            conf_state,
+            alarms,
+            auth,
+            limits,
+            token_changes,
+            auth_reports,
+            ..
+        } = cx;
+        let ApplyContext { cluster_version, downgrade, level, registry, timeline, .. } = cx;
+        let (events, compacted, stats) = (cx.events, cx.compacted, cx.stats);
+        let (applied, compacted_before, v2) = (cx.position, cx.compacted_before, cx.v2);
+        let (open_version, floor, divergence_risks) =
+            (cx.open_version, cx.floor, cx.divergence_risks);
+        let (large_revision, out_of_service) = (group.unlisted().cloned(), cx.out_of_service);
         let (batch, store, heads) = group.finish();
         if results.is_some() {
             if planted!(EarlyAppliedIndex) {
@@ -331,29 +343,29 @@ impl Machine {
                 downgrade,
                 level,
                 leases: self.lessor.count(),
-                attached: Arc::clone(&self.published.attached),
+                last_attached: Arc::clone(&self.published.last_attached),
                 v2,
                 open_version,
                 floor,
                 out_of_service,
             });
         }
-        self.follow_retention();
+        self.update_compactor();
         self.heads = heads;
-        let (completions, changes) = results.unwrap_or_default();
-        Ok(Applied {
+        let (completions, conf_changes) = results.unwrap_or_default();
+        Ok(AppliedGroup {
             completions,
-            changes,
+            conf_changes,
             events,
-            unlisted,
+            large_revision,
             published: self.published.clone(),
             compacted,
             compacted_before,
             proposals,
-            tokens,
-            managed,
-            tally,
-            doubts,
+            token_changes,
+            auth_reports,
+            stats,
+            divergence_risks,
         })
     }
 
@@ -364,7 +376,7 @@ impl Machine {
     /// # Errors
     ///
     /// A fault of the engine: the member must stop.
-    pub fn compaction_step(&mut self, budget: Budget) -> Result<Option<Compacted>, Fault> {
+    pub fn compaction_step(&mut self, budget: Budget) -> Result<Option<CompactionProgress>, Fault> {
         let pending = self.compaction.take();
         let pending = pending.or_else(|| Compaction::pending(self.published.snapshot.store()));
         let Some(mut compaction) = pending else {
@@ -380,7 +392,7 @@ impl Machine {
         self.heads = heads;
         let snapshot = Snapshot::new(self.backend.view(), Arc::new(store));
         self.published = Arc::new(Published { snapshot, ..Published::clone(&self.published) });
-        Ok(Some(Compacted { published: self.published.clone(), finished, dropped }))
+        Ok(Some(CompactionProgress { published: self.published.clone(), finished, dropped }))
     }
 
     /// Whether a compaction is due.
@@ -390,18 +402,18 @@ impl Machine {
     }
 
     /// Restarts automatic compaction if the retention has changed.
-    fn follow_retention(&mut self) {
-        let wanted = self.config.or_shared(self.published.registry()).retention;
-        if wanted != self.compactor.as_ref().map(|compactor| compactor.retention) {
+    fn update_compactor(&mut self) {
+        let retention = self.config.or_shared(self.published.registry()).retention;
+        if retention != self.compactor.as_ref().map(|compactor| compactor.retention) {
             // A command can be lost, so a compaction is retried like the revocation of a lease.
-            self.compactor = wanted.map(|it| Compactor::new(it, self.config.lease.retry));
+            self.compactor = retention.map(|it| AutoCompactor::new(it, self.config.lease.retry));
         }
     }
 
     /// The time at which to call [`handle_timeout`](Self::handle_timeout) next.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
-        let compactor = self.compactor.as_ref().map(Compactor::deadline);
+        let compactor = self.compactor.as_ref().map(AutoCompactor::deadline);
         self.lessor.deadline().into_iter().chain(compactor).min()
     }
 
@@ -409,14 +421,16 @@ impl Machine {
     /// expired leases, checkpoints, and an automatic compaction. Only the leader has any.
     /// Checkpoints must enter the log in their order, and only in this member's current term.
     pub fn handle_timeout(&mut self, now: Time) -> Vec<Command> {
-        let mut commands = self.due_for_leases(now);
-        let (keys, leads) = (&self.published.snapshot, self.is_primary());
-        commands.extend(self.compactor.as_mut().and_then(|one| one.due(now, keys, leads)));
+        let mut commands = self.due_lease_commands(now);
+        let (keys, is_leader) = (&self.published.snapshot, self.is_primary());
+        commands.extend(
+            self.compactor.as_mut().and_then(|compactor| compactor.due(now, keys, is_leader)),
+        );
         commands
     }
 }
 
-impl<'a> Work<'a> {
+impl<'a> ApplyContext<'a> {
     /// The state before the first entry of a group.
     fn new(machine: &'a mut Machine, group: Group, now: Time) -> Self {
         let Machine {
@@ -424,8 +438,8 @@ impl<'a> Work<'a> {
             config,
             batch_bytes_max,
             lessor,
-            published: former,
-            writers,
+            published: previous,
+            lease_writers,
             ignored_alarm,
             ..
         } = machine;
@@ -433,43 +447,43 @@ impl<'a> Work<'a> {
             group,
             backend: &**backend,
             batch_bytes_max: *batch_bytes_max,
-            answering: Answering::Unwanted,
-            answered_bytes: 0,
-            attached: &former.attached,
+            collector: ResponseCollector::NotAwaited,
+            response_bytes: 0,
+            last_attached: &previous.last_attached,
             lessor,
-            after_piece: None,
+            after_chunk: None,
             config,
             now,
-            members: former.members.clone(),
-            conf_state: former.conf_state.clone(),
-            alarms: former.alarms.clone(),
-            auth: former.auth.clone(),
-            limits: former.limits.clone(),
-            registry: former.registry.clone(),
-            timeline: former.timeline.clone(),
-            writers,
-            tokens: Vec::new(),
-            managed: Vec::new(),
-            position: former.applied,
-            cluster_version: former.cluster_version,
-            downgrade: former.downgrade,
-            level: former.level,
-            v2: former.v2,
-            open_version: former.open_version,
-            floor: former.floor,
-            out_of_service: former.out_of_service.clone(),
-            doubts: Vec::new(),
+            members: previous.members.clone(),
+            conf_state: previous.conf_state.clone(),
+            alarms: previous.alarms.clone(),
+            auth: previous.auth.clone(),
+            limits: previous.limits.clone(),
+            registry: previous.registry.clone(),
+            timeline: previous.timeline.clone(),
+            lease_writers,
+            token_changes: Vec::new(),
+            auth_reports: Vec::new(),
+            position: previous.applied,
+            cluster_version: previous.cluster_version,
+            downgrade: previous.downgrade,
+            level: previous.level,
+            v2: previous.v2,
+            open_version: previous.open_version,
+            floor: previous.floor,
+            out_of_service: previous.out_of_service.clone(),
+            divergence_risks: Vec::new(),
             ignored_alarm,
             events: Vec::new(),
             compacted: None,
             compacted_before: None,
-            exceeded: false,
-            tally: Tally::default(),
+            quota_exceeded: false,
+            stats: ApplyStats::default(),
         }
     }
 }
 
-fn read_common(view: &dyn View) -> Result<Option<CommonVersion>, Fault> {
+fn read_common_version(view: &dyn View) -> Result<Option<CommonVersion>, Fault> {
     let Some(text) = view.get(CLUSTER, CLUSTER_VERSION)? else {
         return Ok(None);
     };

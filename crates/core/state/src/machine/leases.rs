@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use lease::{Effect, Renewal};
+use lease::{Effect, RenewalOutcome};
 use proto::etcdserverpb::{
     LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest, RequestHeader,
 };
@@ -11,7 +11,7 @@ use units::{LeaseId, Time};
 
 use super::applying::Machine;
 use crate::Command;
-use crate::level::{CLOSED_ONLY_ID, Level};
+use crate::level::{ETCDD_ONLY_ID, Level};
 
 /// The remaining time of a lease, and its keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,17 +29,17 @@ impl Machine {
     /// term.
     pub fn promote(&mut self, now: Time) {
         self.lessor.promote(now);
-        if self.all_remove_checkpoints() {
+        if self.can_rely_on_checkpoint_removal() {
             self.lessor.checkpoint_inherited(now);
         }
     }
 
     /// Call this instead of [`promote`](Self::promote) if this machine replaces another one of the
     /// same member. It becomes the leader if the other one is.
-    pub fn continue_term_of(&mut self, now: Time, former: &Self) {
-        if former.is_primary() {
+    pub fn continue_term_of(&mut self, now: Time, previous: &Self) {
+        if previous.is_primary() {
             self.promote(now);
-            self.lessor.continue_term_of(&former.lessor);
+            self.lessor.continue_term_of(&previous.lessor);
         }
     }
 
@@ -55,14 +55,14 @@ impl Machine {
     }
 
     /// Reports that this member could not renew leases between these times.
-    pub fn paused(&mut self, from: Time, to: Time) {
-        self.lessor.paused(from, to);
+    pub fn record_pause(&mut self, from: Time, to: Time) {
+        self.lessor.record_pause(from, to);
     }
 
-    /// Renews a lease. If the result is [`NeedsCheckpoint`](Renewal::NeedsCheckpoint),
+    /// Renews a lease. If the result is [`NeedsCheckpoint`](RenewalOutcome::NeedsCheckpoint),
     /// [`handle_timeout`](Self::handle_timeout) returns the removal of the checkpoint. Renew again
     /// once that command is applied.
-    pub fn keep_alive(&mut self, now: Time, id: LeaseId) -> Renewal {
+    pub fn keep_alive(&mut self, now: Time, id: LeaseId) -> RenewalOutcome {
         self.lessor.renew(now, id)
     }
 
@@ -75,7 +75,7 @@ impl Machine {
     /// The remaining time of a lease; `None` if there is no such lease.
     /// [`read::lease_keys`](crate::read::lease_keys) returns its keys.
     #[must_use]
-    pub fn time_to_live(&self, now: Time, id: LeaseId) -> Option<lease::Remaining> {
+    pub fn time_to_live(&self, now: Time, id: LeaseId) -> Option<lease::RemainingTtl> {
         self.lessor.remaining(now, id)
     }
 
@@ -87,21 +87,21 @@ impl Machine {
 
     /// The commands that this member must propose now for leases: revocations of those that have
     /// expired, checkpoints, and their removals.
-    pub(crate) fn due_for_leases(&mut self, now: Time) -> Vec<Command> {
-        if !self.all_remove_checkpoints() {
-            self.lessor.forget_inherited();
+    pub(crate) fn due_lease_commands(&mut self, now: Time) -> Vec<Command> {
+        if !self.can_rely_on_checkpoint_removal() {
+            self.lessor.stop_inherited_checkpoints();
         }
         self.lessor.handle_timeout(now);
         let mut commands = Vec::new();
         while let Some(effect) = self.lessor.poll() {
             match effect {
-                Effect::Checkpoint(left) => {
-                    let stores = left.iter().any(|(_, remaining_s)| *remaining_s > 0);
-                    let is_closed_only = stores && self.all_remove_checkpoints();
-                    let id = if is_closed_only { CLOSED_ONLY_ID } else { 0 };
-                    commands.push(Command { id, ..checkpoints(&left) });
+                Effect::Checkpoint(remaining) => {
+                    let stores_ttl = remaining.iter().any(|(_, remaining_s)| *remaining_s > 0);
+                    let is_etcdd_only = stores_ttl && self.can_rely_on_checkpoint_removal();
+                    let id = if is_etcdd_only { ETCDD_ONLY_ID } else { 0 };
+                    commands.push(Command { id, ..checkpoints(&remaining) });
                 }
-                Effect::Expire(ids) => commands.extend(ids.into_iter().map(revocation)),
+                Effect::Expire(ids) => commands.extend(ids.into_iter().map(revoke_command)),
             }
         }
         commands
@@ -109,24 +109,24 @@ impl Machine {
 
     /// Whether every possible leader removes a checkpoint before it renews the lease. etcd does
     /// that only with a feature gate, and it can be a member below this level.
-    fn all_remove_checkpoints(&self) -> bool {
+    fn can_rely_on_checkpoint_removal(&self) -> bool {
         self.published().level >= Level::MIGRATION
     }
 }
 
-fn checkpoints(left: &[(LeaseId, i64)]) -> Command {
-    let one = |(id, remaining_ttl): &(LeaseId, i64)| LeaseCheckpoint {
+fn checkpoints(remaining: &[(LeaseId, i64)]) -> Command {
+    let to_proto = |(id, remaining_ttl): &(LeaseId, i64)| LeaseCheckpoint {
         id: id.0,
         remaining_ttl: *remaining_ttl,
     };
-    let checkpoints = left.iter().map(one).collect();
+    let checkpoints = remaining.iter().map(to_proto).collect();
     let lease_checkpoint = Some(LeaseCheckpointRequest { checkpoints });
     Command { lease_checkpoint, ..Command::default() }
 }
 
 /// The revocation of an expired lease. It is made for the administrator, because its keys may
 /// belong to any user.
-fn revocation(id: LeaseId) -> Command {
+fn revoke_command(id: LeaseId) -> Command {
     let header = Some(RequestHeader { username: auth::ROOT.into(), ..RequestHeader::default() });
     let lease_revoke = Some(LeaseRevokeRequest { id: id.0 });
     Command { header, lease_revoke, ..Command::default() }

@@ -27,7 +27,7 @@ use crate::records::members::{Member, Members};
 
 /// What the JSON of a v2 store says about its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoreJson {
+pub struct V2StoreSnapshot {
     /// The members. There may be none, because etcd 3.7 does not need them.
     pub members: Members,
     /// The cluster's version.
@@ -38,36 +38,36 @@ pub struct StoreJson {
 
 /// Parses the JSON of a v2 store. Returns `None` if it is malformed.
 #[must_use]
-pub fn read_store(json: &[u8]) -> Option<StoreJson> {
+pub fn read_store(json: &[u8]) -> Option<V2StoreSnapshot> {
     let store: Value = serde_json::from_slice(json).ok()?;
     let top = &store.get("Root").filter(|root| root.is_object())?["Children"];
-    Some(StoreJson { v2: read_v2(&store)?, ..read_cluster(&top["0"]["Children"])? })
+    Some(V2StoreSnapshot { v2: read_v2(&store)?, ..read_cluster(&top["0"]["Children"])? })
 }
 
 /// Like [`read_store`], but skips the data of the v2 API, however deep it is.
 #[must_use]
-pub fn read_store_without_data(json: &[u8]) -> Option<StoreJson> {
+pub fn read_store_without_data(json: &[u8]) -> Option<V2StoreSnapshot> {
     #[derive(Deserialize)]
-    struct Store {
+    struct JsonStore {
         #[serde(rename = "Root")]
-        root: Root,
+        root: JsonRoot,
     }
     #[derive(Deserialize)]
-    struct Root {
+    struct JsonRoot {
         #[serde(rename = "Children")]
-        children: Subtrees,
+        children: JsonSubtrees,
     }
     #[derive(Deserialize)]
-    struct Subtrees {
+    struct JsonSubtrees {
         #[serde(rename = "0")]
         cluster: Value,
     }
-    let store: Store = serde_json::from_slice(json).ok()?;
+    let store: JsonStore = serde_json::from_slice(json).ok()?;
     read_cluster(&store.root.children.cluster["Children"])
 }
 
 /// The members and the version among the nodes of the cluster's own subtree.
-fn read_cluster(cluster: &Value) -> Option<StoreJson> {
+fn read_cluster(cluster: &Value) -> Option<V2StoreSnapshot> {
     let mut members = Members::default();
     for (name, node) in children(&cluster["members"]) {
         let id = read_id(name)?;
@@ -80,7 +80,7 @@ fn read_cluster(cluster: &Value) -> Option<StoreJson> {
         Some(node) => Some(node["Value"].as_str()?.parse::<Version>().ok()?),
         None => None,
     };
-    Some(StoreJson { members, version, v2: V2Content::default() })
+    Some(V2StoreSnapshot { members, version, v2: V2Content::default() })
 }
 
 /// The part of a parsed store that belongs to clients. Returns `None` if it is malformed.
@@ -105,9 +105,9 @@ pub fn write_store(members: &Members, version: Option<Version>, v2: &V2Content) 
     let mut tree = json!({"0": {"members": {}, "removed_members": {}}, "1": {}});
     for member in members.current.values() {
         let raft = json!({"peerURLs": member.peer_urls, "isLearner": member.is_learner});
-        let others = json!({"name": member.name, "clientURLs": member.client_urls});
+        let attributes = json!({"name": member.name, "clientURLs": member.client_urls});
         tree["0"]["members"][format!("{:x}", member.id)] =
-            json!({"raftAttributes": raft.to_string(), "attributes": others.to_string()});
+            json!({"raftAttributes": raft.to_string(), "attributes": attributes.to_string()});
     }
     for id in &members.removed {
         tree["0"]["removed_members"][format!("{:x}", id.0)] = "".into();
@@ -175,8 +175,8 @@ fn read_id(name: &str) -> Option<NodeId> {
 /// Builds a member from its directory. Each key in it is a JSON object with some of its fields.
 fn read_member(id: NodeId, directory: &Value) -> Option<Member> {
     let mut fields = Map::new();
-    for (_, part) in children(directory) {
-        fields.extend(serde_json::from_str::<Map<String, Value>>(part["Value"].as_str()?).ok()?);
+    for (_, child) in children(directory) {
+        fields.extend(serde_json::from_str::<Map<String, Value>>(child["Value"].as_str()?).ok()?);
     }
     if !fields.contains_key("peerURLs") {
         return None;

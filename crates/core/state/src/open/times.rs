@@ -28,12 +28,12 @@ pub(super) fn read_expiry(text: &str) -> Option<i64> {
     let (date, time) = text.split_once('T')?;
     let (time, zone) = time.split_at(time.find(['Z', '+', '-'])?);
     let (time, fraction) = time.split_once('.').unwrap_or((time, "0"));
-    let [year, month, day] = numbers::<3>(date, '-')?;
-    let [hour, minute, second] = numbers::<3>(time, ':')?;
+    let [year, month, day] = parse_numbers::<3>(date, '-')?;
+    let [hour, minute, second] = parse_numbers::<3>(time, ':')?;
     let offset_s = match zone.split_at(1) {
         ("Z", rest) => rest.is_empty().then_some(0)?,
         (sign, rest) => {
-            let [hours, minutes] = numbers::<2>(rest, ':')?;
+            let [hours, minutes] = parse_numbers::<2>(rest, ':')?;
             (hours * 3600 + minutes * 60) * if sign == "-" { -1 } else { 1 }
         }
     };
@@ -47,12 +47,12 @@ pub(super) fn read_expiry(text: &str) -> Option<i64> {
     Some(i64::try_from(time_ns).map_or(0, |time_ns| time_ns.max(1)))
 }
 
-fn numbers<const COUNT: usize>(text: &str, separator: char) -> Option<[i64; COUNT]> {
-    let (mut parts, mut numbers) = (text.split(separator), [0_i64; COUNT]);
-    for number in &mut numbers {
-        *number = parts.next()?.parse::<u16>().ok()?.into();
+fn parse_numbers<const COUNT: usize>(text: &str, separator: char) -> Option<[i64; COUNT]> {
+    let (mut fields, mut values) = (text.split(separator), [0_i64; COUNT]);
+    for number in &mut values {
+        *number = fields.next()?.parse::<u16>().ok()?.into();
     }
-    parts.next().is_none().then_some(numbers)
+    fields.next().is_none().then_some(values)
 }
 
 #[cfg(test)]
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_in_any_zone_and_written_without_loss() {
+    fn expiry_times_parse_in_any_time_zone_and_round_trip() {
         for (text, expected) in [
             (NEVER, Some(0)),
             ("1969-12-31T23:59:59Z", Some(1)),

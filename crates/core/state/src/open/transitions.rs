@@ -16,10 +16,10 @@ use units::Position;
 
 use super::v2;
 use crate::Command;
-use crate::apply::work::Work;
+use crate::apply::context::ApplyContext;
 use crate::codec::operation::{ClusterTransition, MembersDigest, transition_command};
 use crate::level::{CommonVersion, Level, Version};
-use crate::permit::Writers;
+use crate::permit::LeaseWriterCache;
 use crate::published::Published;
 use crate::records::alarm::Alarms;
 use crate::records::limits::Limits;
@@ -33,10 +33,10 @@ use crate::tables::{
 use crate::verdict::Verdict;
 
 /// The oldest etcd that can be a member.
-const OLDEST: Version = Version::etcd(4);
+const OLDEST_ETCD: Version = Version::etcd(4);
 
 /// The newest etcd that can be a member, and the version of a cluster that is closed.
-const NEWEST: Version = Version::etcd(7);
+const NEWEST_ETCD: Version = Version::etcd(7);
 
 /// The command that closes a cluster with these members. It is refused as
 /// [unsupported](Refusal::Unsupported) if the members differ, or if the cluster has a level.
@@ -101,7 +101,7 @@ impl Published {
     ///
     /// A fault of the engine.
     pub fn obstacles_to_reopen(&self, version: Version) -> Result<Vec<String>, Fault> {
-        let cluster = Cluster {
+        let cluster = ReopenCheck {
             view: &**self.snapshot.view(),
             members: &self.members,
             alarms: &self.alarms,
@@ -116,7 +116,7 @@ impl Published {
     }
 }
 
-impl Work<'_> {
+impl ApplyContext<'_> {
     /// Stores the version of etcd for which the cluster was open, if the level allows that.
     pub(crate) fn remember_origin(&mut self, version: Version) {
         if self.level >= Level::CORRECTED {
@@ -129,10 +129,10 @@ impl Work<'_> {
         &mut self,
         command: &Command,
         transition: ClusterTransition,
-        checked: MembersDigest,
+        proposed_for: MembersDigest,
     ) -> Result<Result<Verdict, Refusal>, Fault> {
         let members = MembersDigest::of(self.members.current.keys());
-        if checked != members || !self.allows(transition)? {
+        if proposed_for != members || !self.can_apply_transition(transition)? {
             return Ok(Err(Refusal::Unsupported));
         }
         // Both levels have the rules for imported records, so no key is attached to a missing
@@ -140,13 +140,13 @@ impl Work<'_> {
         match transition {
             ClusterTransition::Finish => {
                 self.store_versions(
-                    CommonVersion { version: NEWEST, level: Level::MIGRATION },
+                    CommonVersion { version: NEWEST_ETCD, level: Level::MIGRATION },
                     None,
                 );
             }
             ClusterTransition::Reopen(version) => {
                 self.remove_checkpoints(command)?;
-                self.open_v2()?;
+                self.prepare_v2_for_reopen()?;
                 self.group.tables_mut().delete(CLUSTER, BACKUPS);
                 self.group.tables_mut().delete(CLUSTER, ORIGIN);
                 self.group.tables_mut().delete(CLUSTER, REGISTRY);
@@ -159,16 +159,16 @@ impl Work<'_> {
             }
         }
         // These checks have followed the rules of another level.
-        *self.writers = Writers::default();
+        *self.lease_writers = LeaseWriterCache::default();
         self.set_floor();
         Ok(Ok(Verdict::Done))
     }
 
-    fn allows(&self, transition: ClusterTransition) -> Result<bool, Fault> {
+    fn can_apply_transition(&self, transition: ClusterTransition) -> Result<bool, Fault> {
         let ClusterTransition::Reopen(version) = transition else {
             return Ok(self.level == Level::FIRST);
         };
-        let cluster = Cluster {
+        let cluster = ReopenCheck {
             view: self.group.tables(),
             members: &self.members,
             alarms: &self.alarms,
@@ -184,7 +184,7 @@ impl Work<'_> {
 }
 
 /// Whether etcd of this version can parse a peer URL that this program accepts.
-pub(super) fn suits_etcd(url: &str, version: Version) -> bool {
+pub(super) fn can_etcd_parse(url: &str, version: Version) -> bool {
     let Some((scheme, rest)) = url.trim().split_once(':') else { return false };
     match scheme.to_ascii_lowercase().as_str() {
         "http" | "https" => true,
@@ -198,7 +198,7 @@ pub(super) fn suits_etcd(url: &str, version: Version) -> bool {
 }
 
 /// The parts of a state that decide whether it can be opened.
-struct Cluster<'a> {
+struct ReopenCheck<'a> {
     view: &'a dyn View,
     members: &'a Members,
     alarms: &'a Alarms,
@@ -210,11 +210,11 @@ struct Cluster<'a> {
     open_version: Option<Version>,
 }
 
-impl Cluster<'_> {
+impl ReopenCheck<'_> {
     fn obstacles(&self, version: Version) -> Result<Vec<String>, Fault> {
         let etcd = format!("etcd {}.{}", version.major, version.minor);
         let mut obstacles = Vec::new();
-        if !(OLDEST..=NEWEST).contains(&version) {
+        if !(OLDEST_ETCD..=NEWEST_ETCD).contains(&version) {
             obstacles.push(format!("{etcd} cannot be a member: choose a version from 3.4 to 3.7"));
         }
         if let Some(Version { major, minor, .. }) = self.open_version {
@@ -229,11 +229,11 @@ impl Cluster<'_> {
                 Level::MIGRATION
             ));
         }
-        obstacles.extend(v2::obstacle(self.view, version)?.map(String::from));
+        obstacles.extend(v2::reopen_obstacle(self.view, version)?.map(String::from));
         obstacles.extend(self.limits.obstacle().map(String::from));
-        obstacles.extend(registry::obstacle(self.registry).map(String::from));
+        obstacles.extend(registry::reopen_obstacle(self.registry).map(String::from));
         for member in self.members.current.values() {
-            for url in member.peer_urls.iter().filter(|url| !suits_etcd(url, version)) {
+            for url in member.peer_urls.iter().filter(|url| !can_etcd_parse(url, version)) {
                 let id = member.id;
                 obstacles
                     .push(format!("{etcd} cannot parse the peer URL {url}: update member {id:x}"));
@@ -245,7 +245,7 @@ impl Cluster<'_> {
                 "{etcd} allows one learner, and the cluster has {learners}: promote or remove some"
             ));
         }
-        if version == OLDEST && self.auth.is_enabled() {
+        if version == OLDEST_ETCD && self.auth.is_enabled() {
             obstacles.push(format!("{etcd} cannot be a member with authentication: disable it"));
         }
         if let Some(target) = self.downgrade {

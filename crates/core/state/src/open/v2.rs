@@ -14,23 +14,23 @@ use mvcc::Overlay;
 use proto::V2_DEPTH_MAX;
 use v2store::{Action, Node, Request, Store};
 
-use crate::apply::work::Work;
-use crate::codec::operation::Operation;
+use crate::apply::context::ApplyContext;
+use crate::codec::operation::CommandOp;
 use crate::halt::Halt;
 use crate::level::Version;
 use crate::published::Published;
 use crate::records::members::MemberChange;
-use crate::tables::{CLUSTER, V2_INDEX, damaged, each};
+use crate::tables::{CLUSTER, V2_INDEX, damaged, for_each_record};
 
 /// From this version on, etcd has no keys of the v2 API, and stops at a request that writes them.
 pub(super) const FIRST_WITHOUT_V2: Version = Version::etcd(6);
 
 /// From this version on, etcd refuses to update a directory.
-const FIXED_DIRECTORIES: Version = Version::etcd(5);
+const FIRST_WITHOUT_DIRECTORY_UPDATES: Version = Version::etcd(5);
 
 /// The largest store with which a cluster is opened. Its JSON is several times as large, and the
 /// message of a snapshot has at most 64 MiB.
-const OPENED_BYTES_MAX: u64 = 8 << 20;
+const REOPEN_BYTES_MAX: u64 = 8 << 20;
 
 /// What the clients of the v2 API have in a store of etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl Published {
 
 /// How often etcd changes its v2 store for a change of members that it admits.
 #[must_use]
-pub fn v2_changes(change: &MemberChange) -> u64 {
+pub fn v2_index_increment(change: &MemberChange) -> u64 {
     // A removal deletes the member, and lists it among the removed ones.
     if matches!(change, MemberChange::Remove { .. }) { 2 } else { 1 }
 }
@@ -89,13 +89,17 @@ pub fn is_refused_by_version(
     view: &dyn View,
     version: Option<Version>,
 ) -> Result<bool, Fault> {
-    let applies = request.action() == Action::Update && version >= Some(FIXED_DIRECTORIES);
+    let applies =
+        request.action() == Action::Update && version >= Some(FIRST_WITHOUT_DIRECTORY_UPDATES);
     let Some(path) = request.path().filter(|_| applies) else { return Ok(false) };
     Ok(Store::open(view)?.node(&path)?.is_some_and(|node| node.is_directory))
 }
 
 /// Why etcd of this version cannot get the data of a store, as a sentence for the operator.
-pub(super) fn obstacle(view: &dyn View, version: Version) -> Result<Option<&'static str>, Fault> {
+pub(super) fn reopen_obstacle(
+    view: &dyn View,
+    version: Version,
+) -> Result<Option<&'static str>, Fault> {
     let store = Store::open(view)?;
     let fits_json = |node: &Node| {
         let depth = node.key().split(|byte| *byte == b'/').skip(1).count();
@@ -106,7 +110,7 @@ pub(super) fn obstacle(view: &dyn View, version: Version) -> Result<Option<&'sta
         None
     } else if version >= FIRST_WITHOUT_V2 {
         Some("the v2 API has keys, users or roles: delete them, or choose etcd 3.5")
-    } else if store.summary().bytes > OPENED_BYTES_MAX {
+    } else if store.summary().bytes > REOPEN_BYTES_MAX {
         Some("the v2 API has too much data for a snapshot of etcd: delete some")
     } else if !store.nodes()?.iter().all(fits_json) {
         Some("the v2 API has keys that are too deep or not UTF-8, or such values: delete them")
@@ -115,7 +119,7 @@ pub(super) fn obstacle(view: &dyn View, version: Version) -> Result<Option<&'sta
     })
 }
 
-impl Work<'_> {
+impl ApplyContext<'_> {
     /// Applies a write from the log of etcd. As in etcd, alarms, the quota and the users of the v3
     /// API do not restrict it.
     pub(crate) fn write_v2_as_etcd(&mut self, mut request: Request) -> Result<(), Halt> {
@@ -130,30 +134,30 @@ impl Work<'_> {
         if !is_refused_by_version(&request, self.group.tables(), self.cluster_version)? {
             request.imported_after = Some(read_index(self.group.tables())?);
             // The member of etcd that has received the request answers it.
-            let _answer = self.write_v2(&request)?;
+            let _response = self.write_v2(&request)?;
         }
         Ok(())
     }
 
     /// Stores etcd's index after a request, or a piece of one, that has made so many events.
-    pub(crate) fn follow_v2_write(&mut self, request: &Request, events: u64) {
+    pub(crate) fn track_v2_write(&mut self, request: &Request, events: u64) {
         if let Some(before) = request.imported_after.filter(|_| self.open_version.is_some()) {
             write_index(self.group.tables_mut(), before.saturating_add(events));
         }
     }
 
     /// Counts a change of members that is admitted.
-    pub(crate) fn follow_v2_change(&mut self, change: &MemberChange) -> Result<(), Fault> {
-        self.raise_v2_index(v2_changes(change))
+    pub(crate) fn track_v2_member_change(&mut self, change: &MemberChange) -> Result<(), Fault> {
+        self.raise_v2_index(v2_index_increment(change))
     }
 
     /// Counts a command that is applied, if etcd stores its effect in the v2 store.
-    pub(super) fn follow_v2_command(&mut self, operation: Operation<'_>) -> Result<(), Fault> {
-        if let Operation::SetAttributes(set) = operation {
+    pub(super) fn track_v2_command(&mut self, operation: CommandOp<'_>) -> Result<(), Fault> {
+        if let CommandOp::SetAttributes(set) = operation {
             let is_member = self.members.current.contains_key(&units::NodeId(set.member_id));
             return self.raise_v2_index(u64::from(is_member));
         }
-        if !matches!(operation, Operation::SetVersion(_)) || self.open_version.is_none() {
+        if !matches!(operation, CommandOp::SetVersion(_)) || self.open_version.is_none() {
             return Ok(());
         }
         if self.cluster_version >= Some(FIRST_WITHOUT_V2) {
@@ -164,7 +168,7 @@ impl Work<'_> {
 
     /// Prepares the store of a cluster that is opened. A member that loads a snapshot of etcd has
     /// no history, and would differ from the others when the cluster is closed again.
-    pub(super) fn open_v2(&mut self) -> Result<(), Fault> {
+    pub(super) fn prepare_v2_for_reopen(&mut self) -> Result<(), Fault> {
         if !Store::open(self.group.tables())?.has_data()? {
             return self.clear_v2();
         }
@@ -175,7 +179,7 @@ impl Work<'_> {
     }
 
     /// Opens a new cluster, and counts the changes that etcd's v2 store has had so far.
-    pub(crate) fn open_for_founder(&mut self, version: Version) -> Result<(), Fault> {
+    pub(crate) fn bootstrap_as_mixed(&mut self, version: Version) -> Result<(), Fault> {
         debug_assert_eq!(
             (self.level.0, self.open_version),
             (0, None),
@@ -195,7 +199,7 @@ impl Work<'_> {
             // No node expires up to the time 0, so this request only stores the index.
             let mut request = Request::sync(0);
             request.imported_after = Some(read_index(self.group.tables())?.saturating_add(changes));
-            let _answer = self.write_v2(&request)?;
+            let _response = self.write_v2(&request)?;
         }
         Ok(())
     }
@@ -204,7 +208,7 @@ impl Work<'_> {
     /// has at most [`v2store::EVENTS_MAX`] records.
     fn clear_v2(&mut self) -> Result<(), Fault> {
         let mut keys = Vec::new();
-        each(self.group.tables(), v2store::TABLE, &mut |key, _| {
+        for_each_record(self.group.tables(), v2store::TABLE, &mut |key, _| {
             keys.push(key.to_vec());
             Ok(())
         })?;

@@ -11,7 +11,7 @@ use units::planted;
 
 /// Values to read ahead when an interval is compared. Usually all keys pass, but the comparison
 /// stops at the first that does not.
-const AHEAD: usize = 16;
+const READ_AHEAD: usize = 16;
 
 /// Whether all comparisons hold. An empty list holds.
 pub(crate) fn all_hold(reader: &Reader<'_>, compares: &[Compare]) -> Result<bool, Fault> {
@@ -30,24 +30,25 @@ fn holds(reader: &Reader<'_>, compare: &Compare) -> Result<bool, Fault> {
     let by_value = compare.target == i32::from(CompareTarget::Value);
     let keys = Interval::new(compare.key.clone(), compare.range_end.clone());
     let (mut any, mut all) = (false, true);
-    let mut meet = |meta: &Meta, value: &[u8]| {
+    let mut visit = |meta: &Meta, value: &[u8]| {
         any = true;
         all = passes(compare, meta, value);
         if all { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
     if let Some(key) = keys.as_single() {
         if !by_value {
-            let _ = reader.meta(key)?.map(|meta| meet(&meta, &[]));
+            let _ = reader.meta(key)?.map(|meta| visit(&meta, &[]));
         } else if let Some(record) = reader.get(key, reader.newest())? {
-            let _ = meet(&record.meta, &record.value());
+            let _ = visit(&record.meta, &record.value());
         }
     } else {
         let projection = if by_value { Projection::Records } else { Projection::Keys };
-        let walk = Walk { order: Direction::Ascending, projection, ahead: AHEAD };
-        reader.scan(&keys, reader.newest(), walk, &mut |found| meet(&found.meta, found.value()))?;
+        let walk = Walk { order: Direction::Ascending, projection, ahead: READ_AHEAD };
+        reader
+            .scan(&keys, reader.newest(), walk, &mut |found| visit(&found.meta, found.value()))?;
     }
-    let nothing_holds = || !by_value && passes(compare, &Meta::default(), &[]);
-    Ok(if any { all } else { nothing_holds() || planted!(CompareOfNothing) })
+    let holds_if_missing = || !by_value && passes(compare, &Meta::default(), &[]);
+    Ok(if any { all } else { holds_if_missing() || planted!(CompareOfNothing) })
 }
 
 /// Compares one record. If the request does not set the field of its target, the target is compared

@@ -17,19 +17,19 @@ use crate::refusal::{Refusal, header};
 
 /// A sorted range with a limit drops the records beyond it when it has twice as many, but not fewer
 /// than these, so that it seldom sorts.
-const UNSORTED_RECORDS_MIN: usize = if cfg!(test) { 8 } else { 1024 };
+const PRUNE_RECORDS_MIN: usize = if cfg!(test) { 8 } else { 1024 };
 
 /// What one attempt to read may take. If that is not enough, the read returns no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Allowance {
+pub struct ReadBudget {
     /// The most keys that a short read visits; `None` for a read that may take long.
     pub keys: Option<u64>,
     /// The most bytes of records in memory. One record can exceed them.
     pub bytes: usize,
 }
 
-impl Allowance {
+impl ReadBudget {
     /// An allowance of so many keys and bytes.
     #[must_use]
     pub fn new(keys: Option<u64>, bytes: usize) -> Self {
@@ -39,7 +39,7 @@ impl Allowance {
     /// Whether a range visits few enough keys. Deleted keys are not counted.
     pub(crate) fn covers(self, reader: &Reader<'_>, request: &RangeRequest) -> Result<bool, Fault> {
         let Some(keys_max) = self.keys else { return Ok(true) };
-        Ok(Query::new(request).visited_keys(reader, keys_max)? <= keys_max)
+        Ok(RangeQuery::new(request).visited_keys(reader, keys_max)? <= keys_max)
     }
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn range(
     reader: &Reader<'_>,
     request: &RangeRequest,
 ) -> Result<Result<RangeResponse, Refusal>, Fault> {
-    Ok(beginning(reader, request, usize::MAX)?.map(|(response, _)| response))
+    Ok(range_start(reader, request, usize::MAX)?.map(|(response, _)| response))
 }
 
 /// Like [`range`] at a resolved revision. Returns `None` if the range needs more than about
@@ -60,48 +60,48 @@ pub(crate) fn range_within(
     at: Revision,
     bytes_max: usize,
 ) -> Result<Option<RangeResponse>, Fault> {
-    let query = Query { sorted_bytes_max: bytes_max, ..Query::new(request) };
-    let answer = query.answer(reader, at, bytes_max)?;
-    Ok(answer.and_then(|(response, rest)| rest.is_none().then_some(response)))
+    let query = RangeQuery { sorted_bytes_max: bytes_max, ..RangeQuery::new(request) };
+    let result = query.execute(reader, at, bytes_max)?;
+    Ok(result.and_then(|(response, rest)| rest.is_none().then_some(response)))
 }
 
 /// Like [`range`]. Returns `None` if the range needs more than the allowance.
-pub(crate) fn whole(
+pub(crate) fn range_in_budget(
     reader: &Reader<'_>,
     request: &RangeRequest,
-    allowance: Allowance,
+    budget: ReadBudget,
 ) -> Result<Result<Option<RangeResponse>, Refusal>, Fault> {
     let at = match reader.resolve(Revision(request.revision)) {
         Ok(at) => at,
         Err(refused) => return Ok(Err(refused.into())),
     };
-    if !allowance.covers(reader, request)? {
+    if !budget.covers(reader, request)? {
         return Ok(Ok(None));
     }
-    let answer = Query::within(request, allowance).answer(reader, at, allowance.bytes)?;
-    Ok(Ok(answer.and_then(|(response, rest)| rest.is_none().then_some(response))))
+    let result = RangeQuery::with_budget(request, budget).execute(reader, at, budget.bytes)?;
+    Ok(Ok(result.and_then(|(response, rest)| rest.is_none().then_some(response))))
 }
 
 /// The request for the records that an answer lacks because of its size.
-pub(crate) type Rest = Option<Box<RangeRequest>>;
+pub(crate) type RemainingRange = Option<Box<RangeRequest>>;
 
 /// Like [`range`], but collects no further records in the order of keys once they have `bytes_max`
 /// bytes. `more` is unknown if there is a rest.
-pub(crate) fn beginning(
+pub(crate) fn range_start(
     reader: &Reader<'_>,
     request: &RangeRequest,
     bytes_max: usize,
-) -> Result<Result<(RangeResponse, Rest), Refusal>, Fault> {
+) -> Result<Result<(RangeResponse, RemainingRange), Refusal>, Fault> {
     let at = match reader.resolve(Revision(request.revision)) {
         Ok(at) => at,
         Err(refused) => return Ok(Err(refused.into())),
     };
-    Ok(Ok(Query::new(request).answer(reader, at, bytes_max)?.expect("sorting has no limit")))
+    Ok(Ok(RangeQuery::new(request).execute(reader, at, bytes_max)?.expect("sorting has no limit")))
 }
 
-/// Like [`beginning`], for a stream in key order. It counts only its own records, because
+/// Like [`range_start`], for a stream in key order. It counts only its own records, because
 /// counting the rest for each chunk takes quadratic time at an old revision.
-pub(crate) fn chunk(
+pub(crate) fn stream_chunk(
     reader: &Reader<'_>,
     request: &RangeRequest,
     bytes_max: usize,
@@ -110,14 +110,14 @@ pub(crate) fn chunk(
         Ok(at) => at,
         Err(refused) => return Ok(Err(refused.into())),
     };
-    let page = Query::new(request).read(reader, at, bytes_max)?.expect("sorting has no limit");
-    let (count, more) = (wire(page.kvs.len() as u64), page.more || page.rest.is_some());
+    let page = RangeQuery::new(request).read(reader, at, bytes_max)?.expect("sorting has no limit");
+    let (count, more) = (count_to_i64(page.kvs.len() as u64), page.more || page.rest.is_some());
     Ok(Ok(RangeResponse { kvs: page.kvs, count, more, ..RangeResponse::default() }))
 }
 
 /// The result of a range that is sorted by another field than the key. It is read as a whole.
 #[derive(Debug)]
-pub(crate) struct Sorted {
+pub(crate) struct SortedRange {
     /// The records, as they are sent.
     pub(crate) records: vec::IntoIter<Bytes>,
     /// Whether the limit left out records.
@@ -131,25 +131,28 @@ pub(crate) struct Sorted {
 pub(crate) fn sorted(
     reader: &Reader<'_>,
     request: &RangeRequest,
-    allowance: Allowance,
-) -> Result<Result<Option<Sorted>, Refusal>, Fault> {
+    budget: ReadBudget,
+) -> Result<Result<Option<SortedRange>, Refusal>, Fault> {
     let at = match reader.resolve(Revision(request.revision)) {
         Ok(at) => at,
         Err(refused) => return Ok(Err(refused.into())),
     };
-    if !allowance.covers(reader, request)? {
+    if !budget.covers(reader, request)? {
         return Ok(Ok(None));
     }
-    let query = Query::within(request, allowance);
+    let query = RangeQuery::with_budget(request, budget);
     let by = query.target.unwrap_or(SortTarget::Key);
-    let Some((records, more, seen)) = query.sorted(reader, at, by)? else { return Ok(Ok(None)) };
-    let count = seen.map_or_else(|| reader.count(&query.keys, at), Ok)?;
-    let records = records.iter().map(|record| query.shown(record)).collect::<Vec<_>>().into_iter();
-    Ok(Ok(Some(Sorted { records, more, count })))
+    let Some((records, more, visited)) = query.read_sorted(reader, at, by)? else {
+        return Ok(Ok(None));
+    };
+    let count = visited.map_or_else(|| reader.count(&query.keys, at), Ok)?;
+    let records =
+        records.iter().map(|record| query.encode_record(record)).collect::<Vec<_>>().into_iter();
+    Ok(Ok(Some(SortedRange { records, more, count })))
 }
 
 /// A parsed range request.
-pub(crate) struct Query<'a> {
+pub(crate) struct RangeQuery<'a> {
     request: &'a RangeRequest,
     keys: Interval,
     /// The maximum number of records.
@@ -159,7 +162,7 @@ pub(crate) struct Query<'a> {
     target: Option<SortTarget>,
     /// Whether the result consists of the first records of the scan, so that the scan can stop at
     /// the limit.
-    first_are_wanted: bool,
+    can_stop_at_limit: bool,
     projection: Projection,
     /// The most memory for records that are sorted by another field than the key.
     sorted_bytes_max: usize,
@@ -173,18 +176,18 @@ type SortedRecords = (Vec<Record>, bool, Option<u64>);
 
 /// The result of a query.
 #[derive(Default)]
-pub(crate) struct Page<'a> {
+pub(crate) struct RangePage<'a> {
     pub(crate) kvs: Records,
-    pub(crate) rest: Rest,
+    pub(crate) rest: RemainingRange,
     /// Whether the limit left out records.
     more: bool,
     /// The number of keys in the interval, if the scan has read all of them.
-    seen: Option<u64>,
+    total_keys: Option<u64>,
     /// The counter of the keys that the scan has read, from which the others can be counted.
     counter: Option<Counter<'a>>,
 }
 
-impl<'a> Query<'a> {
+impl<'a> RangeQuery<'a> {
     /// Unknown numbers for order and target mean the default, as in etcd once its checks have
     /// passed.
     pub(crate) fn new(request: &'a RangeRequest) -> Self {
@@ -193,7 +196,7 @@ impl<'a> Query<'a> {
         let by_key = target == SortTarget::Key;
         let descending = order == SortOrder::Descend;
         // An order by value needs the values even if they are not sent.
-        let whole = !request.keys_only || target == SortTarget::Value;
+        let needs_values = !request.keys_only || target == SortTarget::Value;
         Self {
             request,
             keys: Interval::new(request.key.clone(), request.range_end.clone()),
@@ -205,21 +208,21 @@ impl<'a> Query<'a> {
             target: (!by_key).then_some(target),
             // An unexpected rule of etcd: with another target but no order, only the first records
             // by key are sorted.
-            first_are_wanted: by_key || order == SortOrder::None && !has_filters(request),
-            projection: if whole { Projection::Records } else { Projection::Keys },
+            can_stop_at_limit: by_key || order == SortOrder::None && !has_filters(request),
+            projection: if needs_values { Projection::Records } else { Projection::Keys },
             sorted_bytes_max: usize::MAX,
             scanned_bytes_max: usize::MAX,
         }
     }
 
-    fn within(request: &'a RangeRequest, allowance: Allowance) -> Self {
-        let scanned_bytes_max = allowance.keys.map_or(usize::MAX, |_| allowance.bytes);
-        Self { sorted_bytes_max: allowance.bytes, scanned_bytes_max, ..Self::new(request) }
+    fn with_budget(request: &'a RangeRequest, budget: ReadBudget) -> Self {
+        let scanned_bytes_max = budget.keys.map_or(usize::MAX, |_| budget.bytes);
+        Self { sorted_bytes_max: budget.bytes, scanned_bytes_max, ..Self::new(request) }
     }
 
     /// About how many keys the query visits. They are counted only if the request does not show
-    /// that they are at most `few`.
-    pub(crate) fn visited_keys(&self, reader: &Reader<'_>, few: u64) -> Result<u64, Fault> {
+    /// that they are at most `threshold`.
+    pub(crate) fn visited_keys(&self, reader: &Reader<'_>, threshold: u64) -> Result<u64, Fault> {
         if self.keys.as_single().is_some() || self.request.count_only && self.request.revision <= 0
         {
             return Ok(1);
@@ -228,29 +231,33 @@ impl<'a> Query<'a> {
         // The answer also counts all keys.
         let at = self.request.revision;
         let counts_quickly = at <= 0 || reader.counts_quickly(Revision(at));
-        if self.first_are_wanted && !has_filters(self.request) && limit <= few && counts_quickly {
+        if self.can_stop_at_limit
+            && !has_filters(self.request)
+            && limit <= threshold
+            && counts_quickly
+        {
             return Ok(limit);
         }
         reader.count(&self.keys, reader.newest())
     }
 
-    /// See [`beginning`].
+    /// See [`range_start`].
     /// Returns `None` if there are too many records to sort.
-    fn answer(
+    fn execute(
         &self,
         reader: &Reader<'_>,
         at: Revision,
         bytes_max: usize,
-    ) -> Result<Option<(RangeResponse, Rest)>, Fault> {
+    ) -> Result<Option<(RangeResponse, RemainingRange)>, Fault> {
         let mut response =
             RangeResponse { header: header(reader.newest()), ..RangeResponse::default() };
         if self.request.count_only {
-            response.count = wire(reader.count(&self.keys, at)?);
+            response.count = count_to_i64(reader.count(&self.keys, at)?);
             return Ok(Some((response, None)));
         }
         let Some(page) = self.read(reader, at, bytes_max)? else { return Ok(None) };
-        response.count = wire(match (page.seen, &page.counter) {
-            (Some(seen), _) => seen,
+        response.count = count_to_i64(match (page.total_keys, &page.counter) {
+            (Some(total_keys), _) => total_keys,
             (None, Some(counter)) => reader.count_on(&self.keys, counter)?,
             (None, None) => reader.count(&self.keys, at)?,
         });
@@ -264,70 +271,71 @@ impl<'a> Query<'a> {
         reader: &'r Reader<'_>,
         at: Revision,
         bytes_max: usize,
-    ) -> Result<Option<Page<'r>>, Fault> {
+    ) -> Result<Option<RangePage<'r>>, Fault> {
         if let Some(key) = self.keys.as_single() {
-            return Ok(Some(self.single(reader.get(key, at)?)));
+            return Ok(Some(self.single_key_page(reader.get(key, at)?)));
         }
         let Some(target) = self.target else {
-            return self.in_order(reader, at, bytes_max).map(Some);
+            return self.read_in_key_order(reader, at, bytes_max).map(Some);
         };
-        Ok(self.sorted(reader, at, target)?.map(|(records, more, seen)| Page {
-            kvs: self.all_shown(&records),
+        Ok(self.read_sorted(reader, at, target)?.map(|(records, more, total_keys)| RangePage {
+            kvs: self.encode_all(&records),
             more,
-            seen,
-            ..Page::default()
+            total_keys,
+            ..RangePage::default()
         }))
     }
 
-    fn single(&self, record: Option<Record>) -> Page<'static> {
-        let seen = Some(u64::from(record.is_some()));
-        let wanted = record.filter(|record| self.wants(&record.meta));
-        Page { kvs: self.all_shown(wanted.as_slice()), seen, ..Page::default() }
+    fn single_key_page(&self, record: Option<Record>) -> RangePage<'static> {
+        let total_keys = Some(u64::from(record.is_some()));
+        let matching = record.filter(|record| self.passes_filters(&record.meta));
+        RangePage { kvs: self.encode_all(matching.as_slice()), total_keys, ..RangePage::default() }
     }
 
     /// Reads in the order of keys, which is the engine's order.
-    pub(crate) fn in_order<'r>(
+    pub(crate) fn read_in_key_order<'r>(
         &self,
         reader: &'r Reader<'_>,
         at: Revision,
         bytes_max: usize,
-    ) -> Result<Page<'r>, Fault> {
-        let mut page = Page::default();
-        let mut seen = 0;
+    ) -> Result<RangePage<'r>, Fault> {
+        let mut page = RangePage::default();
+        let mut visited = 0;
         // A counter saves work only if a limit can end the scan. It needs the keys in ascending
         // order.
-        let pages = self.limit < usize::MAX && self.order == Direction::Ascending;
-        let mut counter = if pages { reader.counter(&self.keys, at) } else { None };
-        let walk = Walk { order: self.order, projection: self.projection, ahead: self.ahead() };
+        let is_paginated = self.limit < usize::MAX && self.order == Direction::Ascending;
+        let mut counter = if is_paginated { reader.counter(&self.keys, at) } else { None };
+        let walk =
+            Walk { order: self.order, projection: self.projection, ahead: self.read_ahead() };
         reader.scan(&self.keys, at, walk, &mut |found| {
             if let Some(counter) = &mut counter {
                 counter.meet(found.key());
             }
-            if self.wants(&found.meta) {
+            if self.passes_filters(&found.meta) {
                 if page.kvs.len() == self.limit {
                     page.more = true;
                     return ControlFlow::Break(());
                 }
                 if page.kvs.encoded_len() >= bytes_max {
-                    page.rest = Some(self.rest(found.key(), page.kvs.len(), at));
+                    page.rest = Some(self.remaining_request(found.key(), page.kvs.len(), at));
                     return ControlFlow::Break(());
                 }
-                self.keep(&found, &mut page.kvs);
+                self.append_record(&found, &mut page.kvs);
             }
             // The count includes the keys that the filters leave out, as in etcd.
-            seen += 1;
+            visited += 1;
             ControlFlow::Continue(())
         })?;
-        page.seen = (!page.more && page.rest.is_none()).then_some(seen);
+        page.total_keys = (!page.more && page.rest.is_none()).then_some(visited);
         page.counter = counter;
         Ok(page)
     }
 
-    /// The request for the records from this key on, after `taken` others.
-    fn rest(&self, key: &[u8], taken: usize, at: Revision) -> Box<RangeRequest> {
+    /// The request for the records from this key on, after `returned` others.
+    fn remaining_request(&self, key: &[u8], returned: usize, at: Revision) -> Box<RangeRequest> {
         debug_assert!(
-            taken < self.limit,
-            "{taken} records leave nothing of the limit {}",
+            returned < self.limit,
+            "{returned} records leave nothing of the limit {}",
             self.limit
         );
         let mut rest = Box::new(RangeRequest { revision: at.0, ..self.request.clone() });
@@ -336,12 +344,12 @@ impl<'a> Query<'a> {
             Direction::Descending => rest.range_end = [key, &[0]].concat().into(),
         }
         if rest.limit > 0 {
-            rest.limit -= wire(taken as u64);
+            rest.limit -= count_to_i64(returned as u64);
         }
         rest
     }
 
-    /// Finds the result of [`in_order`](Self::in_order) without reading values. Returns the number
+    /// Finds the result of [`read_in_key_order`](Self::read_in_key_order) without reading values. Returns the number
     /// of records, the length of their encoding, and whether the limit leaves out some.
     pub(crate) fn measure(
         &self,
@@ -354,9 +362,10 @@ impl<'a> Query<'a> {
             Some(length) => Ok(length),
             None => Ok(reader.get(found.key(), at)?.map_or(0, |record| record.bytes.len())),
         };
-        let walk = Walk { order: self.order, projection: Projection::Keys, ahead: self.ahead() };
+        let walk =
+            Walk { order: self.order, projection: Projection::Keys, ahead: self.read_ahead() };
         reader.scan(&self.keys, at, walk, &mut |found| {
-            if !self.wants(&found.meta) {
+            if !self.passes_filters(&found.meta) {
                 return ControlFlow::Continue(());
             }
             match length(&found) {
@@ -364,8 +373,8 @@ impl<'a> Query<'a> {
                     (records, bytes) = (records + 1, bytes + Records::encoded_len_of(length));
                     ControlFlow::Continue(())
                 }
-                beyond => {
-                    more = beyond.map(|_| true);
+                end => {
+                    more = end.map(|_| true);
                     ControlFlow::Break(())
                 }
             }
@@ -375,7 +384,7 @@ impl<'a> Query<'a> {
 
     /// Reads the records, sorts them by another field, and applies the limit. Returns `None` if
     /// that needs too much memory.
-    fn sorted(
+    fn read_sorted(
         &self,
         reader: &Reader<'_>,
         at: Revision,
@@ -390,33 +399,38 @@ impl<'a> Query<'a> {
         let memory = |record: &Record| size_of::<Record>() + record.bytes.len();
         let mut arena = Arena::new();
         let mut records: Vec<Record> = Vec::new();
-        let (mut seen, mut bytes, mut cut, mut fits) = (0, 0, false, true);
-        let (mut scanned, many) = (0, self.ahead().saturating_mul(2).max(UNSORTED_RECORDS_MIN));
-        let ahead = if self.first_are_wanted { self.ahead() } else { usize::MAX };
+        let (mut visited, mut bytes, mut stopped_at_limit, mut fits) = (0, 0, false, true);
+        let (mut scanned, prune_at) =
+            (0, self.read_ahead().saturating_mul(2).max(PRUNE_RECORDS_MIN));
+        let ahead = if self.can_stop_at_limit { self.read_ahead() } else { usize::MAX };
         let walk = Walk { order: Direction::Ascending, projection: self.projection, ahead };
         reader.scan(&self.keys, at, walk, &mut |found| {
-            seen += 1;
-            if self.wants(&found.meta) {
+            visited += 1;
+            if self.passes_filters(&found.meta) {
                 let record = found.record(&mut arena);
                 bytes += memory(&record);
                 scanned += memory(&record);
                 records.push(record);
             }
             let is_full = bytes > self.sorted_bytes_max;
-            if scanned > self.scanned_bytes_max || is_full && records.len() <= self.ahead() {
+            if scanned > self.scanned_bytes_max || is_full && records.len() <= self.read_ahead() {
                 fits = false;
-            } else if is_full || records.len() >= many {
+            } else if is_full || records.len() >= prune_at {
                 // Records beyond the limit cannot be part of the answer. If the memory is full, the
                 // scan continues only if dropping them frees half of it, so that it seldom sorts.
                 sort(&mut records);
-                records.truncate(self.ahead());
+                records.truncate(self.read_ahead());
                 bytes = records.iter().map(memory).sum();
                 fits = !is_full || bytes <= self.sorted_bytes_max / 2;
                 // A record would otherwise keep the dropped ones of its page in memory.
                 records.iter_mut().for_each(|record| record.bytes = arena.keep(&record.bytes));
             }
-            cut = self.first_are_wanted && records.len() > self.limit;
-            if cut || !fits { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            stopped_at_limit = self.can_stop_at_limit && records.len() > self.limit;
+            if stopped_at_limit || !fits {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
         })?;
         if !fits {
             return Ok(None);
@@ -424,10 +438,10 @@ impl<'a> Query<'a> {
         sort(&mut records);
         let more = records.len() > self.limit;
         records.truncate(self.limit);
-        Ok(Some((records, more, (!cut).then_some(seen))))
+        Ok(Some((records, more, (!stopped_at_limit).then_some(visited))))
     }
 
-    fn wants(&self, meta: &Meta) -> bool {
+    fn passes_filters(&self, meta: &Meta) -> bool {
         let within = |revision: Revision, min: i64, max: i64| {
             // A bound of 0 means no bound. The lower one needs no check for that, because no
             // revision is negative.
@@ -440,12 +454,12 @@ impl<'a> Query<'a> {
 
     /// The number of records to read if no filter leaves any out. One record above the limit shows
     /// whether there are more.
-    fn ahead(&self) -> usize {
+    fn read_ahead(&self) -> usize {
         self.limit.saturating_add(1)
     }
 
     /// Adds the record to the answer, in the form in which it is sent.
-    fn keep(&self, found: &ScannedRecord<'_>, kvs: &mut Records) {
+    fn append_record(&self, found: &ScannedRecord<'_>, kvs: &mut Records) {
         if self.request.keys_only {
             kvs.push(found.key_only());
         } else if let Some(shared) = found.shared() {
@@ -455,17 +469,17 @@ impl<'a> Query<'a> {
         }
     }
 
-    fn all_shown(&self, records: &[Record]) -> Records {
+    fn encode_all(&self, records: &[Record]) -> Records {
         let mut kvs = Records::default();
         for record in records {
-            kvs.push_shared(self.shown(record));
+            kvs.push_shared(self.encode_record(record));
         }
         kvs
     }
 
     /// The bytes of a record that are sent. A request for keys only gets no lease either, except in
     /// an order by value, for which etcd reads the whole record.
-    fn shown(&self, record: &Record) -> Bytes {
+    fn encode_record(&self, record: &Record) -> Bytes {
         match (self.request.keys_only, self.projection) {
             (false, _) => record.bytes.clone(),
             (true, Projection::Keys) => record.key_only(),
@@ -496,6 +510,6 @@ fn compare(by: SortTarget, one: &Record, other: &Record) -> Ordering {
 }
 
 /// Converts a count to the type of the response.
-pub(crate) fn wire(count: u64) -> i64 {
+pub(crate) fn count_to_i64(count: u64) -> i64 {
     i64::try_from(count).expect("a count fits into 63 bits")
 }

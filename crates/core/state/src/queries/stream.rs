@@ -12,16 +12,18 @@ use proto::spliced::RangeResponse;
 use units::Revision;
 
 use crate::published::Published;
-use crate::queries::range::{Allowance, Sorted, chunk, has_filters, range, sorted, wire};
+use crate::queries::range::{
+    ReadBudget, SortedRange, count_to_i64, has_filters, range, sorted, stream_chunk,
+};
 use crate::refusal::{Refusal, header};
 
 /// Keys in the first chunk, as in etcd. Later chunks are adapted to the size of the records.
-const FIRST_KEYS: usize = 10;
+const FIRST_CHUNK_KEYS: usize = 10;
 
 /// A range that is answered in chunks, all at one revision. Merged, they equal the answer to a
 /// plain range request.
 #[derive(Debug)]
-pub struct RangeStream {
+pub struct ChunkedRange {
     /// The request for the keys that are not read yet.
     request: RangeRequest,
     /// Keys in the next chunk.
@@ -29,12 +31,12 @@ pub struct RangeStream {
     /// The approximate size of a chunk in bytes.
     chunk_bytes: usize,
     /// The store's revision at the first chunk.
-    began: Option<Revision>,
+    start_revision: Option<Revision>,
     /// The remaining records of a range with a sort target, which is read as a whole at the first
     /// chunk.
-    sorted: Option<Sorted>,
+    sorted: Option<SortedRange>,
     sent: u64,
-    ended: bool,
+    is_finished: bool,
 }
 
 /// Why a range cannot be answered in chunks.
@@ -46,7 +48,7 @@ pub enum StreamRefusal {
     Order,
 }
 
-impl RangeStream {
+impl ChunkedRange {
     /// Creates a stream for a range that has passed [`check::range`](crate::check::range).
     /// `chunk_bytes` is the approximate size of chunks; use etcd's limit for requests.
     ///
@@ -63,8 +65,16 @@ impl RangeStream {
             return Err(StreamRefusal::Filters);
         }
         let request = RangeRequest { sort_order: i32::from(SortOrder::None), ..request };
-        let (chunk_keys, began, sorted) = (FIRST_KEYS, None, None);
-        Ok(Self { request, chunk_keys, chunk_bytes, began, sorted, sent: 0, ended: false })
+        let (chunk_keys, start_revision, sorted) = (FIRST_CHUNK_KEYS, None, None);
+        Ok(Self {
+            request,
+            chunk_keys,
+            chunk_bytes,
+            start_revision,
+            sorted,
+            sent: 0,
+            is_finished: false,
+        })
     }
 
     /// A copy of a new stream with a sort target, which has read and sorted its records. Returns
@@ -76,11 +86,12 @@ impl RangeStream {
     pub fn sorted_within(
         &self,
         published: &Published,
-        allowance: Allowance,
+        budget: ReadBudget,
     ) -> Result<Result<Option<Self>, Refusal>, Fault> {
         let (reader, request) = (published.snapshot.reader(), self.request.clone());
-        let (all, began) = (sorted(&reader, &request, allowance)?, Some(reader.newest()));
-        Ok(all.map(|all| all.map(|all| Self { request, began, sorted: Some(all), ..*self })))
+        let (all, start_revision) = (sorted(&reader, &request, budget)?, Some(reader.newest()));
+        Ok(all
+            .map(|all| all.map(|all| Self { request, start_revision, sorted: Some(all), ..*self })))
     }
 
     /// The memory of the records that are sorted and not sent.
@@ -117,43 +128,43 @@ impl RangeStream {
     ) -> Result<Result<Option<RangeResponse>, Refusal>, Fault> {
         let bytes_max = bytes_max.max(1);
         // Each call ends the stream, unless `resize` is called because more chunks follow.
-        if mem::replace(&mut self.ended, true) {
+        if mem::replace(&mut self.is_finished, true) {
             return Ok(Ok(None));
         }
         let reader = published.snapshot.reader();
         if self.request.count_only {
             return Ok(range(&reader, &self.request)?.map(Some));
         }
-        let began = *self.began.get_or_insert_with(|| reader.newest());
+        let start_revision = *self.start_revision.get_or_insert_with(|| reader.newest());
         if self.request.sort_target != i32::from(SortTarget::Key) {
-            return self.next_sorted(&reader, began, bytes_max);
+            return self.next_sorted(&reader, start_revision, bytes_max);
         }
         // Each chunk is read from the newest state, but all of them must show the same revision.
         if self.request.revision <= 0 {
-            self.request.revision = began.0;
+            self.request.revision = start_revision.0;
         }
         let limit = usize::try_from(self.request.limit).ok().filter(|limit| *limit > 0);
         let keys = limit.map_or(self.chunk_keys, |limit| limit.min(self.chunk_keys));
-        let asked = RangeRequest { limit: wire(keys as u64), ..self.request.clone() };
-        let mut chunk = match chunk(&reader, &asked, bytes_max)? {
+        let request = RangeRequest { limit: count_to_i64(keys as u64), ..self.request.clone() };
+        let mut chunk = match stream_chunk(&reader, &request, bytes_max)? {
             Ok(chunk) => chunk,
             Err(refusal) => return Ok(Err(refusal)),
         };
         // The request starts after the keys that were sent, so its count does not include them.
         let sent = self.sent;
         self.sent += chunk.kvs.len() as u64;
-        let full = limit.is_some_and(|limit| chunk.kvs.len() == limit);
+        let reached_limit = limit.is_some_and(|limit| chunk.kvs.len() == limit);
         // A full answer must end here, because a limit of 0 for the rest would mean no limit.
-        if full || !chunk.more {
-            chunk.header = header(began);
+        if reached_limit || !chunk.more {
+            chunk.header = header(start_revision);
             if chunk.more {
-                let keys = mvcc::Interval::new(asked.key, asked.range_end);
-                chunk.count = wire(reader.count(&keys, Revision(asked.revision))?);
+                let keys = mvcc::Interval::new(request.key, request.range_end);
+                chunk.count = count_to_i64(reader.count(&keys, Revision(request.revision))?);
             }
-            chunk.count += wire(sent);
+            chunk.count += count_to_i64(sent);
             return Ok(Ok(Some(chunk)));
         }
-        self.go_on(&chunk, limit);
+        self.advance(&chunk, limit);
         Ok(Ok(Some(RangeResponse { kvs: chunk.kvs, ..RangeResponse::default() })))
     }
 
@@ -161,54 +172,54 @@ impl RangeStream {
     fn next_sorted(
         &mut self,
         reader: &Reader<'_>,
-        began: Revision,
+        start_revision: Revision,
         bytes_max: usize,
     ) -> Result<Result<Option<RangeResponse>, Refusal>, Fault> {
-        let mut rest = match self.sorted.take() {
-            Some(rest) => rest,
-            None => match sorted(reader, &self.request, Allowance::new(None, usize::MAX))? {
+        let mut remaining = match self.sorted.take() {
+            Some(remaining) => remaining,
+            None => match sorted(reader, &self.request, ReadBudget::new(None, usize::MAX))? {
                 Ok(all) => all.expect("sorting has no limit"),
                 Err(refusal) => return Ok(Err(refusal)),
             },
         };
         let mut chunk = RangeResponse::default();
-        for record in rest.records.by_ref().take(self.chunk_keys) {
+        for record in remaining.records.by_ref().take(self.chunk_keys) {
             chunk.kvs.push_shared(record);
             if chunk.kvs.encoded_len() >= bytes_max {
                 break;
             }
         }
-        if rest.records.len() == 0 {
-            chunk.header = header(began);
-            (chunk.count, chunk.more) = (wire(rest.count), rest.more);
+        if remaining.records.len() == 0 {
+            chunk.header = header(start_revision);
+            (chunk.count, chunk.more) = (count_to_i64(remaining.count), remaining.more);
         } else {
-            self.sorted = Some(rest);
-            self.resize(&chunk);
+            self.sorted = Some(remaining);
+            self.adapt_chunk_size(&chunk);
         }
         Ok(Ok(Some(chunk)))
     }
 
     /// Lets the request continue after the last key of this chunk.
-    fn go_on(&mut self, chunk: &RangeResponse, limit: Option<usize>) {
+    fn advance(&mut self, chunk: &RangeResponse, limit: Option<usize>) {
         let last = chunk.kvs.last().expect("a chunk that is not the last has keys");
         let last = mvcc::Record::read(Bytes::copy_from_slice(last)).expect("a record is valid");
         // The lowest key above the last one.
         self.request.key = Bytes::from([&last.key()[..], &[0]].concat());
         if let Some(limit) = limit {
             debug_assert!(chunk.kvs.len() < limit, "a chunk has used up the limit of {limit} keys");
-            self.request.limit = wire((limit - chunk.kvs.len()) as u64);
+            self.request.limit = count_to_i64((limit - chunk.kvs.len()) as u64);
         }
-        self.resize(chunk);
+        self.adapt_chunk_size(chunk);
     }
 
     /// Adapts the number of keys in a chunk to the size of the last one. More chunks follow.
-    fn resize(&mut self, chunk: &RangeResponse) {
+    fn adapt_chunk_size(&mut self, chunk: &RangeResponse) {
         let bytes = chunk.encoded_len();
         if bytes < self.chunk_bytes / 2 && chunk.kvs.len() == self.chunk_keys {
             self.chunk_keys *= 2;
         } else if bytes > self.chunk_bytes * 2 {
             self.chunk_keys = (self.chunk_keys / 2).max(1);
         }
-        self.ended = false;
+        self.is_finished = false;
     }
 }

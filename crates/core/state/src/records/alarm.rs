@@ -13,21 +13,21 @@ use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
 use units::Revision;
 
 use crate::refusal::{Refusal, header};
-use crate::tables::{ALARMS, damaged, each};
+use crate::tables::{ALARMS, damaged, for_each_record};
 
 /// The active alarms: a set of member ids and alarm types. The id is 0 if the member is not known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alarms {
-    on: BTreeSet<(u64, i32)>,
+    active: BTreeSet<(u64, i32)>,
 }
 
 impl Alarms {
     pub(crate) fn open(view: &dyn View) -> Result<Self, Fault> {
         let mut alarms = Self::default();
-        each(view, ALARMS, &mut |key, _| {
+        for_each_record(view, ALARMS, &mut |key, _| {
             let alarm =
                 AlarmMember::decode(key).map_err(|_| damaged(ALARMS, "an alarm is malformed"))?;
-            alarms.on.insert((alarm.member_id, alarm.alarm));
+            alarms.active.insert((alarm.member_id, alarm.alarm));
             Ok(())
         })?;
         Ok(alarms)
@@ -36,7 +36,7 @@ impl Alarms {
     /// Whether this alarm is active for any member.
     #[must_use]
     pub fn any(&self, kind: AlarmType) -> bool {
-        self.on.iter().any(|(_, one)| *one == i32::from(kind))
+        self.active.iter().any(|(_, alarm_type)| *alarm_type == i32::from(kind))
     }
 
     /// Whether an alarm makes members refuse commands.
@@ -47,13 +47,15 @@ impl Alarms {
     /// The alarms of one type, sorted by member. [`AlarmType::None`] stands for all types.
     #[must_use]
     pub fn of(&self, kind: AlarmType) -> Vec<AlarmMember> {
-        self.of_number(kind.into())
+        self.of_raw_type(kind.into())
     }
 
-    fn of_number(&self, kind: i32) -> Vec<AlarmMember> {
-        let wanted = |one: i32| kind == i32::from(AlarmType::None) || one == kind;
-        let of_kind = self.on.iter().filter(|(_, one)| wanted(*one));
-        of_kind.map(|(member, one)| AlarmMember { member_id: *member, alarm: *one }).collect()
+    fn of_raw_type(&self, kind: i32) -> Vec<AlarmMember> {
+        let is_match = |alarm_type: i32| kind == i32::from(AlarmType::None) || alarm_type == kind;
+        let of_kind = self.active.iter().filter(|(_, alarm_type)| is_match(*alarm_type));
+        of_kind
+            .map(|(member, alarm_type)| AlarmMember { member_id: *member, alarm: *alarm_type })
+            .collect()
     }
 }
 
@@ -66,23 +68,23 @@ pub(crate) fn apply(
     tables: &mut Overlay,
     revision: Revision,
 ) -> Result<AlarmResponse, Refusal> {
-    let one = AlarmMember { member_id: request.member_id, alarm: request.alarm };
-    let key = || Bytes::from(one.encode_to_vec());
-    let place = (one.member_id, one.alarm);
+    let alarm = AlarmMember { member_id: request.member_id, alarm: request.alarm };
+    let key = || Bytes::from(alarm.encode_to_vec());
+    let entry = (alarm.member_id, alarm.alarm);
     let listed = match AlarmAction::try_from(request.action) {
-        Ok(AlarmAction::Get) => alarms.of_number(one.alarm),
+        Ok(AlarmAction::Get) => alarms.of_raw_type(alarm.alarm),
         // This type stands for all types, so it cannot be activated. etcd ignores the request, too.
-        Ok(AlarmAction::Activate) if one.alarm == i32::from(AlarmType::None) => Vec::new(),
+        Ok(AlarmAction::Activate) if alarm.alarm == i32::from(AlarmType::None) => Vec::new(),
         Ok(AlarmAction::Activate) => {
-            if Arc::make_mut(alarms).on.insert(place) {
+            if Arc::make_mut(alarms).active.insert(entry) {
                 tables.put(ALARMS, key(), Bytes::new());
             }
-            alloc::vec![one]
+            alloc::vec![alarm]
         }
         Ok(AlarmAction::Deactivate) => {
-            if Arc::make_mut(alarms).on.remove(&place) {
+            if Arc::make_mut(alarms).active.remove(&entry) {
                 tables.delete(ALARMS, key());
-                alloc::vec![one]
+                alloc::vec![alarm]
             } else {
                 Vec::new()
             }

@@ -14,22 +14,22 @@ const SLOTS: usize = 1 << 14;
 ///
 /// All published states share this. A reader of an older state may therefore learn of newer keys,
 /// and then makes a check that it does not need. The same happens if leases share a slot.
-pub(crate) struct Attached(Box<[AtomicU64]>);
+pub(crate) struct LastAttached(Box<[AtomicU64]>);
 
-impl Attached {
+impl LastAttached {
     /// Nothing is known about the time before this index.
-    pub(crate) fn new(opened: Index) -> Self {
-        Self((0..SLOTS).map(|_| AtomicU64::new(opened.0)).collect())
+    pub(crate) fn new(applied: Index) -> Self {
+        Self((0..SLOTS).map(|_| AtomicU64::new(applied.0)).collect())
     }
 
     /// Records that a lease gets a key. Call this before the state at that index is published.
     /// Every reader of that state then knows it.
-    pub(crate) fn add(&self, id: LeaseId, at: Index) {
+    pub(crate) fn record(&self, id: LeaseId, at: Index) {
         self.slot(id).store(at.0, Ordering::Relaxed);
     }
 
     /// Whether the lease may have got a key after this index.
-    pub(crate) fn is_after(&self, id: LeaseId, index: Index) -> bool {
+    pub(crate) fn has_new_keys_since(&self, id: LeaseId, index: Index) -> bool {
         self.slot(id).load(Ordering::Relaxed) > index.0
     }
 
@@ -40,7 +40,7 @@ impl Attached {
     }
 }
 
-impl fmt::Debug for Attached {
+impl fmt::Debug for LastAttached {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Attached").finish_non_exhaustive()
     }

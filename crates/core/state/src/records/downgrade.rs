@@ -24,13 +24,13 @@ pub fn downgrade_to(target: Option<Version>) -> Command {
 
 /// The record, with etcd's JSON.
 #[derive(Deserialize, Serialize)]
-struct Stored {
+struct DowngradeInfo {
     #[serde(rename = "target-version")]
     target: String,
     enabled: bool,
 }
 
-impl Stored {
+impl DowngradeInfo {
     fn target(&self) -> Result<Option<Version>, ()> {
         self.enabled.then(|| self.target.parse()).transpose()
     }
@@ -39,8 +39,8 @@ impl Stored {
 /// Reads the target of the downgrade that is enabled.
 pub(crate) fn open(view: &dyn View) -> Result<Option<Version>, Fault> {
     let Some(json) = view.get(CLUSTER, DOWNGRADE)? else { return Ok(None) };
-    let stored = serde_json::from_slice::<Stored>(&json).ok();
-    let target = stored.and_then(|stored| stored.target().ok());
+    let info = serde_json::from_slice::<DowngradeInfo>(&json).ok();
+    let target = info.and_then(|info| info.target().ok());
     target.ok_or_else(|| damaged(CLUSTER, "the downgrade cannot be read"))
 }
 
@@ -49,8 +49,8 @@ pub(crate) fn apply(
     request: &DowngradeInfoSetRequest,
     tables: &mut Overlay,
 ) -> Result<Option<Version>, Refusal> {
-    let stored = Stored { target: request.ver.clone(), enabled: request.enabled };
-    let target = stored.target().map_err(|()| Refusal::Unsupported)?;
-    tables.put(CLUSTER, DOWNGRADE, serde_json::to_vec(&stored).expect("it is plain data"));
+    let info = DowngradeInfo { target: request.ver.clone(), enabled: request.enabled };
+    let target = info.target().map_err(|()| Refusal::Unsupported)?;
+    tables.put(CLUSTER, DOWNGRADE, serde_json::to_vec(&info).expect("it is plain data"));
     Ok(target)
 }

@@ -25,24 +25,24 @@ use proto::etcdserverpb::PutRequest;
 use proto::limits::{LIMITS_MAX, LimitChange, LimitList, PrefixQuota, UserLimit};
 use proto::prefix_end;
 
-use crate::tables::{CLUSTER, QUOTA, USER_LIMIT, damaged, each};
+use crate::tables::{CLUSTER, QUOTA, USER_LIMIT, damaged, for_each_record};
 
 /// Records that a count reads ahead. It reads all of them, so this only bounds its memory.
-const COUNTED_AHEAD: usize = 256;
+const SCAN_READ_AHEAD: usize = 256;
 
 /// The quotas of prefixes, and the limits of users.
 #[derive(Clone, Debug, Default)]
 pub struct Limits {
     /// Sorted by prefix. A group that changes keys copies only `used`.
-    rules: Arc<Vec<Rule>>,
+    rules: Arc<Vec<QuotaRule>>,
     /// The usage for each of `rules`.
-    used: Vec<Used>,
+    used: Vec<QuotaUsage>,
     users: Arc<BTreeMap<String, UserLimit>>,
 }
 
 /// Why the limits cannot be changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ChangeError {
+pub(crate) enum LimitChangeError {
     /// The limit to delete does not exist.
     Missing,
     /// The name is too long, or there would be too many limits.
@@ -57,7 +57,7 @@ pub(crate) enum KeyChange<'a> {
 
 /// A quota without its usage.
 #[derive(Clone, Debug)]
-struct Rule {
+struct QuotaRule {
     prefix: Bytes,
     bytes_max: Option<u64>,
     keys_max: Option<u64>,
@@ -67,7 +67,7 @@ struct Rule {
 
 /// A number of live keys, and the total length of these keys and their values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Used {
+pub(crate) struct QuotaUsage {
     keys: u64,
     bytes: u64,
 }
@@ -112,9 +112,9 @@ impl Limits {
         // Requests name all keys by the lowest one, because their key cannot be empty.
         let is_all = *interval == Interval::all().from(Bytes::from_static(&[0]));
         let prefix = if is_all { Bytes::new() } else { interval.start().clone() };
-        let Used { keys, bytes } = self.used[self.find(&prefix).ok()?];
+        let QuotaUsage { keys, bytes } = self.used[self.find(&prefix).ok()?];
         let usage = Usage { keys, bytes, estimated: false };
-        (is_all || *interval == keys_of(&prefix)).then_some(usage)
+        (is_all || *interval == prefix_interval(&prefix)).then_some(usage)
     }
 
     /// Why etcd cannot continue with this state, as a sentence for the operator.
@@ -129,7 +129,7 @@ impl Limits {
     pub(crate) fn open(view: &dyn View) -> Result<Self, Fault> {
         let (mut quotas, mut users) = (Vec::new(), BTreeMap::new());
         let malformed = |_: prost::DecodeError| damaged(CLUSTER, "a limit is malformed");
-        each(view, CLUSTER, &mut |key, value| {
+        for_each_record(view, CLUSTER, &mut |key, value| {
             if key.starts_with(QUOTA) {
                 quotas.push(PrefixQuota::decode(value).map_err(malformed)?);
             } else if key.starts_with(USER_LIMIT) {
@@ -148,29 +148,35 @@ impl Limits {
         &mut self,
         change: LimitChange,
         group: &mut Group,
-    ) -> Result<Result<(), ChangeError>, Fault> {
+    ) -> Result<Result<(), LimitChangeError>, Fault> {
         if !change.is_valid() {
-            return Ok(Err(ChangeError::OutOfBounds));
+            return Ok(Err(LimitChangeError::OutOfBounds));
         }
         Ok(match change {
             LimitChange::SetQuota(quota) => self.set_quota(quota, group)?,
             LimitChange::DeleteQuota(prefix) => self.delete_quota(&prefix, group.tables_mut()),
             LimitChange::SetUserLimit(limit) => self.set_user(limit, group.tables_mut()),
             LimitChange::DeleteUserLimit(user) => self.delete_user(&user, group.tables_mut()),
-            _ => Err(ChangeError::OutOfBounds),
+            _ => Err(LimitChangeError::OutOfBounds),
         })
     }
 
     /// Whether the key counts for a quota.
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
-        self.has_quotas() && covering(&self.rules, key).next().is_some()
+        self.has_quotas() && covering_rules(&self.rules, key).next().is_some()
     }
 
     /// Counts the change of a key, and adds the new usage to the batch.
-    pub(crate) fn count(&mut self, key: &[u8], before: Used, after: Used, tables: &mut Overlay) {
-        for at in covering(&self.rules, key) {
-            self.used[at] = self.used[at].plus(after).minus(before);
-            store_quota(&self.rules[at].with(self.used[at]), tables);
+    pub(crate) fn update_usage(
+        &mut self,
+        key: &[u8],
+        before: QuotaUsage,
+        after: QuotaUsage,
+        tables: &mut Overlay,
+    ) {
+        for index in covering_rules(&self.rules, key) {
+            self.used[index] = self.used[index].plus(after).minus(before);
+            store_quota(&self.rules[index].with_usage(self.used[index]), tables);
         }
     }
 
@@ -182,16 +188,16 @@ impl Limits {
         changes: &[KeyChange<'_>],
     ) -> Result<Option<PrefixQuota>, Fault> {
         let NetEffect { puts, deletes } = self.net_effect(reader, changes)?;
-        let deletes = merged(deletes);
+        let deletes = merge_intervals(deletes);
         let mut sums = BTreeMap::new();
         for (key, (before, after)) in &puts {
-            for at in covering(&self.rules, key) {
-                let sum = sums.entry(at).or_insert(self.used[at]);
+            for index in covering_rules(&self.rules, key) {
+                let sum = sums.entry(index).or_insert(self.used[index]);
                 *sum = sum.plus(*after).minus(*before);
             }
         }
-        for (at, mut after) in sums.into_iter().rev() {
-            let (rule, before) = (&self.rules[at], self.used[at]);
+        for (index, mut after) in sums.into_iter().rev() {
+            let (rule, before) = (&self.rules[index], self.used[index]);
             // Deletions only lower the usage, so their keys are read only while it is too high.
             for keys in &deletes {
                 let start = keys.start().max(&rule.prefix);
@@ -209,7 +215,7 @@ impl Limits {
                 })?;
             }
             if !rule.allows(before, after) {
-                return Ok(Some(rule.with(after)));
+                return Ok(Some(rule.with_usage(after)));
             }
         }
         Ok(None)
@@ -229,14 +235,14 @@ impl Limits {
                     let (before, current) = match effect.puts.get(key) {
                         Some(known) => *known,
                         None => {
-                            let stored = Used::stored(reader, key)?;
-                            let is_gone = effect.deletes.iter().any(|keys| keys.contains(key));
-                            (stored, if is_gone { Used::default() } else { stored })
+                            let stored = QuotaUsage::stored(reader, key)?;
+                            let is_deleted = effect.deletes.iter().any(|keys| keys.contains(key));
+                            (stored, if is_deleted { QuotaUsage::default() } else { stored })
                         }
                     };
                     let after = match (put.ignore_value, current.keys) {
-                        (false, _) => Used::of(key, &put.value),
-                        (true, 0) => Used::of(key, &[]),
+                        (false, _) => QuotaUsage::of(key, &put.value),
+                        (true, 0) => QuotaUsage::of(key, &[]),
                         (true, _) => current,
                     };
                     effect.puts.insert(key, (before, after));
@@ -244,7 +250,7 @@ impl Limits {
                 KeyChange::Put(_) => {}
                 KeyChange::Delete(keys) => {
                     let deleted = effect.puts.iter_mut().filter(|(key, _)| keys.contains(key));
-                    deleted.for_each(|(_, (_, after))| *after = Used::default());
+                    deleted.for_each(|(_, (_, after))| *after = QuotaUsage::default());
                     effect.deletes.push(keys);
                 }
             }
@@ -256,43 +262,47 @@ impl Limits {
         &mut self,
         mut quota: PrefixQuota,
         group: &mut Group,
-    ) -> Result<Result<(), ChangeError>, Fault> {
+    ) -> Result<Result<(), LimitChangeError>, Fault> {
         let mut quotas = self.quotas();
-        let (at, used) = match self.find(&quota.prefix) {
-            Ok(at) => {
-                quotas.remove(at);
-                (at, self.used[at])
+        let (index, used) = match self.find(&quota.prefix) {
+            Ok(index) => {
+                quotas.remove(index);
+                (index, self.used[index])
             }
-            Err(_) if quotas.len() >= LIMITS_MAX => return Ok(Err(ChangeError::OutOfBounds)),
-            Err(at) => (at, Self::count_usage(&group.reader(), &quota)?),
+            Err(_) if quotas.len() >= LIMITS_MAX => return Ok(Err(LimitChangeError::OutOfBounds)),
+            Err(index) => (index, Self::count_usage(&group.reader(), &quota)?),
         };
         (quota.keys, quota.bytes, quota.counted_at) = (used.keys, used.bytes, 0);
         store_quota(&quota, group.tables_mut());
-        quotas.insert(at, quota);
+        quotas.insert(index, quota);
         self.set_quotas(quotas);
         Ok(Ok(()))
     }
 
-    fn delete_quota(&mut self, prefix: &[u8], tables: &mut Overlay) -> Result<(), ChangeError> {
-        let at = self.find(prefix).map_err(|_| ChangeError::Missing)?;
+    fn delete_quota(
+        &mut self,
+        prefix: &[u8],
+        tables: &mut Overlay,
+    ) -> Result<(), LimitChangeError> {
+        let index = self.find(prefix).map_err(|_| LimitChangeError::Missing)?;
         let mut quotas = self.quotas();
-        quotas.remove(at);
+        quotas.remove(index);
         self.set_quotas(quotas);
         tables.delete(CLUSTER, [QUOTA, prefix].concat());
         Ok(())
     }
 
-    fn set_user(&mut self, limit: UserLimit, tables: &mut Overlay) -> Result<(), ChangeError> {
+    fn set_user(&mut self, limit: UserLimit, tables: &mut Overlay) -> Result<(), LimitChangeError> {
         if self.users.len() >= LIMITS_MAX && !self.users.contains_key(&limit.user) {
-            return Err(ChangeError::OutOfBounds);
+            return Err(LimitChangeError::OutOfBounds);
         }
         tables.put(CLUSTER, [USER_LIMIT, limit.user.as_bytes()].concat(), limit.encode_to_vec());
         Arc::make_mut(&mut self.users).insert(limit.user.clone(), limit);
         Ok(())
     }
 
-    fn delete_user(&mut self, user: &str, tables: &mut Overlay) -> Result<(), ChangeError> {
-        Arc::make_mut(&mut self.users).remove(user).ok_or(ChangeError::Missing)?;
+    fn delete_user(&mut self, user: &str, tables: &mut Overlay) -> Result<(), LimitChangeError> {
+        Arc::make_mut(&mut self.users).remove(user).ok_or(LimitChangeError::Missing)?;
         tables.delete(CLUSTER, [USER_LIMIT, user.as_bytes()].concat());
         Ok(())
     }
@@ -303,7 +313,7 @@ impl Limits {
 
     fn quotas(&self) -> Vec<PrefixQuota> {
         assert_eq!(self.rules.len(), self.used.len(), "each quota must have a usage");
-        self.rules.iter().zip(&self.used).map(|(rule, used)| rule.with(*used)).collect()
+        self.rules.iter().zip(&self.used).map(|(rule, used)| rule.with_usage(*used)).collect()
     }
 
     /// Replaces the quotas in memory by these, which are sorted by prefix.
@@ -311,9 +321,9 @@ impl Limits {
         let mut rules = Vec::with_capacity(quotas.len());
         self.used.clear();
         for PrefixQuota { prefix, bytes_max, keys_max, bytes, keys, .. } in quotas {
-            let parent = covering(&rules, &prefix).next();
-            rules.push(Rule { prefix, bytes_max, keys_max, parent });
-            self.used.push(Used { keys, bytes });
+            let parent = covering_rules(&rules, &prefix).next();
+            rules.push(QuotaRule { prefix, bytes_max, keys_max, parent });
+            self.used.push(QuotaUsage { keys, bytes });
         }
         self.rules = Arc::new(rules);
     }
@@ -323,26 +333,26 @@ impl Limits {
 #[derive(Default)]
 struct NetEffect<'a> {
     /// For each key below a quota that is put, its usage before and after the command.
-    puts: BTreeMap<&'a [u8], (Used, Used)>,
+    puts: BTreeMap<&'a [u8], (QuotaUsage, QuotaUsage)>,
     deletes: Vec<&'a Interval>,
 }
 
-impl Rule {
+impl QuotaRule {
     /// Whether a command may change the usage in this way.
-    fn allows(&self, before: Used, after: Used) -> bool {
+    fn allows(&self, before: QuotaUsage, after: QuotaUsage) -> bool {
         let fits = |max: Option<u64>, from: u64, to: u64| max.is_none_or(|max| to <= max.max(from));
         fits(self.bytes_max, before.bytes, after.bytes)
             && fits(self.keys_max, before.keys, after.keys)
     }
 
-    fn with(&self, used: Used) -> PrefixQuota {
+    fn with_usage(&self, used: QuotaUsage) -> PrefixQuota {
         let mut quota = PrefixQuota::new(self.prefix.clone(), self.bytes_max, self.keys_max);
         (quota.keys, quota.bytes) = (used.keys, used.bytes);
         quota
     }
 }
 
-impl Used {
+impl QuotaUsage {
     /// The usage of one key.
     pub(crate) fn of(key: &[u8], value: &[u8]) -> Self {
         Self { keys: 1, bytes: (key.len() + value.len()) as u64 }
@@ -366,15 +376,15 @@ impl Used {
 }
 
 /// The positions of the rules for which a key counts, from the longest prefix to the shortest.
-fn covering(rules: &[Rule], key: &[u8]) -> impl Iterator<Item = usize> {
+fn covering_rules(rules: &[QuotaRule], key: &[u8]) -> impl Iterator<Item = usize> {
     // Each prefix of the key is also a prefix of the last rule that does not sort after the key.
     let last = rules.partition_point(|rule| rule.prefix[..] <= *key).checked_sub(1);
-    successors(last, move |at| rules[*at].parent)
-        .filter(move |at| key.starts_with(&rules[*at].prefix))
+    successors(last, move |index| rules[*index].parent)
+        .filter(move |index| key.starts_with(&rules[*index].prefix))
 }
 
 /// The same keys, in intervals that do not overlap.
-fn merged(mut intervals: Vec<&Interval>) -> Vec<Interval> {
+fn merge_intervals(mut intervals: Vec<&Interval>) -> Vec<Interval> {
     intervals.retain(|keys| keys.contains(keys.start()));
     intervals.sort_by(|one, other| one.start().cmp(other.start()));
     let mut disjoint: Vec<Interval> = Vec::new();
@@ -394,7 +404,7 @@ fn merged(mut intervals: Vec<&Interval>) -> Vec<Interval> {
     disjoint
 }
 
-fn keys_of(prefix: &Bytes) -> Interval {
+fn prefix_interval(prefix: &Bytes) -> Interval {
     Interval::new(prefix.clone(), prefix_end(prefix))
 }
 
@@ -406,11 +416,14 @@ fn store_quota(quota: &PrefixQuota, tables: &mut Overlay) {
 fn scan(
     reader: &Reader<'_>,
     keys: &Interval,
-    visit: &mut dyn FnMut(&[u8], Used) -> ControlFlow<()>,
+    visit: &mut dyn FnMut(&[u8], QuotaUsage) -> ControlFlow<()>,
 ) -> Result<(), Fault> {
-    let walk =
-        Walk { order: Direction::Ascending, projection: Projection::Records, ahead: COUNTED_AHEAD };
+    let walk = Walk {
+        order: Direction::Ascending,
+        projection: Projection::Records,
+        ahead: SCAN_READ_AHEAD,
+    };
     reader.scan(keys, reader.newest(), walk, &mut |found| {
-        visit(found.key(), Used::of(found.key(), found.value()))
+        visit(found.key(), QuotaUsage::of(found.key(), found.value()))
     })
 }

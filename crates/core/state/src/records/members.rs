@@ -17,8 +17,8 @@ use units::{ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, Index, Node
 use crate::level::{Level, Version};
 use crate::refusal::Refusal;
 use crate::tables::{
-    CONF_STATE, MEMBERS, MEMBERS_REMOVED, META, damaged, each, encode_conf_state, member_key,
-    read_member_key,
+    CONF_STATE, MEMBERS, MEMBERS_REMOVED, META, damaged, encode_conf_state, for_each_record,
+    member_key, read_member_key,
 };
 
 /// A member, as etcd lists and stores it.
@@ -27,7 +27,7 @@ pub struct Member {
     /// The id of the member.
     pub id: u64,
     /// The URLs at which peers connect to the member.
-    #[serde(rename = "peerURLs", default, deserialize_with = "list")]
+    #[serde(rename = "peerURLs", default, deserialize_with = "deserialize_list")]
     pub peer_urls: Vec<String>,
     /// Whether the member is a learner, which does not vote.
     #[serde(rename = "isLearner", default, skip_serializing_if = "core::ops::Not::not")]
@@ -39,7 +39,7 @@ pub struct Member {
     #[serde(
         rename = "clientURLs",
         default,
-        deserialize_with = "list",
+        deserialize_with = "deserialize_list",
         skip_serializing_if = "Vec::is_empty"
     )]
     pub client_urls: Vec<String>,
@@ -47,7 +47,7 @@ pub struct Member {
 
 /// The context of a membership change: the JSON that etcd stores in it.
 #[derive(Deserialize, Serialize)]
-struct Context {
+struct ConfChangeContext {
     #[serde(flatten)]
     member: Member,
     #[serde(rename = "isPromote", default)]
@@ -55,7 +55,9 @@ struct Context {
 }
 
 /// Parses a list. Go encodes an empty list as `null` in some cases.
-fn list<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+fn deserialize_list<'de, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<String>, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
@@ -71,20 +73,20 @@ pub struct Members {
 impl Members {
     /// Whether more than half of the voters meet a condition.
     #[must_use]
-    pub fn is_majority(&self, meets: impl Fn(NodeId) -> bool) -> bool {
+    pub fn is_majority(&self, predicate: impl Fn(NodeId) -> bool) -> bool {
         let voters = self.current.iter().filter(|(_, member)| !member.is_learner);
-        voters.clone().filter(|(id, _)| meets(**id)).count() > voters.count() / 2
+        voters.clone().filter(|(id, _)| predicate(**id)).count() > voters.count() / 2
     }
 
     pub(crate) fn open(view: &dyn View) -> Result<Self, Fault> {
         let mut members = Self::default();
-        each(view, MEMBERS, &mut |_, value| {
+        for_each_record(view, MEMBERS, &mut |_, value| {
             let member: Member = serde_json::from_slice(value)
                 .map_err(|error| damaged(MEMBERS, format_args!("malformed member: {error}")))?;
             members.current.insert(NodeId(member.id), member);
             Ok(())
         })?;
-        each(view, MEMBERS_REMOVED, &mut |key, _| {
+        for_each_record(view, MEMBERS_REMOVED, &mut |key, _| {
             let id = read_member_key(key);
             let id = id.ok_or_else(|| damaged(MEMBERS_REMOVED, "a key is not a member's id"))?;
             members.removed.insert(id);
@@ -97,8 +99,11 @@ impl Members {
     pub(crate) fn store(&self, tables: &mut Overlay) {
         let mut state = ConfState::default();
         for (id, member) in self.current.iter().filter(|(id, _)| !self.removed.contains(id)) {
-            insert(if member.is_learner { &mut state.learners } else { &mut state.voters }, *id);
-            write(tables, member);
+            insert_sorted(
+                if member.is_learner { &mut state.learners } else { &mut state.voters },
+                *id,
+            );
+            write_member(tables, member);
         }
         self.removed.iter().for_each(|id| write_removed(tables, *id));
         tables.put(META, CONF_STATE, encode_conf_state(&state));
@@ -134,8 +139,8 @@ impl Members {
             let mut others = self.current.iter().filter(|(other, _)| **other != id);
             others.any(|(_, member)| member.peer_urls.contains(url))
         };
-        let known = self.current.get(&id);
-        match (change, known) {
+        let existing = self.current.get(&id);
+        match (change, existing) {
             (MemberChange::Add(_), Some(_)) => Err(Refusal::MemberExists),
             (MemberChange::Add(member), None) => {
                 let learners = self.current.len() - self.voters();
@@ -149,8 +154,8 @@ impl Members {
             }
             (_, None) => Err(Refusal::MemberNotFound),
             (MemberChange::Remove { .. }, Some(member)) => {
-                let last = !member.is_learner && self.voters() == 1;
-                if last { Err(Refusal::LastVoter) } else { Ok(()) }
+                let is_last_voter = !member.is_learner && self.voters() == 1;
+                if is_last_voter { Err(Refusal::LastVoter) } else { Ok(()) }
             }
             (MemberChange::Promote { .. }, Some(member)) => {
                 if member.is_learner {
@@ -160,8 +165,8 @@ impl Members {
                 }
             }
             (MemberChange::Update { peer_urls, .. }, Some(_)) => {
-                let taken = peer_urls.iter().any(belongs_to_another);
-                if taken { Err(Refusal::PeerUrlExists) } else { Ok(()) }
+                let is_in_use = peer_urls.iter().any(belongs_to_another);
+                if is_in_use { Err(Refusal::PeerUrlExists) } else { Ok(()) }
             }
         }
     }
@@ -204,31 +209,34 @@ pub(crate) fn apply_change(
     let members = Arc::make_mut(members);
     let state = Arc::make_mut(conf_state);
     let id = change.id();
-    let mut known = members.current.get_mut(&id);
+    let mut existing = members.current.get_mut(&id);
     match change {
         MemberChange::Add(member) => {
-            insert(if member.is_learner { &mut state.learners } else { &mut state.voters }, id);
-            write(tables, &member);
+            insert_sorted(
+                if member.is_learner { &mut state.learners } else { &mut state.voters },
+                id,
+            );
+            write_member(tables, &member);
             members.current.insert(id, member);
         }
         MemberChange::Promote { .. } => {
-            remove(&mut state.learners, id);
-            insert(&mut state.voters, id);
-            let member = known.as_mut().expect("a known member is admitted");
+            remove_sorted(&mut state.learners, id);
+            insert_sorted(&mut state.voters, id);
+            let member = existing.as_mut().expect("a known member is admitted");
             member.is_learner = false;
-            write(tables, member);
+            write_member(tables, member);
         }
         MemberChange::Remove { .. } => {
-            remove(&mut state.learners, id);
-            remove(&mut state.voters, id);
+            remove_sorted(&mut state.learners, id);
+            remove_sorted(&mut state.voters, id);
             members.current.remove(&id);
             members.removed.insert(id);
             write_removed(tables, id);
         }
         MemberChange::Update { peer_urls, .. } => {
-            let member = known.as_mut().expect("a known member is admitted");
+            let member = existing.as_mut().expect("a known member is admitted");
             member.peer_urls = peer_urls;
-            write(tables, member);
+            write_member(tables, member);
         }
     }
     tables.put(META, CONF_STATE, encode_conf_state(state));
@@ -258,7 +266,7 @@ pub(crate) fn apply_attributes(
     if let Some(member) = Arc::make_mut(members).current.get_mut(&NodeId(id)) {
         member.name.clone_from(&attributes.name);
         member.client_urls.clone_from(&attributes.client_urls);
-        write(tables, member);
+        write_member(tables, member);
     }
 }
 
@@ -283,10 +291,10 @@ impl MemberChange {
     #[must_use]
     pub fn to_conf_change(&self, request: u64) -> ConfChange {
         let context = |member: &Member, is_promote| {
-            let context = Context { member: member.clone(), is_promote };
+            let context = ConfChangeContext { member: member.clone(), is_promote };
             serde_json::to_vec(&context).expect("a member is plain data")
         };
-        let nameless = |id: &NodeId, peer_urls: &[String]| Member {
+        let bare_member = |id: &NodeId, peer_urls: &[String]| Member {
             id: id.0,
             peer_urls: peer_urls.to_vec(),
             is_learner: false,
@@ -298,10 +306,10 @@ impl MemberChange {
                 (ConfChangeKind::AddLearnerNode, context(member, false))
             }
             Self::Add(member) => (ConfChangeKind::AddNode, context(member, false)),
-            Self::Promote { id } => (ConfChangeKind::AddNode, context(&nameless(id, &[]), true)),
+            Self::Promote { id } => (ConfChangeKind::AddNode, context(&bare_member(id, &[]), true)),
             Self::Remove { .. } => (ConfChangeKind::RemoveNode, Vec::new()),
             Self::Update { id, peer_urls } => {
-                let member = nameless(id, peer_urls);
+                let member = bare_member(id, peer_urls);
                 let json = serde_json::to_vec(&member).expect("a member is plain data");
                 (ConfChangeKind::UpdateNode, json)
             }
@@ -317,8 +325,8 @@ impl MemberChange {
         let context = || {
             let bytes = change.context.as_ref().map_or(&[][..], |bytes| &bytes[..]);
             let context = serde_json::from_slice(bytes).ok();
-            let same = context.filter(|context: &Context| context.member.id == id);
-            same.ok_or(Refusal::Unsupported)
+            let matching = context.filter(|context: &ConfChangeContext| context.member.id == id);
+            matching.ok_or(Refusal::Unsupported)
         };
         let kind = raftpb::ConfChangeType::try_from(change.r#type.unwrap_or_default())
             .map_err(|_| Refusal::Unsupported)?;
@@ -326,7 +334,7 @@ impl MemberChange {
         Ok(match kind {
             raftpb::ConfChangeType::ConfChangeAddNode
             | raftpb::ConfChangeType::ConfChangeAddLearnerNode => {
-                let Context { member, is_promote } = context()?;
+                let ConfChangeContext { member, is_promote } = context()?;
                 if is_promote {
                     Self::Promote { id: NodeId(id) }
                 } else {
@@ -341,7 +349,7 @@ impl MemberChange {
     }
 }
 
-fn write(tables: &mut Overlay, member: &Member) {
+fn write_member(tables: &mut Overlay, member: &Member) {
     let json = serde_json::to_vec(member).expect("a member is plain data");
     tables.put(MEMBERS, member_key(NodeId(member.id)), json);
 }
@@ -351,15 +359,15 @@ fn write_removed(tables: &mut Overlay, id: NodeId) {
     tables.put(MEMBERS_REMOVED, member_key(id), Bytes::from_static(b"removed"));
 }
 
-fn insert(nodes: &mut Vec<NodeId>, node: NodeId) {
-    if let Err(place) = nodes.binary_search(&node) {
-        nodes.insert(place, node);
+fn insert_sorted(nodes: &mut Vec<NodeId>, node: NodeId) {
+    if let Err(index) = nodes.binary_search(&node) {
+        nodes.insert(index, node);
     }
 }
 
-fn remove(nodes: &mut Vec<NodeId>, node: NodeId) {
-    if let Ok(place) = nodes.binary_search(&node) {
-        nodes.remove(place);
+fn remove_sorted(nodes: &mut Vec<NodeId>, node: NodeId) {
+    if let Ok(index) = nodes.binary_search(&node) {
+        nodes.remove(index);
     }
 }
 

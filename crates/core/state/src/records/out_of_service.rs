@@ -43,15 +43,15 @@ impl fmt::Display for OutOfService {
 }
 
 /// Reads the open version of a state, and why it is out of service.
-pub(crate) fn read_open(
+pub(crate) fn read_open_record(
     view: &dyn View,
 ) -> Result<(Option<Version>, Option<Arc<OutOfService>>), Fault> {
     let Some(record) = view.get(CLUSTER, OPEN)? else { return Ok((None, None)) };
     let parse = || {
-        let mut words = str::from_utf8(&record).ok()?.splitn(3, ' ');
-        let version = Some(words.next()?.parse().ok()?);
-        let Some(index) = words.next() else { return Some((version, None)) };
-        let (index, why) = (Index(index.parse().ok()?), words.next()?.into());
+        let mut fields = str::from_utf8(&record).ok()?.splitn(3, ' ');
+        let version = Some(fields.next()?.parse().ok()?);
+        let Some(index) = fields.next() else { return Some((version, None)) };
+        let (index, why) = (Index(index.parse().ok()?), fields.next()?.into());
         Some((version, Some(Arc::new(OutOfService { index, why }))))
     };
     parse().ok_or_else(|| damaged(CLUSTER, "the open version cannot be read"))

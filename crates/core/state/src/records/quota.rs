@@ -7,7 +7,7 @@ use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use v2store::Summary;
 
 use crate::Command;
-use crate::codec::operation::Operation;
+use crate::codec::operation::CommandOp;
 
 /// Bytes of a put besides key and value, by etcd's estimate.
 const PUT_OVERHEAD: u64 = 256;
@@ -21,12 +21,12 @@ const BASE_BYTES: u64 = 4 << 10;
 /// because files shrink only when the engine merges them: otherwise a member could not accept
 /// writes for some time after a compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Quota {
+pub struct StorageQuota {
     /// The limit in bytes; `None` for no limit.
     pub bytes_max: Option<u64>,
 }
 
-impl Quota {
+impl StorageQuota {
     /// This quota, unless the cluster's shared settings have one.
     #[must_use]
     pub fn or_shared(self, registry: &Registry) -> Self {
@@ -49,11 +49,11 @@ pub(crate) fn size(store: &Store, leases: usize, v2: Summary) -> u64 {
 /// The maximum number of bytes that a command adds, by etcd's estimate.
 #[must_use]
 pub fn cost(command: &Command) -> u64 {
-    match Operation::of(command) {
-        Operation::Put(put) => put_cost(put),
-        Operation::Txn(txn) => txn_cost(txn),
-        Operation::Grant(_) => LEASE_COST,
-        Operation::V2(write) => write.stored_bytes().map_or(0, |bytes| PUT_OVERHEAD + bytes),
+    match CommandOp::of(command) {
+        CommandOp::Put(put) => put_cost(put),
+        CommandOp::Txn(txn) => txn_cost(txn),
+        CommandOp::Grant(_) => LEASE_COST,
+        CommandOp::V2(write) => write.stored_bytes().map_or(0, |bytes| PUT_OVERHEAD + bytes),
         _ => 0,
     }
 }

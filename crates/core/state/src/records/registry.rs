@@ -16,9 +16,9 @@ pub(crate) fn open(view: &dyn View) -> Result<Registry, Fault> {
     Registry::decode(stored).map_err(|_| damaged(CLUSTER, "the registry is malformed"))
 }
 
-/// Stores the encoded successor of `present`. See [`set_registry`](crate::set_registry).
+/// Stores the encoded successor of `current`. See [`set_registry`](crate::set_registry).
 pub(crate) fn replace(
-    present: &Registry,
+    current: &Registry,
     encoded: &[u8],
     tables: &mut Overlay,
 ) -> Result<Registry, Refusal> {
@@ -26,7 +26,7 @@ pub(crate) fn replace(
         return Err(Refusal::NoSpace);
     }
     let next = Registry::decode(encoded).map_err(|_| Refusal::Unsupported)?;
-    if Some(next.version) != present.version.checked_add(1) {
+    if Some(next.version) != current.version.checked_add(1) {
         return Err(Refusal::Compacted);
     }
     tables.put(CLUSTER, REGISTRY, encoded.to_vec());
@@ -52,7 +52,7 @@ pub(crate) fn revoke_users(
 }
 
 /// Why etcd cannot continue with this registry, as a sentence for the operator.
-pub(crate) fn obstacle(registry: &Registry) -> Option<&'static str> {
+pub(crate) fn reopen_obstacle(registry: &Registry) -> Option<&'static str> {
     (!registry.machines.is_empty()).then_some(
         "the cluster renews and revokes its own certificates, and etcd does not: restore a \
          snapshot with etcd instead",

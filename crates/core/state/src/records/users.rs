@@ -11,7 +11,7 @@ use prost::Message;
 use proto::authpb;
 
 use crate::Command;
-use crate::tables::{AUTH, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, damaged, each};
+use crate::tables::{AUTH, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, damaged, for_each_record};
 
 const ENABLED: &[u8] = b"authEnabled";
 
@@ -49,11 +49,11 @@ pub struct AuthCommandReport {
     /// The command.
     pub command: Command,
     /// The roles that the user had before, if the command changes or deletes a user.
-    pub former_roles: Vec<String>,
+    pub previous_roles: Vec<String>,
     /// The roles that this user has after the command.
     pub roles: Vec<String>,
     /// Whether the command has changed anything, or why it was refused.
-    pub changed: Result<bool, auth::Refusal>,
+    pub changed: Result<bool, auth::AuthRefusal>,
 }
 
 /// Reads the users and roles.
@@ -68,12 +68,12 @@ pub(crate) fn open(view: &dyn View) -> Result<Auth, Fault> {
         None => 0,
     };
     let (mut users, mut roles) = (Vec::new(), Vec::new());
-    each(view, AUTH_USERS, &mut |_, value| {
+    for_each_record(view, AUTH_USERS, &mut |_, value| {
         let user = authpb::User::decode(value);
         users.push(user.map_err(|_| damaged(AUTH_USERS, "a user is malformed"))?);
         Ok(())
     })?;
-    each(view, AUTH_ROLES, &mut |_, value| {
+    for_each_record(view, AUTH_ROLES, &mut |_, value| {
         let role = authpb::Role::decode(value);
         roles.push(role.map_err(|_| damaged(AUTH_ROLES, "a role is malformed"))?);
         Ok(())

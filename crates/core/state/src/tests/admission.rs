@@ -3,10 +3,10 @@
 use super::world::{VERSION, World, delete, put};
 use crate::admission::{AvailableSpace, ProposedWrite, WriteRejection, admit};
 use crate::open::{Forbidden, reopen};
-use crate::{Command, Level, MemberChange, Quota, cost, downgrade_to};
+use crate::{Command, Level, MemberChange, StorageQuota, cost, downgrade_to};
 
 const FULL: AvailableSpace =
-    AvailableSpace { quota: Some(Quota { bytes_max: Some(1) }), is_disk_low: true };
+    AvailableSpace { quota: Some(StorageQuota { bytes_max: Some(1) }), is_disk_low: true };
 
 fn check(world: &World, command: &Command, space: AvailableSpace) -> Result<(), WriteRejection> {
     admit(world.published(), ProposedWrite::Command(command, space))
@@ -18,7 +18,7 @@ fn a_put_needs_space_within_the_quota_and_on_the_disk() {
     let command = Command { put: Some(put("a", "1")), ..Command::default() };
     let size = world.published().size() + cost(&command);
     let with_quota = |bytes| AvailableSpace {
-        quota: Some(Quota { bytes_max: Some(bytes) }),
+        quota: Some(StorageQuota { bytes_max: Some(bytes) }),
         is_disk_low: false,
     };
     assert_eq!(check(&world, &command, with_quota(size + 1)), Ok(()));
@@ -40,7 +40,7 @@ fn a_full_member_admits_deletions_and_membership_changes() {
 #[test]
 fn a_mixed_cluster_rejects_what_etcd_would_apply_differently() {
     let mut world = World::new();
-    world.raise(Level::MIGRATION);
+    world.raise_level(Level::MIGRATION);
     let downgrade = downgrade_to(None);
     assert_eq!(check(&world, &downgrade, AvailableSpace::UNLIMITED), Ok(()));
     world.run(reopen(&world.published().members, VERSION)).unwrap();

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, LeaseGrantRequest, TxnRequest};
 
-use super::world::{CONFIG, World, all, delete, op, put, range};
+use super::world::{CONFIG, World, delete, op, put, range, txn_of};
 use crate::{Command, Config, Refusal, Verdict, read};
 
 pub(super) fn alarm_command(
@@ -30,85 +30,89 @@ fn alarm(
     }
 }
 
-fn on(member_id: u64, kind: AlarmType) -> AlarmMember {
+fn alarm_member(member_id: u64, kind: AlarmType) -> AlarmMember {
     AlarmMember { member_id, alarm: kind.into() }
 }
 
 #[test]
-fn alarms_are_a_set() {
+fn alarm_changes_are_idempotent_and_survive_a_restart() {
     use AlarmAction::{Activate, Deactivate, Get};
     use AlarmType::{Corrupt, None, Nospace};
     let mut world = World::new();
-    assert_eq!(alarm(&mut world, Activate, 1, Nospace), [on(1, Nospace)]);
-    assert_eq!(alarm(&mut world, Activate, 1, Nospace), [on(1, Nospace)]);
+    assert_eq!(alarm(&mut world, Activate, 1, Nospace), [alarm_member(1, Nospace)]);
+    assert_eq!(alarm(&mut world, Activate, 1, Nospace), [alarm_member(1, Nospace)]);
     assert_eq!(alarm(&mut world, Activate, 1, None), []);
-    assert_eq!(alarm(&mut world, Activate, 2, Nospace), [on(2, Nospace)]);
-    assert_eq!(alarm(&mut world, Activate, 0, Corrupt), [on(0, Corrupt)]);
-    let everything = [on(0, Corrupt), on(1, Nospace), on(2, Nospace)];
-    assert_eq!(alarm(&mut world, Get, 0, None), everything);
-    assert_eq!(alarm(&mut world, Get, 0, Nospace), everything[1..]);
+    assert_eq!(alarm(&mut world, Activate, 2, Nospace), [alarm_member(2, Nospace)]);
+    assert_eq!(alarm(&mut world, Activate, 0, Corrupt), [alarm_member(0, Corrupt)]);
+    let all_alarms = [alarm_member(0, Corrupt), alarm_member(1, Nospace), alarm_member(2, Nospace)];
+    assert_eq!(alarm(&mut world, Get, 0, None), all_alarms);
+    assert_eq!(alarm(&mut world, Get, 0, Nospace), all_alarms[1..]);
     let mut world = world.restart(usize::MAX);
-    assert_eq!(alarm(&mut world, Get, 0, None), everything);
-    assert_eq!(alarm(&mut world, Deactivate, 1, Nospace), [on(1, Nospace)]);
+    assert_eq!(alarm(&mut world, Get, 0, None), all_alarms);
+    assert_eq!(alarm(&mut world, Deactivate, 1, Nospace), [alarm_member(1, Nospace)]);
     assert_eq!(alarm(&mut world, Deactivate, 1, Nospace), []);
     assert!(world.published().alarms.any(Nospace), "the alarm of another member is still active");
-    assert_eq!(alarm(&mut world, Deactivate, 2, Nospace), [on(2, Nospace)]);
-    assert_eq!(alarm(&mut world, Deactivate, 0, Corrupt), [on(0, Corrupt)]);
+    assert_eq!(alarm(&mut world, Deactivate, 2, Nospace), [alarm_member(2, Nospace)]);
+    assert_eq!(alarm(&mut world, Deactivate, 0, Corrupt), [alarm_member(0, Corrupt)]);
     assert_eq!(alarm(&mut world, Get, 0, None), []);
 }
 
 #[test]
-fn an_unknown_action_is_refused() {
+fn an_unknown_alarm_action_is_refused() {
     assert_eq!(World::new().run(alarm_command(7, 0, 0)), Err(Refusal::AlarmAction));
 }
 
 #[test]
 fn an_alarm_of_an_unknown_type_is_stored_like_any_other() {
     let mut world = World::new();
-    let mut ask = |action| alarm(&mut world, action, 1, 9);
-    let nameless = AlarmMember { member_id: 1, alarm: 9 };
-    assert_eq!(ask(AlarmAction::Get), []);
-    assert_eq!(ask(AlarmAction::Activate), [nameless]);
-    assert_eq!(ask(AlarmAction::Get), [nameless]);
-    assert_eq!(ask(AlarmAction::Deactivate), [nameless]);
-    assert_eq!(ask(AlarmAction::Get), []);
+    let mut send = |action| alarm(&mut world, action, 1, 9);
+    let unknown_type = AlarmMember { member_id: 1, alarm: 9 };
+    assert_eq!(send(AlarmAction::Get), []);
+    assert_eq!(send(AlarmAction::Activate), [unknown_type]);
+    assert_eq!(send(AlarmAction::Get), [unknown_type]);
+    assert_eq!(send(AlarmAction::Deactivate), [unknown_type]);
+    assert_eq!(send(AlarmAction::Get), []);
 }
 
 /// A transaction whose chosen branch only deletes and reads, while the other one puts.
-fn dear() -> TxnRequest {
+fn txn_with_put_in_failure_branch() -> TxnRequest {
     TxnRequest {
-        success: vec![op(delete("x", "")), op(all([op(range("k", ""))]))],
-        failure: vec![op(all([op(put("k", "1"))]))],
+        success: vec![op(delete("x", "")), op(txn_of([op(range("k", ""))]))],
+        failure: vec![op(txn_of([op(put("k", "1"))]))],
         ..TxnRequest::default()
     }
 }
 
 #[test]
-fn the_alarm_nospace_refuses_commands_that_take_space() {
+fn the_nospace_alarm_refuses_commands_that_consume_space() {
     let mut world = World::new();
     world.grant(1, 10).expect("it is new");
     world.put_leased("k", 1).expect("the lease is there");
     alarm(&mut world, AlarmAction::Activate, 2, AlarmType::Nospace);
     assert_eq!(world.put_request(put("k", "")), Err(Refusal::NoSpace));
     assert_eq!(world.grant(2, 10), Err(Refusal::NoSpace));
-    assert_eq!(world.txn(dear()), Err(Refusal::NoSpace), "nested puts count");
-    assert!(world.txn(all([op(delete("x", ""))])).is_ok());
+    assert_eq!(
+        world.txn(txn_with_put_in_failure_branch()),
+        Err(Refusal::NoSpace),
+        "nested puts count"
+    );
+    assert!(world.txn(txn_of([op(delete("x", ""))])).is_ok());
     assert!(world.delete(delete("x", "")).is_ok());
     assert!(world.compact(1).is_ok());
     assert_eq!(world.revoke(1), Ok(3));
-    let reads = all([op(range("k", ""))]);
+    let reads = txn_of([op(range("k", ""))]);
     assert!(read::txn(world.published(), &reads).expect("no faults").is_ok(), "reads work");
 }
 
 #[test]
-fn the_alarm_corrupt_refuses_all_commands_about_keys() {
+fn the_corrupt_alarm_refuses_all_key_and_lease_commands() {
     let mut world = World::new();
     world.grant(1, 10).expect("it is new");
     alarm(&mut world, AlarmAction::Activate, 2, AlarmType::Nospace);
     alarm(&mut world, AlarmAction::Activate, 2, AlarmType::Corrupt);
     assert_eq!(world.put_request(put("k", "")), Err(Refusal::Corrupt));
     assert_eq!(world.delete(delete("k", "")), Err(Refusal::Corrupt));
-    assert_eq!(world.txn(dear()), Err(Refusal::Corrupt));
+    assert_eq!(world.txn(txn_with_put_in_failure_branch()), Err(Refusal::Corrupt));
     assert_eq!(world.compact(1), Err(Refusal::Corrupt));
     assert_eq!(world.grant(2, 10), Err(Refusal::Corrupt));
     assert_eq!(world.revoke(1), Err(Refusal::Corrupt));
@@ -141,11 +145,11 @@ fn a_command_over_the_quota_is_applied_and_raises_the_alarm() {
 }
 
 #[test]
-fn commands_cost_as_much_of_the_quota_as_in_etcd() {
+fn quota_costs_match_etcd() {
     let command = |txn| Command { txn: Some(txn), ..Command::default() };
     assert_eq!(crate::cost(&Command { put: Some(put("ab", "cde")), ..Command::default() }), 261);
-    assert_eq!(crate::cost(&command(dear())), 258);
-    assert_eq!(crate::cost(&command(all([op(delete("k", ""))]))), 0);
+    assert_eq!(crate::cost(&command(txn_with_put_in_failure_branch())), 258);
+    assert_eq!(crate::cost(&command(txn_of([op(delete("k", ""))]))), 0);
     let lease_grant = Some(LeaseGrantRequest::default());
     assert_eq!(crate::cost(&Command { lease_grant, ..Command::default() }), 64);
     assert_eq!(crate::cost(&Command::default()), 0);

@@ -19,18 +19,18 @@ fn alarm(world: &mut World, action: AlarmAction, alarm: AlarmType) -> u64 {
 }
 
 #[test]
-fn nothing_is_recorded_before_the_upgrade_is_finished() {
+fn the_ledger_stays_empty_below_its_command_level() {
     let mut world = World::new();
-    world.raise(Level::SHARED_SETTINGS);
+    world.raise_level(Level::SHARED_SETTINGS);
     assert_eq!(world.run(record_backup(5)).err(), Some(Refusal::Unsupported));
     alarm(&mut world, AlarmAction::Activate, AlarmType::Corrupt);
     assert_eq!(ledger(&world), BackupLedger::default());
 }
 
 #[test]
-fn identities_and_corruptions_are_recorded_without_a_revision_despite_alarms() {
+fn the_ledger_is_updated_during_alarms_without_creating_a_revision() {
     let mut world = World::new();
-    world.raise(Level::BACKUPS);
+    world.raise_level(Level::BACKUPS);
     let index = alarm(&mut world, AlarmAction::Activate, AlarmType::Corrupt);
     alarm(&mut world, AlarmAction::Activate, AlarmType::Corrupt);
     alarm(&mut world, AlarmAction::Activate, AlarmType::Nospace);

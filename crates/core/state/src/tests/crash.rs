@@ -11,8 +11,8 @@ use proto::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeReque
 use proto::membershippb::ClusterVersionSetRequest;
 use units::{Entry, EntryKind, Time};
 
-use super::world::{CONFIG, World, all, delete, member, op, put, range};
-use crate::{Command, Export, Machine, MemberChange, TABLES, Version};
+use super::world::{CONFIG, World, delete, member, op, put, range, txn_of};
+use crate::{Command, Machine, MemberChange, StateExport, TABLES, Version};
 
 /// All records of all tables.
 fn contents(view: &dyn View) -> Vec<(u8, Vec<u8>, Vec<u8>)> {
@@ -30,16 +30,16 @@ fn contents(view: &dyn View) -> Vec<(u8, Vec<u8>, Vec<u8>)> {
 }
 
 #[test]
-fn a_cluster_that_was_opened_for_a_founder_stays_open_after_a_crash() {
+fn a_cluster_bootstrapped_as_mixed_stays_mixed_after_a_crash() {
     let (mut world, version) = (World::new(), Version::etcd(7));
-    world.machine.open_for_founder(Time::ZERO, version).expect("no faults");
+    world.machine.bootstrap_as_mixed(Time::ZERO, version).expect("no faults");
     assert_eq!(world.restart(0).published().open_version(), Some(version));
 }
 
 /// A log with most kinds of commands, including refused ones.
-fn log(world: &mut World) -> Vec<Entry> {
+fn sample_log(world: &mut World) -> Vec<Entry> {
     let leased = |key: &str| PutRequest { lease: 4, ..put(key, &"v".repeat(key.len() * 400)) };
-    let txn = all([op(put("a", "2")), op(delete("x", "z")), op(range("a", "z"))]);
+    let txn = txn_of([op(put("a", "2")), op(delete("x", "z")), op(range("a", "z"))]);
     let version = ClusterVersionSetRequest { ver: "3.7.0".into() };
     let compaction = CompactionRequest { revision: 5, physical: false };
     let commands = [
@@ -67,7 +67,7 @@ fn log(world: &mut World) -> Vec<Entry> {
 /// A world that has applied the log in groups of `group` entries, with compaction steps in between.
 fn applied_in_groups(group: usize) -> World {
     let mut world = World::new();
-    for entries in log(&mut world).chunks(group) {
+    for entries in sample_log(&mut world).chunks(group) {
         world.machine.apply(world.now, entries).expect("no faults");
         let budget = mvcc::Budget { versions_max: 1, bytes_max: 1 << 20 };
         world.machine.compaction_step(budget).expect("no faults");
@@ -76,10 +76,10 @@ fn applied_in_groups(group: usize) -> World {
 }
 
 #[test]
-fn a_crash_at_every_batch_boundary_neither_skips_nor_repeats() {
-    let mut whole = applied_in_groups(usize::MAX);
-    whole.finish_compaction();
-    let expected = contents(whole.published().snapshot.view().as_ref());
+fn a_crash_at_any_batch_boundary_neither_skips_nor_repeats_an_entry() {
+    let mut uninterrupted = applied_in_groups(usize::MAX);
+    uninterrupted.finish_compaction();
+    let expected = contents(uninterrupted.published().snapshot.view().as_ref());
     for group in [1, 2, 3, 5] {
         let batches = applied_in_groups(group).disk.unsynced();
         for survivors in 0..=batches {
@@ -97,18 +97,20 @@ fn a_crash_at_every_batch_boundary_neither_skips_nor_repeats() {
 #[test]
 fn every_group_of_entries_is_one_batch() {
     let mut world = World::new();
-    let entries = log(&mut world);
+    let entries = sample_log(&mut world);
     let applied = world.machine.apply_group(world.now, &entries, &|_| true).expect("no faults");
     assert_eq!(world.disk.unsynced(), 1);
     assert_eq!(applied.compacted.map(|revision| revision.0), Some(5));
     assert_eq!(applied.completions.len(), entries.len() - 1);
     let again = world.machine.apply_group(world.now, &entries, &|_| true).expect("no faults");
     assert_eq!(world.disk.unsynced(), 1, "the second call must not write");
-    assert!(again.completions.is_empty() && again.changes.is_empty() && again.events.is_empty());
+    assert!(
+        again.completions.is_empty() && again.conf_changes.is_empty() && again.events.is_empty()
+    );
 }
 
 #[test]
-fn an_export_makes_an_equal_machine() {
+fn installing_an_export_yields_an_identical_state() {
     assert!(TABLES.is_sorted_by_key(|table| table.id), "engines may rely on this order");
     let mut world = applied_in_groups(4);
     world.grant(11, 60).expect("it is new");
@@ -118,7 +120,7 @@ fn an_export_makes_an_equal_machine() {
             .expect("it is put");
     }
     let published = world.published().clone();
-    let mut export = Export::new(&published);
+    let mut export = StateExport::new(&published);
     world.put("later", "");
     let backend = MemBackend::open(&MemDisk::new()).expect("the disk is new");
     backend.replace(&mut export).expect("no faults");
@@ -132,7 +134,7 @@ fn an_export_makes_an_equal_machine() {
 }
 
 #[test]
-fn an_entry_that_cannot_be_read_stops_the_member() {
+fn a_malformed_entry_stops_the_member() {
     let mut world = World::new();
     let entry = world.entry(EntryKind::Normal, vec![0xff; 9]);
     assert!(world.machine.apply(world.now, &[entry]).is_err());
@@ -141,7 +143,7 @@ fn an_entry_that_cannot_be_read_stops_the_member() {
 }
 
 #[test]
-fn a_fault_of_the_engine_is_passed_on() {
+fn an_engine_fault_is_propagated() {
     let mut world = World::new();
     let fault = backend::Fault::Io { doing: "writing".into(), error: "no".into() };
     world.disk.fail(fault.clone());

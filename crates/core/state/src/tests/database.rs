@@ -13,26 +13,28 @@ use fastrand::Rng;
 use proto::etcdserverpb::{PutRequest, RangeRequest};
 use units::Revision;
 
-use super::world::{CONFIG, World, all, delete, op, put, range};
-use crate::database::{Bucket, File, Item, KEY, compare, dump, load, set_members};
+use super::world::{CONFIG, World, delete, op, put, range, txn_of};
+use crate::database::{
+    BucketRecords, DatabaseFile, DumpItem, KEY, compare, dump, load, set_members,
+};
 use crate::{Budget, Machine, Members, read};
 
 pub(super) type Buckets = BTreeMap<String, Vec<(Bytes, Bytes)>>;
 
 pub(super) fn dumped(world: &World) -> Buckets {
-    dumped_by(|visit| dump(world.published(), visit))
+    collect_buckets(|visit| dump(world.published(), visit))
 }
 
-pub(super) type Visitor<'a> = &'a mut dyn FnMut(Item<'_>) -> Result<(), ()>;
+pub(super) type Visitor<'a> = &'a mut dyn FnMut(DumpItem<'_>) -> Result<(), ()>;
 
-pub(super) fn dumped_by(
+pub(super) fn collect_buckets(
     dump: impl FnOnce(Visitor<'_>) -> Result<Result<(), ()>, Fault>,
 ) -> Buckets {
     let (mut buckets, mut current) = (Buckets::new(), "");
     let result = dump(&mut |item| {
         match item {
-            Item::Bucket(name) => current = name,
-            Item::Record(key, value) => {
+            DumpItem::BucketRecords(name) => current = name,
+            DumpItem::Record(key, value) => {
                 let record = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
                 buckets.entry(current.into()).or_default().push(record);
             }
@@ -43,11 +45,11 @@ pub(super) fn dumped_by(
     buckets
 }
 
-pub(super) fn file<'a>(buckets: &'a Buckets) -> File<'a> {
-    let bucket = |name: &str| -> Result<Bucket<'a>, Fault> {
+pub(super) fn file<'a>(buckets: &'a Buckets) -> DatabaseFile<'a> {
+    let bucket = |name: &str| -> Result<BucketRecords<'a>, Fault> {
         Ok(Box::new(buckets.get(name).into_iter().flatten().cloned().map(Ok)))
     };
-    File { name: "file".into(), bucket: Box::new(bucket) }
+    DatabaseFile { name: "file".into(), bucket: Box::new(bucket) }
 }
 
 pub(super) fn loaded(buckets: &Buckets) -> Result<World, Fault> {
@@ -59,12 +61,12 @@ pub(super) fn loaded(buckets: &Buckets) -> Result<World, Fault> {
 }
 
 /// Writes a history. Its compactions make only some steps, so that it may end in the middle of one.
-fn write(world: &mut World, seed: u64) {
+fn write_random_history(world: &mut World, seed: u64) {
     let mut random = Rng::with_seed(seed);
     for _ in 0..40 {
         let [key, other] = [(); 2].map(|()| format!("k{}", random.u8(..8)));
         match random.u8(..10) {
-            0 | 1 => _ = world.txn(all([op(delete(&key, &other))])).expect("it is valid"),
+            0 | 1 => _ = world.txn(txn_of([op(delete(&key, &other))])).expect("it is valid"),
             2 => {
                 let to = world.revision() - random.i64(0..3);
                 if to > world.published().snapshot.compacted().0 {
@@ -78,7 +80,7 @@ fn write(world: &mut World, seed: u64) {
             _ => {
                 let value = "v".repeat(random.usize(..1000));
                 let leased = PutRequest { lease: random.i64(0..2), ..put(&key, &value) };
-                world.txn(all([op(delete(&other, "")), op(leased)])).expect("it is valid");
+                world.txn(txn_of([op(delete(&other, "")), op(leased)])).expect("it is valid");
             }
         }
     }
@@ -99,18 +101,18 @@ pub(super) fn assert_equal(one: &World, other: &World) {
 pub(super) fn random_world(seed: u64) -> World {
     let mut world = World::new();
     world.grant(1, 100).expect("the id is free");
-    write(&mut world, seed);
+    write_random_history(&mut world, seed);
     world
 }
 
 #[test]
-fn a_loaded_state_continues_like_the_original() {
+fn a_loaded_state_behaves_like_the_original() {
     for seed in 0..100 {
         let mut original = random_world(seed);
         let mut copy = loaded(&dumped(&original)).expect("no faults");
         assert_equal(&original, &copy);
         for world in [&mut original, &mut copy] {
-            write(world, !seed);
+            write_random_history(world, !seed);
             while world.machine.has_compaction() {
                 world.finish_compaction();
             }
@@ -121,11 +123,11 @@ fn a_loaded_state_continues_like_the_original() {
 }
 
 #[test]
-fn keys_are_counted_over_many_batches() {
+fn key_counts_are_correct_after_a_load_in_many_batches() {
     let mut world = World::new();
     let puts = (0..6000).map(|nth| op(put(&format!("k{}", nth * 7 % 6000), "v")));
-    world.txn(all(puts)).expect("it is valid");
-    world.txn(all([op(delete("k2", "k4"))])).expect("it is valid");
+    world.txn(txn_of(puts)).expect("it is valid");
+    world.txn(txn_of([op(delete("k2", "k4"))])).expect("it is valid");
     world.compact(3).expect("the revision exists");
     world.finish_compaction();
     let copy = loaded(&dumped(&world)).expect("no faults");
@@ -134,11 +136,11 @@ fn keys_are_counted_over_many_batches() {
 }
 
 #[test]
-fn changed_records_are_found_and_cause_no_panic() {
+fn corrupted_records_are_detected_without_a_panic() {
     let world = random_world(1);
-    let (sound, mut random) = (dumped(&world), Rng::with_seed(1));
+    let (intact, mut random) = (dumped(&world), Rng::with_seed(1));
     for _ in 0..500 {
-        let mut buckets = sound.clone();
+        let mut buckets = intact.clone();
         let versions = buckets.get_mut(KEY).expect("there are keys");
         let (key, value) = random.choice(versions).expect("there are keys");
         let changed = if random.bool() { key } else { value };

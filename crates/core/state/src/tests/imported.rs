@@ -8,7 +8,7 @@ use proto::authpb::Role;
 use proto::etcdserverpb::LeaseGrantRequest;
 
 use super::database::{Buckets, dumped, loaded};
-use super::users::{of, secured, written};
+use super::users::{put_command, with_auth, with_user};
 use super::world::{World, put};
 use crate::{Command, Level, Refusal};
 
@@ -25,11 +25,11 @@ pub(super) fn with_a_missing_lease() -> Buckets {
 }
 
 #[test]
-fn a_key_that_names_a_missing_lease_outlives_a_later_lease_with_that_id() {
+fn a_key_with_a_missing_lease_outlives_a_later_lease_with_that_id() {
     for batch_bytes_max in [NonZeroUsize::MIN, NonZeroUsize::MAX] {
         let mut world = loaded(&with_a_missing_lease()).expect("it is valid");
         world.machine = world.machine.with_batch_bytes_max(batch_bytes_max);
-        world.raise(Level::IMPORTED);
+        world.raise_level(Level::IMPORTED);
         assert_eq!(world.grant(5, 60), Ok(60));
         assert!(world.lease_keys(5).is_empty());
         // A put attaches the key, although the key names the lease already.
@@ -42,7 +42,7 @@ fn a_key_that_names_a_missing_lease_outlives_a_later_lease_with_that_id() {
 }
 
 #[test]
-fn the_id_of_a_missing_lease_is_not_proposed_while_older_members_would_attach_its_keys() {
+fn granting_the_id_of_a_missing_lease_requires_the_imported_level() {
     let mut world = loaded(&with_a_missing_lease()).expect("it is valid");
     for (id, level) in [(5, Level::IMPORTED), (6, Level::FIRST), (7, Level::FIRST)] {
         let lease_grant = Some(LeaseGrantRequest { id, ttl: 60 });
@@ -55,8 +55,8 @@ fn the_id_of_a_missing_lease_is_not_proposed_while_older_members_would_attach_it
 }
 
 #[test]
-fn a_permission_with_an_empty_key_permits_no_command() {
-    let mut buckets = dumped(&secured());
+fn a_permission_with_an_empty_key_grants_nothing() {
+    let mut buckets = dumped(&with_auth());
     let (_, stored) = &mut buckets.get_mut("authRoles").expect("there is a role")[0];
     let mut role = Role::decode(stored.clone()).expect("it is a role");
     let mut everything = role.key_permission[0].clone();
@@ -65,13 +65,13 @@ fn a_permission_with_an_empty_key_permits_no_command() {
     *stored = role.encode_to_vec().into();
     let mut world = loaded(&buckets).expect("it is valid");
     let revision = world.published().auth.revision();
-    let put_of_ann = |key| of("ann", revision, written(put(key, "1")));
-    let denied = Refusal::Auth(auth::Refusal::Denied);
-    assert_eq!(world.published().level_for(&put_of_ann("a")), Ok(Ok(Level::FIRST)));
-    assert_eq!(world.published().level_for(&put_of_ann("z")), Ok(Err(denied)));
+    let put_as_ann = |key| with_user("ann", revision, put_command(put(key, "1")));
+    let denied = Refusal::Auth(auth::AuthRefusal::Denied);
+    assert_eq!(world.published().level_for(&put_as_ann("a")), Ok(Ok(Level::FIRST)));
+    assert_eq!(world.published().level_for(&put_as_ann("z")), Ok(Err(denied)));
     // If an older member proposes it, all members do the same.
-    assert!(world.run(put_of_ann("z")).is_ok());
-    world.raise(Level::IMPORTED);
-    assert_eq!(world.run(put_of_ann("z")), Err(denied));
-    assert!(world.run(put_of_ann("a")).is_ok());
+    assert!(world.run(put_as_ann("z")).is_ok());
+    world.raise_level(Level::IMPORTED);
+    assert_eq!(world.run(put_as_ann("z")), Err(denied));
+    assert!(world.run(put_as_ann("a")).is_ok());
 }

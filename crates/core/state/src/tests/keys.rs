@@ -7,9 +7,9 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{Compare, PutRequest, RangeRequest, TxnRequest};
 use units::{Index, Revision};
 
-use super::world::{World, all, bytes, delete, op, put, range};
+use super::world::{World, bytes, delete, op, put, range, txn_of};
 use crate::check::{self, InvalidRequest};
-use crate::{Command, Level, Refusal, Verdict, needed_by};
+use crate::{Command, Level, Refusal, Verdict, required_level};
 
 #[test]
 fn invalid_put_requests_are_refused() {
@@ -32,7 +32,7 @@ fn a_put_checks_the_lease_before_the_key() {
     assert_eq!(world.revision(), 1, "nothing is written");
     // The same applies in a transaction. etcd before 3.6 checks the key first there.
     let both = PutRequest { lease: 6, ..request };
-    assert_eq!(world.txn(all([op(both)])), Err(Refusal::LeaseNotFound));
+    assert_eq!(world.txn(txn_of([op(both)])), Err(Refusal::LeaseNotFound));
 }
 
 #[test]
@@ -55,20 +55,20 @@ fn a_put_may_keep_the_value_or_the_lease() {
 #[test]
 fn a_put_returns_the_previous_value() {
     let mut world = World::new();
-    let asks = |value: &str| PutRequest { prev_kv: true, ..put("k", value) };
-    assert_eq!(world.put_request(asks("1")).expect("it is put").prev_kv, None);
+    let put_with_prev_kv = |value: &str| PutRequest { prev_kv: true, ..put("k", value) };
+    assert_eq!(world.put_request(put_with_prev_kv("1")).expect("it is put").prev_kv, None);
     let large = "v".repeat(4000);
     for value in [&large[..], "3"] {
         let before = world.get("k");
-        let response = world.put_request(asks(value)).expect("it is put");
-        let told = response.prev_kv.map(|kv| prost::Message::decode(kv).expect("it is one"));
-        assert_eq!(told, before);
+        let response = world.put_request(put_with_prev_kv(value)).expect("it is put");
+        let prev_kv = response.prev_kv.map(|kv| prost::Message::decode(kv).expect("it is one"));
+        assert_eq!(prev_kv, before);
         assert_eq!(response.header.map(|header| header.revision), Some(world.revision()));
     }
 }
 
 #[test]
-fn a_deletion_returns_the_count_and_the_previous_values() {
+fn a_delete_returns_the_count_and_the_previous_values() {
     let mut world = World::new();
     world.put("b", "1");
     world.put("a", "2");
@@ -107,7 +107,7 @@ fn compactions_are_refused_or_scheduled_and_finish_in_the_background() {
 }
 
 #[test]
-fn a_transaction_that_reads_what_is_compacted_writes_nothing() {
+fn a_transaction_that_reads_an_unavailable_revision_writes_nothing() {
     let mut world = World::new();
     for value in ["1", "2", "3"] {
         world.put("k", value);
@@ -115,12 +115,12 @@ fn a_transaction_that_reads_what_is_compacted_writes_nothing() {
     world.compact(4).expect("it can be");
     let old = RangeRequest { revision: 2, ..range("k", "") };
     let future = RangeRequest { revision: 9, ..range("k", "") };
-    let nested = |read| op(all([op(put("n", "1")), op(read)]));
+    let nested = |read| op(txn_of([op(put("n", "1")), op(read)]));
     for (txn, refusal) in [
-        (all([op(put("k2", "1")), op(old.clone())]), Refusal::Compacted),
-        (all([op(old.clone()), op(put("k2", "1"))]), Refusal::Compacted),
-        (all([op(put("k2", "1")), op(future)]), Refusal::Future),
-        (all([op(put("k2", "1")), nested(old)]), Refusal::Compacted),
+        (txn_of([op(put("k2", "1")), op(old.clone())]), Refusal::Compacted),
+        (txn_of([op(old.clone()), op(put("k2", "1"))]), Refusal::Compacted),
+        (txn_of([op(put("k2", "1")), op(future)]), Refusal::Future),
+        (txn_of([op(put("k2", "1")), nested(old)]), Refusal::Compacted),
     ] {
         assert_eq!(world.txn(txn), Err(refusal));
         assert_eq!((world.revision(), world.get("k2"), world.get("n")), (4, None, None));
@@ -158,7 +158,7 @@ fn unsupported_commands_are_refused() {
     assert_eq!(world.run(downgrade), Err(Refusal::Unsupported));
     // An empty key is refused when it is applied, too.
     assert_eq!(world.put_request(put("", "v")), Err(Refusal::KeyLength));
-    assert_eq!(world.txn(all([op(put("", ""))])), Err(Refusal::KeyLength));
+    assert_eq!(world.txn(txn_of([op(put("", ""))])), Err(Refusal::KeyLength));
 }
 
 /// Requests other than puts may contain keys that are longer than any stored key. They are compared
@@ -166,12 +166,12 @@ fn unsupported_commands_are_refused() {
 #[test]
 fn the_bounds_of_a_range_may_be_longer_than_any_key() {
     let mut world = World::new();
-    let endless = "m".repeat(70_000);
+    let long_key = "m".repeat(70_000);
     for key in ["a", "m", "n"] {
         world.put(key, "1");
     }
     let counts = |world: &World| {
-        [range("a", &endless), range(&endless, "z"), range(&endless, "")].map(|request| {
+        [range("a", &long_key), range(&long_key, "z"), range(&long_key, "")].map(|request| {
             let old = RangeRequest { revision: 2, ..request.clone() };
             let counted = RangeRequest { count_only: true, ..request.clone() };
             let limited = RangeRequest { limit: 1, ..request.clone() };
@@ -185,7 +185,7 @@ fn the_bounds_of_a_range_may_be_longer_than_any_key() {
         })
     };
     assert_eq!(counts(&world), [(2, 1), (1, 0), (0, 0)]);
-    for (key, end, created) in [("a", &*endless, 3), (&endless, "", 0), (&endless, "z", 5)] {
+    for (key, end, created) in [("a", &*long_key, 3), (&long_key, "", 0), (&long_key, "z", 5)] {
         let (key, range_end) = (bytes(key), bytes(end));
         let result = CompareResult::Less.into();
         let target_union = Some(TargetUnion::CreateRevision(created + 1));
@@ -193,29 +193,32 @@ fn the_bounds_of_a_range_may_be_longer_than_any_key() {
         let compare = Compare { result, target, key, range_end, target_union };
         let txn = TxnRequest {
             compare: vec![compare],
-            success: vec![op(put("p", "1")), op(range("a", &endless)), op(range(&endless, "z"))],
+            success: vec![op(put("p", "1")), op(range("a", &long_key)), op(range(&long_key, "z"))],
             failure: vec![],
         };
-        let answer = world.txn(txn).expect("it can be done");
-        assert_eq!((answer.succeeded, answer.responses.len()), (true, 3));
+        let response = world.txn(txn).expect("it can be done");
+        assert_eq!((response.succeeded, response.responses.len()), (true, 3));
     }
     let deleted = |world: &mut World, key, end| {
         world.delete(delete(key, end)).expect("it can be done").deleted
     };
-    assert_eq!(deleted(&mut world, &endless, ""), 0);
-    assert_eq!(deleted(&mut world, "b", &endless), 1);
-    assert_eq!(deleted(&mut world, &endless, "\0"), 2);
+    assert_eq!(deleted(&mut world, &long_key, ""), 0);
+    assert_eq!(deleted(&mut world, "b", &long_key), 1);
+    assert_eq!(deleted(&mut world, &long_key, "\0"), 2);
     assert_eq!(world.keys(), ["a"]);
     assert_eq!(world.restart(0).keys(), ["a"]);
 }
 
 #[test]
-fn long_keys_need_their_level_wherever_they_are_put() {
+fn long_keys_require_level_4_in_puts_and_nested_transactions() {
     let long = "k".repeat(mvcc::PLAIN_KEY_BYTES_MAX + 1);
     for (key, level) in [(&long[1..], Level::FIRST), (&long, Level(4))] {
         let inner = TxnRequest { failure: vec![op(put(key, ""))], ..TxnRequest::default() };
-        let txn = all([op(inner)]);
-        assert_eq!(needed_by(&Command { txn: Some(txn), ..Command::default() }), level);
-        assert_eq!(needed_by(&Command { put: Some(put(key, "")), ..Command::default() }), level);
+        let txn = txn_of([op(inner)]);
+        assert_eq!(required_level(&Command { txn: Some(txn), ..Command::default() }), level);
+        assert_eq!(
+            required_level(&Command { put: Some(put(key, "")), ..Command::default() }),
+            level
+        );
     }
 }

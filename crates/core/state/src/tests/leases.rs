@@ -4,7 +4,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use lease::Renewal;
+use lease::RenewalOutcome;
 use mvcc::EventKind;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
@@ -14,8 +14,8 @@ use proto::membershippb::ClusterVersionSetRequest;
 use units::{Entry, EntryKind, LeaseId, Term, Time};
 
 use super::alarms::alarm_command;
-use super::world::{CONFIG, World, all, delete, op, put};
-use crate::level::CLOSED_ONLY_ID;
+use super::world::{CONFIG, World, delete, op, put, txn_of};
+use crate::level::ETCDD_ONLY_ID;
 use crate::{Command, Config, Level, Refusal};
 
 fn at(seconds: u64) -> Time {
@@ -42,7 +42,7 @@ fn a_grant_is_refused_for_a_used_id_or_too_long_a_ttl() {
 }
 
 #[test]
-fn a_revoke_deletes_in_the_order_of_keys_in_one_revision() {
+fn a_revoke_deletes_keys_in_order_in_one_revision() {
     let mut world = World::new();
     assert_eq!(world.revoke(5), Err(Refusal::LeaseNotFound));
     world.grant(5, 10).expect("it is new");
@@ -52,8 +52,8 @@ fn a_revoke_deletes_in_the_order_of_keys_in_one_revision() {
     let lease_revoke = Some(LeaseRevokeRequest { id: 5 });
     let applied = world.apply(Command { lease_revoke, ..Command::default() });
     let [changes] = &applied.events[..] else { unreachable!("{:?}", applied.events) };
-    let gone: Vec<_> = changes.events.iter().map(|event| &event.key[..]).collect();
-    assert_eq!((changes.revision.0, gone), (5, vec![&b"a"[..], b"b", b"c"]));
+    let deleted_keys: Vec<_> = changes.events.iter().map(|event| &event.key[..]).collect();
+    assert_eq!((changes.revision.0, deleted_keys), (5, vec![&b"a"[..], b"b", b"c"]));
     assert!(changes.events.iter().all(|event| event.kind == EventKind::Delete));
     assert_eq!(world.revoke(5), Err(Refusal::LeaseNotFound));
     // Revoking a lease without keys does not change the revision.
@@ -82,8 +82,8 @@ fn every_write_of_a_key_updates_its_lease() {
     let mut world = World::new();
     world.grant(1, 10).expect("it is new");
     let leased = |key: &str| PutRequest { lease: 1, ..put(key, "") };
-    world.txn(all(["a", "b", "c", "d"].map(|key| op(leased(key))))).expect("it is done");
-    world.txn(all([op(delete("a", "")), op(put("b", ""))])).expect("it is done");
+    world.txn(txn_of(["a", "b", "c", "d"].map(|key| op(leased(key))))).expect("it is done");
+    world.txn(txn_of([op(delete("a", "")), op(put("b", ""))])).expect("it is done");
     assert_eq!(world.lease_keys(1), ["c", "d"]);
     world.delete(delete("c", "d")).expect("it is done");
     assert_eq!(world.lease_keys(1), ["d"]);
@@ -92,7 +92,7 @@ fn every_write_of_a_key_updates_its_lease() {
 }
 
 #[test]
-fn leases_of_every_sign_survive_a_restart() {
+fn positive_and_negative_lease_ids_survive_a_restart() {
     let mut world = World::new();
     let ids = [-5, i64::MIN, i64::MAX, -1, 1];
     for id in ids {
@@ -117,16 +117,16 @@ fn an_expired_lease_stays_until_its_revocation_is_applied() {
     world.put_leased("k", 1).expect("the lease is there");
     assert_eq!(world.machine.deadline(), None, "a member that is not the leader has no deadlines");
     world.machine.promote(at(0));
-    assert_eq!(world.machine.keep_alive(at(1), LeaseId(1)), Renewal::Renewed { ttl_s: 5 });
+    assert_eq!(world.machine.keep_alive(at(1), LeaseId(1)), RenewalOutcome::Renewed { ttl_s: 5 });
     assert!(world.machine.handle_timeout(at(5)).is_empty());
     let proposals = world.machine.handle_timeout(at(7));
     assert_eq!(proposals.len(), 1);
     assert!(world.get("k").is_some());
-    assert_eq!(world.machine.keep_alive(at(7), LeaseId(1)), Renewal::Expired);
+    assert_eq!(world.machine.keep_alive(at(7), LeaseId(1)), RenewalOutcome::Expired);
     world.now = at(8);
     world.run(proposals[0].clone()).expect("it is there");
     assert_eq!(world.get("k"), None);
-    assert_eq!(world.machine.keep_alive(at(8), LeaseId(1)), Renewal::Unknown);
+    assert_eq!(world.machine.keep_alive(at(8), LeaseId(1)), RenewalOutcome::Unknown);
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn a_new_leader_gives_leases_their_ttl_plus_two_election_timeouts() {
     assert_eq!(left(&world, at(100)), Some((22, 20)));
     assert_eq!(left(&world, at(110)), Some((12, 20)));
     world.machine.demote();
-    assert_eq!(world.machine.keep_alive(at(110), LeaseId(1)), Renewal::NotPrimary);
+    assert_eq!(world.machine.keep_alive(at(110), LeaseId(1)), RenewalOutcome::NotPrimary);
     world.machine.promote(at(110));
     assert_eq!(left(&world, at(110)), Some((22, 20)));
     let mut world = world.restart(usize::MAX);
@@ -150,7 +150,7 @@ fn a_new_leader_gives_leases_their_ttl_plus_two_election_timeouts() {
 }
 
 #[test]
-fn checkpoints_are_stored_where_all_members_store_them() {
+fn checkpoints_are_persisted_from_3_6_or_when_configured() {
     for (version, store_checkpoints, remaining) in
         [("3.5.0", false, 62), ("3.5.0", true, 30), ("3.6.0", false, 30), ("3.7.0", false, 30)]
     {
@@ -178,29 +178,29 @@ fn a_renewal_first_clears_the_checkpoint() {
     world.run(checkpoint(1, 30)).expect("it is noted");
     world.machine.promote(at(0));
     let renew = |world: &mut World| world.machine.keep_alive(at(1), LeaseId(1));
-    assert_eq!(renew(&mut world), Renewal::NeedsCheckpoint);
+    assert_eq!(renew(&mut world), RenewalOutcome::NeedsCheckpoint);
     world.run(crate::Machine::clear_checkpoint(LeaseId(1))).expect("it is noted");
-    assert_eq!(renew(&mut world), Renewal::Renewed { ttl_s: 60 });
+    assert_eq!(renew(&mut world), RenewalOutcome::Renewed { ttl_s: 60 });
 }
 
 #[test]
-fn a_lease_with_a_checkpoint_is_renewed_under_the_alarm_nospace() {
+fn a_checkpointed_lease_is_renewed_during_a_nospace_alarm() {
     let mut world = World::new();
     world.grant(1, 60).expect("it is new");
     world.run(checkpoint(1, 30)).expect("it is noted");
     world.run(alarm_command(AlarmAction::Activate, 1, AlarmType::Nospace)).expect("it is raised");
     assert_eq!(world.grant(2, 60), Err(Refusal::NoSpace));
     world.machine.promote(at(0));
-    assert_eq!(world.machine.keep_alive(at(1), LeaseId(1)), Renewal::NeedsCheckpoint);
+    assert_eq!(world.machine.keep_alive(at(1), LeaseId(1)), RenewalOutcome::NeedsCheckpoint);
     let removal = world.machine.handle_timeout(at(1)).remove(0);
     // A member with little free space proposes only commands without a cost.
     assert_eq!(crate::records::quota::cost(&removal), 0);
     world.run(removal).expect("the alarm allows it");
-    assert_eq!(world.machine.keep_alive(at(1), LeaseId(1)), Renewal::Renewed { ttl_s: 60 });
+    assert_eq!(world.machine.keep_alive(at(1), LeaseId(1)), RenewalOutcome::Renewed { ttl_s: 60 });
 }
 
 /// Applies the first entry of a term.
-fn begin_term(world: &mut World, term: u64, now: Time) {
+fn start_term(world: &mut World, term: u64, now: Time) {
     let entry = Entry { term: Term(term), ..world.entry(EntryKind::Normal, Vec::new()) };
     world.machine.apply(now, &[entry]).expect("no faults");
 }
@@ -208,23 +208,23 @@ fn begin_term(world: &mut World, term: u64, now: Time) {
 #[test]
 fn inherited_leases_are_checkpointed_after_a_short_term_unless_etcd_may_be_a_member() {
     for (level, elected_s, expected) in [
-        (Level::MIGRATION, 5, vec![Command { id: CLOSED_ONLY_ID, ..checkpoint(1, 11) }]),
+        (Level::MIGRATION, 5, vec![Command { id: ETCDD_ONLY_ID, ..checkpoint(1, 11) }]),
         (Level::MIGRATION, 60, vec![]),
         (Level::V2, 5, vec![]),
     ] {
         let mut world = World::new();
-        world.raise(level);
+        world.raise_level(level);
         world.grant(1, 10).expect("it is new");
-        begin_term(&mut world, 2, at(elected_s));
+        start_term(&mut world, 2, at(elected_s));
         world.machine.promote(at(elected_s));
         assert_eq!(world.machine.handle_timeout(at(elected_s + 1)), expected, "{level}");
     }
 }
 
 #[test]
-fn a_dead_lease_ends_although_the_leader_restarts_again_and_again() {
+fn an_abandoned_lease_expires_even_if_the_leader_keeps_restarting() {
     let mut world = World::new();
-    world.raise(Level::MIGRATION);
+    world.raise_level(Level::MIGRATION);
     world.grant(1, 5).expect("it is new");
     for _ in 0..7 {
         assert_eq!(world.machine.leases(), [LeaseId(1)]);

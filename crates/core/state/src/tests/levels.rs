@@ -13,23 +13,23 @@ use crate::{
     Command, CommonVersion, Config, Halt, Level, Machine, Refusal, Verdict, Version, decode, encode,
 };
 
-fn common(level: u16) -> Command {
+fn set_level(level: u16) -> Command {
     CommonVersion { version: VERSION, level: Level(level) }.command()
 }
 
-fn of_level_1() -> Command {
+fn level_1_command() -> Command {
     let downgrade_version_test = Some(DowngradeVersionTestRequest { ver: "3.7.0".into() });
     Command { downgrade_version_test, ..Command::default() }
 }
 
 #[test]
-fn a_command_is_used_from_its_level_on() {
+fn a_command_is_refused_until_the_cluster_reaches_its_level() {
     let mut world = World::new();
-    assert_eq!(world.run(of_level_1()), Err(Refusal::Unsupported));
-    assert_eq!(world.run(common(1)), Ok(Verdict::Done));
-    assert_eq!(world.run(of_level_1()), Ok(Verdict::Done));
+    assert_eq!(world.run(level_1_command()), Err(Refusal::Unsupported));
+    assert_eq!(world.run(set_level(1)), Ok(Verdict::Done));
+    assert_eq!(world.run(level_1_command()), Ok(Verdict::Done));
     // A newly elected leader may propose a lower level, which has no effect.
-    assert_eq!(world.run(common(0)), Ok(Verdict::Done));
+    assert_eq!(world.run(set_level(0)), Ok(Verdict::Done));
     assert_eq!(world.published().level, Level(1));
     let world = world.restart(usize::MAX);
     assert_eq!(world.published().level, Level(1));
@@ -37,17 +37,17 @@ fn a_command_is_used_from_its_level_on() {
 }
 
 #[test]
-fn a_program_that_is_too_old_stops_with_the_reason() {
+fn a_release_that_is_too_old_halts_with_the_reason() {
     let older = Config { level: Level::FIRST, ..CONFIG };
     let mut world = World::with(older);
     world.put("a", "1");
-    let entry = world.entry(EntryKind::Normal, encode(&common(1)).to_vec());
+    let entry = world.entry(EntryKind::Normal, encode(&set_level(1)).to_vec());
     let halt = world.machine.apply(world.now, &[entry]).map(|_| ()).expect_err("it is too old");
     assert_eq!(halt, Halt::TooOld { level: Level(1), known: Level(0) });
     assert!(halt.to_string().contains("too old"));
     // It cannot open a state that a newer program has written either.
     let mut world = World::new();
-    world.run(common(1)).expect("it is known");
+    world.run(set_level(1)).expect("it is known");
     let World { disk, machine, .. } = world;
     disk.crash(usize::MAX);
     drop(machine);
@@ -58,23 +58,23 @@ fn a_program_that_is_too_old_stops_with_the_reason() {
 
 /// The first release decodes entries as plain messages, and skips commands that it does not know.
 #[test]
-fn programs_without_levels_cannot_read_what_needs_one() {
-    for command in [common(1), common(7), of_level_1()] {
+fn the_first_release_cannot_decode_entries_that_need_a_level() {
+    for command in [set_level(1), set_level(7), level_1_command()] {
         let entry = encode(&command);
         assert!(Command::decode(entry.clone()).is_err());
         assert_eq!(decode(entry), Ok(command));
     }
-    let plain = common(0);
+    let plain = set_level(0);
     assert_eq!(encode(&plain), plain.encode_to_vec());
     assert_eq!(plain.cluster_version_set.expect("it sets it").ver, "3.7.0");
-    let kept = CommonVersion { version: VERSION, level: Level(1) }.to_string();
-    assert_eq!(kept, "3.7.0+1");
+    let stored = CommonVersion { version: VERSION, level: Level(1) }.to_string();
+    assert_eq!(stored, "3.7.0+1");
     // So the first release cannot open such a state either.
     assert_eq!("3.7.0+1".parse::<Version>(), Err(()));
 }
 
 #[test]
-fn the_level_is_raised_once_all_members_know_it() {
+fn the_level_is_raised_once_all_members_support_it() {
     let mut world = World::new();
     let known = |level| Some(CommonVersion { version: VERSION, level: Level(level) });
     let agreed = |world: &World, known: &[_]| world.published().agreed(known);
@@ -83,7 +83,7 @@ fn the_level_is_raised_once_all_members_know_it() {
     assert_eq!(agreed(&world, &[known(1), None, known(1)]), Some(oldest));
     assert_eq!(agreed(&world, &[known(1), known(0), known(2)]), known(0));
     assert_eq!(agreed(&world, &[known(3), known(1), known(2)]), known(1));
-    world.run(common(1)).expect("it is known");
+    world.run(set_level(1)).expect("it is known");
     for silent_or_older in [None, known(0), known(1)] {
         assert_eq!(agreed(&world, &[known(1), silent_or_older]), None);
     }

@@ -15,10 +15,10 @@ use proto::etcdserverpb::{PutRequest, RequestOp};
 use proto::limits::{LIMITS_MAX, LimitChange, NAME_BYTES_MAX, PrefixQuota, UserLimit};
 
 use super::database::{dumped, file, loaded};
-use super::world::{CONFIG, VERSION, World, all, bytes, delete, op, put, range};
+use super::world::{CONFIG, VERSION, World, bytes, delete, op, put, range, txn_of};
 use crate::database::{LIMITS, META, STORAGE_VERSION, compare, needed_level};
 use crate::open::{Forbidden, reopen};
-use crate::{Command, Config, Export, Level, Machine, Refusal, Verdict, change_limits};
+use crate::{Command, Config, Level, Machine, Refusal, StateExport, Verdict, change_limits};
 
 /// Nested prefixes, and siblings that sort between a prefix and its keys.
 const PREFIXES: [&str; 6] = ["", "a", "aa", "ab", "aba", "b"];
@@ -28,7 +28,7 @@ type Model = BTreeMap<Bytes, usize>;
 
 fn world() -> World {
     let mut world = World::new();
-    world.raise(Level::LIMITS);
+    world.raise_level(Level::LIMITS);
     world
 }
 
@@ -50,7 +50,7 @@ fn write(world: &mut World, ops: &[RequestOp]) -> Result<Option<Bytes>, Refusal>
         [RequestOp { request: Some(Request::RequestPut(put)) }] => {
             Command { put: Some(put.clone()), ..Command::default() }
         }
-        _ => Command { txn: Some(all([op(all(ops.to_vec()))])), ..Command::default() },
+        _ => Command { txn: Some(txn_of([op(txn_of(ops.to_vec()))])), ..Command::default() },
     };
     Ok(match world.run(command)? {
         Verdict::OverQuota(quota) => Some(quota.prefix),
@@ -58,15 +58,16 @@ fn write(world: &mut World, ops: &[RequestOp]) -> Result<Option<Bytes>, Refusal>
     })
 }
 
-fn live(world: &World) -> Model {
+fn live_keys(world: &World) -> Model {
     let kvs = world.range(&range("\0", "\0")).expect("the newest can be read").kvs;
     kvs.into_iter().map(|kv| (kv.key, kv.value.len())).collect()
 }
 
 /// The keys and the bytes of a prefix.
 fn recount(model: &Model, prefix: &[u8]) -> (u64, u64) {
-    let below = model.iter().filter(|(key, _)| key.starts_with(prefix));
-    below.fold((0, 0), |(keys, bytes), (key, value)| (keys + 1, bytes + (key.len() + value) as u64))
+    let matching = model.iter().filter(|(key, _)| key.starts_with(prefix));
+    matching
+        .fold((0, 0), |(keys, bytes), (key, value)| (keys + 1, bytes + (key.len() + value) as u64))
 }
 
 #[test]
@@ -90,15 +91,16 @@ fn a_full_prefix_refuses_only_its_own_growth() {
 }
 
 #[test]
-fn a_count_of_the_proposer_is_continued_with_the_changes_since() {
+fn the_proposers_count_is_updated_with_later_changes() {
     // With four changed keys, the member counts all keys itself, and so finds the wrong count.
     for (changed, excess) in [(&["a1", "a3"][..], 100), (&["a1", "a3", "a4"], 0)] {
         let mut world = world();
         for key in ["a1", "a2"] {
             world.put(key, "12345");
         }
-        let (published, wanted) = (world.published(), PrefixQuota::new("a", None, Some(9)));
-        let mut quota = published.limits().counted(&published.snapshot.reader(), &wanted).unwrap();
+        let (published, requested) = (world.published(), PrefixQuota::new("a", None, Some(9)));
+        let mut quota =
+            published.limits().counted(&published.snapshot.reader(), &requested).unwrap();
         assert_eq!((quota.keys, quota.bytes), (2, 14));
         quota.bytes += 100;
         for key in changed.iter().chain(&["a1", "b"]) {
@@ -107,13 +109,13 @@ fn a_count_of_the_proposer_is_continued_with_the_changes_since() {
         write(&mut world, &[op(delete("a2", ""))]).unwrap();
         world.run(change_limits(&LimitChange::SetQuota(quota))).unwrap();
         let stored = world.published().limits().list().quotas.remove(0);
-        assert_eq!((stored.keys, stored.bytes - excess), recount(&live(&world), b"a"));
+        assert_eq!((stored.keys, stored.bytes - excess), recount(&live_keys(&world), b"a"));
         assert_eq!(stored.counted_at, 0);
     }
 }
 
 #[test]
-fn overlapping_deletions_free_each_key_once() {
+fn overlapping_deletes_free_each_key_once() {
     let mut world = world();
     for key in ["a1", "a2", "a3", "a4", "a5"] {
         world.put(key, "");
@@ -131,22 +133,22 @@ fn overlapping_deletions_free_each_key_once() {
 #[test]
 fn a_refused_write_raises_no_alarm_and_counts_as_refused() {
     let mut world = World::with(Config { quota_bytes: Some(1), ..CONFIG });
-    world.raise(Level::LIMITS);
+    world.raise_level(Level::LIMITS);
     world.run(set_quota("a", None, Some(0))).unwrap();
     let applied = world.apply(Command { put: Some(put("a", "")), ..Command::default() });
     let verdict = applied.completions[0].result.clone().unwrap();
     assert!(matches!(verdict, Verdict::OverQuota(_)), "{verdict:?}");
     assert_eq!(crate::Outcome::try_from(verdict), Err(Refusal::NoSpace));
     assert!(applied.proposals.is_empty() && applied.events.is_empty());
-    assert_eq!(applied.tally.commands[crate::CommandKind::Put as usize], [1, 0]);
+    assert_eq!(applied.stats.commands[crate::CommandKind::Put as usize], [1, 0]);
 }
 
 #[test]
-fn limits_need_their_level_and_keep_the_cluster_closed() {
+fn limits_require_their_level_and_prevent_reopening_for_etcd() {
     let mut world = World::new();
-    world.raise(Level::MIGRATION);
+    world.raise_level(Level::MIGRATION);
     assert_eq!(world.run(limit_user("ann")), Err(Refusal::Unsupported));
-    world.raise(Level::LIMITS);
+    world.raise_level(Level::LIMITS);
     assert_eq!(world.run(limit_user("ann")), Ok(Verdict::Done));
     let open = reopen(&world.published().members, VERSION);
     assert!(world.published().obstacles_to_reopen(VERSION).unwrap()[0].contains("limit delete"));
@@ -172,7 +174,7 @@ fn the_number_and_the_names_of_limits_are_bounded() {
 }
 
 #[test]
-fn a_file_has_the_limits_and_their_level_only_if_there_are_any() {
+fn a_dump_includes_limits_and_their_level_only_if_any_are_set() {
     let mut world = world();
     assert!(!dumped(&world).contains_key(LIMITS));
     world.put("a", "1");
@@ -208,8 +210,8 @@ fn random_op(random: &mut Rng) -> RequestOp {
 }
 
 /// The prefix that must refuse these operations.
-fn refusing(world: &World, ops: &[RequestOp]) -> Option<Bytes> {
-    let before = live(world);
+fn expected_refusal(world: &World, ops: &[RequestOp]) -> Option<Bytes> {
+    let before = live_keys(world);
     let mut after = before.clone();
     for op in ops {
         match &op.request {
@@ -233,10 +235,10 @@ fn refusing(world: &World, ops: &[RequestOp]) -> Option<Bytes> {
 }
 
 /// A member that has received the state as a snapshot.
-fn installed(world: World) -> World {
+fn via_snapshot(world: World) -> World {
     let disk = MemDisk::new();
     let backend = MemBackend::open(&disk).unwrap();
-    backend.replace(&mut Export::new(world.published())).unwrap();
+    backend.replace(&mut StateExport::new(world.published())).unwrap();
     backend.sync().unwrap();
     World { disk, machine: Machine::open(Arc::new(backend), CONFIG).unwrap(), ..world }
 }
@@ -262,19 +264,19 @@ fn step(mut world: World, random: &mut Rng, refusals: &mut usize) -> World {
             assert_eq!(world.published().limits().list(), list);
         }
         7 => {
-            world = installed(world);
+            world = via_snapshot(world);
             assert_eq!(world.published().limits().list(), list);
         }
         8 => assert_eq!(loaded(&dumped(&world)).unwrap().published().limits().list(), list),
         _ => {
             let ops: Vec<_> = (0..random.usize(1..6)).map(|_| random_op(random)).collect();
-            let (expected, before) = (refusing(&world, &ops), live(&world));
+            let (expected, before) = (expected_refusal(&world, &ops), live_keys(&world));
             match write(&mut world, &ops) {
                 Ok(refused) => assert_eq!(refused, expected, "{ops:?}"),
                 Err(refusal) => assert_eq!(refusal, Refusal::KeyNotFound),
             }
             if expected.is_some() {
-                assert_eq!(live(&world), before);
+                assert_eq!(live_keys(&world), before);
                 *refusals += 1;
             }
         }
@@ -290,11 +292,11 @@ fn usage_equals_a_recount_after_any_history() {
         world.grant(1, 60).unwrap();
         for number in 0..150 {
             if seed % 2 == 0 {
-                let cramped = NonZeroUsize::new(2 * change_memory(3, 0)).unwrap();
-                world.machine = world.machine.with_batch_bytes_max(cramped);
+                let small_batch = NonZeroUsize::new(2 * change_memory(3, 0)).unwrap();
+                world.machine = world.machine.with_batch_bytes_max(small_batch);
             }
             world = step(world, &mut random, &mut refusals);
-            let model = live(&world);
+            let model = live_keys(&world);
             for quota in world.published().limits().list().quotas {
                 let counted = recount(&model, &quota.prefix);
                 assert_eq!((quota.keys, quota.bytes), counted, "seed {seed}, step {number}");

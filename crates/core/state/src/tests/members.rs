@@ -32,14 +32,14 @@ fn update(id: u64, url: &str) -> MemberChange {
     MemberChange::Update { id: NodeId(id), peer_urls: vec![url.into()] }
 }
 
-fn roles(world: &World) -> (Vec<u64>, Vec<u64>) {
+fn voters_and_learners(world: &World) -> (Vec<u64>, Vec<u64>) {
     let state = &world.published().conf_state;
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
     (ids(&state.voters), ids(&state.learners))
 }
 
 #[test]
-fn invalid_changes_of_members_are_refused_when_they_are_applied() {
+fn invalid_membership_changes_are_refused_at_apply_time() {
     let mut world = World::new();
     assert_eq!(world.change(&add(1, "a")), Ok(()));
     assert_eq!(world.change(&add(1, "z")), Err(Refusal::MemberExists));
@@ -55,39 +55,39 @@ fn invalid_changes_of_members_are_refused_when_they_are_applied() {
     }
     assert_eq!(world.change(&update(2, "a")), Err(Refusal::PeerUrlExists));
     assert_eq!(world.change(&update(2, "b")), Ok(()), "a member may keep its URL");
-    assert_eq!(roles(&world), (vec![1], vec![2]));
+    assert_eq!(voters_and_learners(&world), (vec![1], vec![2]));
     assert_eq!(world.change(&promote(2)), Ok(()));
-    assert_eq!(roles(&world), (vec![1, 2], vec![]));
+    assert_eq!(voters_and_learners(&world), (vec![1, 2], vec![]));
     assert_eq!(world.change(&remove(2)), Ok(()));
     assert_eq!(world.change(&add(2, "new")), Err(Refusal::MemberNotFound), "ids are not reused");
     assert_eq!(world.change(&remove(2)), Err(Refusal::MemberNotFound));
-    assert_eq!(roles(&world), (vec![1], vec![]));
+    assert_eq!(voters_and_learners(&world), (vec![1], vec![]));
 }
 
 #[test]
-fn the_last_voter_cannot_leave() {
+fn the_last_voter_cannot_be_removed() {
     let mut world = World::new();
     world.change(&add(1, "a")).expect("it is new");
     world.change(&learner(2, "b")).expect("it is new");
     assert_eq!(world.change(&remove(1)), Err(Refusal::LastVoter));
     assert_eq!(world.change(&remove(2)), Ok(()), "a learner can be removed");
-    assert_eq!(roles(&world), (vec![1], vec![]));
+    assert_eq!(voters_and_learners(&world), (vec![1], vec![]));
 }
 
 #[test]
-fn an_update_leaves_a_learner_a_learner() {
+fn updating_peer_urls_does_not_promote_a_learner() {
     let mut world = World::new();
     world.change(&add(1, "a")).expect("it is new");
     world.change(&learner(2, "b")).expect("it is new");
     world.change(&update(2, "c")).expect("it is there");
-    let one = &world.published().members.current[&NodeId(2)];
-    assert_eq!((one.is_learner, &one.peer_urls[..]), (true, &[String::from("c")][..]));
+    let member = &world.published().members.current[&NodeId(2)];
+    assert_eq!((member.is_learner, &member.peer_urls[..]), (true, &[String::from("c")][..]));
     world.change(&promote(2)).expect("it is a learner");
     assert_eq!(world.published().members.voters(), 2);
 }
 
 #[test]
-fn refused_and_empty_entries_move_the_applied_position_too() {
+fn refused_and_empty_entries_advance_the_applied_position() {
     let mut world = World::new();
     world.change(&add(1, "a")).expect("it is new");
     world.change(&add(1, "a")).expect_err("it is there");
@@ -96,7 +96,7 @@ fn refused_and_empty_entries_move_the_applied_position_too() {
     world.run(Command::default()).expect_err("it is nothing");
     let joint = world.entry(EntryKind::ConfChangeV2, vec![]);
     let applied = world.machine.apply(world.now, &[joint]).expect("no faults");
-    assert_eq!(applied.changes, [(Index(5), false)]);
+    assert_eq!(applied.conf_changes, [(Index(5), false)]);
     let world = world.restart(usize::MAX);
     assert_eq!(world.published().applied.index, Index(5));
     assert_eq!(world.published().applied.term, Term(1));
@@ -132,12 +132,12 @@ fn members_and_their_attributes_survive_a_restart() {
 }
 
 #[test]
-fn contexts_are_etcds() {
+fn conf_change_contexts_match_etcds_json() {
     use ConfChangeKind::{AddLearnerNode, AddNode, RemoveNode, UpdateNode};
-    let of_learner = r#"{"id":3,"peerURLs":["http://a"],"isLearner":true,"isPromote":false}"#;
+    let learner_json = r#"{"id":3,"peerURLs":["http://a"],"isLearner":true,"isPromote":false}"#;
     for (change, kind, json) in [
         (add(3, "http://a"), AddNode, r#"{"id":3,"peerURLs":["http://a"],"isPromote":false}"#),
-        (learner(3, "http://a"), AddLearnerNode, of_learner),
+        (learner(3, "http://a"), AddLearnerNode, learner_json),
         (promote(3), AddNode, r#"{"id":3,"peerURLs":[],"isPromote":true}"#),
         (update(3, "http://b"), UpdateNode, r#"{"id":3,"peerURLs":["http://b"]}"#),
     ] {
@@ -148,7 +148,7 @@ fn contexts_are_etcds() {
 }
 
 #[test]
-fn contexts_that_go_writes_are_read() {
+fn conf_change_contexts_written_by_etcd_are_parsed() {
     let read = |kind: i32, json: &str| {
         let change = raftpb::ConfChange {
             id: Some(1),
@@ -174,9 +174,9 @@ fn contexts_that_go_writes_are_read() {
 }
 
 #[test]
-fn a_new_cluster_begins_with_its_members() {
-    let founding = [member(9, "http://c"), member(3, "http://a"), member(5, "http://b")];
-    let entries = bootstrap(&founding);
+fn the_bootstrap_entries_add_members_in_id_order() {
+    let initial_members = [member(9, "http://c"), member(3, "http://a"), member(5, "http://b")];
+    let entries = bootstrap(&initial_members);
     let nodes: Vec<_> = entries
         .iter()
         .map(|entry| raftpb::ConfChange::decode(entry.data.clone()).expect("it is one").node_id())
@@ -187,6 +187,6 @@ fn a_new_cluster_begins_with_its_members() {
     let mut world = World::new();
     let applied = world.machine.apply(world.now, &entries).expect("no faults");
     assert!(applied.completions.is_empty(), "entries without a request id have no completion");
-    assert_eq!(applied.changes.iter().filter(|(_, counts)| *counts).count(), 3);
-    assert_eq!(roles(&world), (vec![3, 5, 9], vec![]));
+    assert_eq!(applied.conf_changes.iter().filter(|(_, took_effect)| *took_effect).count(), 3);
+    assert_eq!(voters_and_learners(&world), (vec![3, 5, 9], vec![]));
 }

@@ -1,7 +1,7 @@
 //! Clusters in which etcd may be a member.
 
 mod files;
-mod patches;
+mod patch_releases;
 mod rules;
 mod transitions;
 mod v2;
@@ -18,10 +18,12 @@ use proto::etcdserverpb::{AlarmType, TxnRequest};
 use units::EntryKind;
 
 use super::alarms::alarm_command;
-use super::users::{of, securing};
+use super::users::{auth_setup_commands, with_user};
 use super::world::{CONFIG, World};
 use crate::open::seed;
-use crate::{Applied, Command, CommonVersion, Halt, Level, Machine, Refusal, Verdict, Version};
+use crate::{
+    AppliedGroup, Command, CommonVersion, Halt, Level, Machine, Refusal, Verdict, Version,
+};
 
 /// A new member of a cluster of etcd with this minor version, before its first entry.
 fn seeded(minor: u16) -> World {
@@ -32,22 +34,22 @@ fn seeded(minor: u16) -> World {
 }
 
 /// The same member after it has applied the cluster's version.
-fn beside(minor: u16) -> World {
+fn mixed(minor: u16) -> World {
     let mut world = seeded(minor);
-    assert_eq!(world.run_unmarked(plain_version(minor)), Ok(Verdict::Done));
+    assert_eq!(world.run_from_etcd(set_etcd_version(minor)), Ok(Verdict::Done));
     world
 }
 
 /// With authentication. The user `ann` can write the keys from `a` to `c`, and read none.
-fn secured_beside(minor: u16) -> World {
-    let mut world = beside(minor);
-    for command in securing() {
-        assert_eq!(world.run_unmarked(command), Ok(Verdict::Done));
+fn mixed_with_auth(minor: u16) -> World {
+    let mut world = mixed(minor);
+    for command in auth_setup_commands() {
+        assert_eq!(world.run_from_etcd(command), Ok(Verdict::Done));
     }
     world
 }
 
-fn plain_version(minor: u16) -> Command {
+fn set_etcd_version(minor: u16) -> Command {
     CommonVersion { version: Version::etcd(minor), level: Level::FIRST }.command()
 }
 
@@ -70,24 +72,24 @@ fn url(id: u64) -> String {
 }
 
 impl World {
-    fn apply_bytes(&mut self, data: Vec<u8>) -> Result<Applied, Halt> {
+    fn apply_bytes(&mut self, data: Vec<u8>) -> Result<AppliedGroup, Halt> {
         let entry = self.entry(EntryKind::Normal, data);
         self.machine.apply_group(self.now, &[entry], &|_| true)
     }
 
     /// Applies a command as etcd encodes it.
-    fn apply_unmarked(&mut self, mut command: Command) -> Result<Applied, Halt> {
+    fn apply_from_etcd(&mut self, mut command: Command) -> Result<AppliedGroup, Halt> {
         command.header.get_or_insert_default().id = 7;
         self.apply_bytes(command.encode_to_vec())
     }
 
-    fn run_unmarked(&mut self, command: Command) -> Result<Verdict, Refusal> {
-        self.apply_unmarked(command).unwrap().completions.remove(0).result
+    fn run_from_etcd(&mut self, command: Command) -> Result<Verdict, Refusal> {
+        self.apply_from_etcd(command).unwrap().completions.remove(0).result
     }
 
     /// The command of a user that has just logged in.
-    fn by(&self, user: &str, command: Command) -> Command {
-        of(user, self.published().auth.revision(), command)
+    fn as_user(&self, user: &str, command: Command) -> Command {
+        with_user(user, self.published().auth.revision(), command)
     }
 
     fn raise_alarm(&mut self, kind: AlarmType) {

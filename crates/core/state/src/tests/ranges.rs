@@ -95,7 +95,7 @@ fn filters_are_inclusive_and_do_not_change_the_count() {
 }
 
 #[test]
-fn ranges_are_sorted_and_limited_as_by_etcd() {
+fn ranges_are_sorted_and_limited_as_in_etcd() {
     let world = world();
     let found = |target, order, limit| {
         let response = world.range(&sorted(target, order, limit)).expect("it can be read");
@@ -163,7 +163,7 @@ fn keys_only_has_no_lease_unless_sorted_by_value() {
 }
 
 #[test]
-fn a_page_counts_what_is_behind_it_at_its_own_revision() {
+fn a_limited_range_counts_all_keys_at_the_requested_revision() {
     let mut world = World::new();
     for number in 0..60 {
         world.put(&alloc::format!("{number:02}"), "");

@@ -24,12 +24,12 @@ fn follower(retention: Retention) -> World {
     World::with(Config { retention: Some(retention), ..CONFIG })
 }
 
-/// Calls the machine at each of its deadlines up to this time, and then `each` with the revision to
+/// Calls the machine at each of its deadlines up to this time, and then `on_deadline` with the revision to
 /// which it wants to compact. Returns these revisions, with the times as multiples of `unit`.
 fn run(
     world: &mut World,
     (until, unit): (u32, Duration),
-    each: fn(&mut World, Option<i64>),
+    on_deadline: fn(&mut World, Option<i64>),
 ) -> Vec<(u128, i64)> {
     let mut proposed = Vec::new();
     while let Some(now) = world.machine.deadline().filter(|at| at.0 <= unit * until) {
@@ -40,13 +40,13 @@ fn run(
             command.compaction.as_ref().expect("there are no leases").revision
         });
         proposed.extend(revision.map(|to| (now.0.as_nanos() / unit.as_nanos(), to)));
-        each(world, revision);
+        on_deadline(world, revision);
     }
     proposed
 }
 
 /// Applies the compaction.
-fn idle(world: &mut World, compaction: Option<i64>) {
+fn compact_only(world: &mut World, compaction: Option<i64>) {
     if let Some(revision) = compaction {
         world.compact(revision).expect("the revision can be compacted");
     }
@@ -54,20 +54,20 @@ fn idle(world: &mut World, compaction: Option<i64>) {
 
 /// Applies the compaction and writes a key. So the newest revision is 1 at the machine's first
 /// deadline, 2 at the second one, and so on.
-fn busy(world: &mut World, compaction: Option<i64>) {
-    idle(world, compaction);
+fn compact_and_write(world: &mut World, compaction: Option<i64>) {
+    compact_only(world, compaction);
     world.put("key", "value");
 }
 
 /// Writes a key. The compaction is lost.
-fn lossy(world: &mut World, _: Option<i64>) {
+fn drop_and_write(world: &mut World, _: Option<i64>) {
     world.put("key", "value");
 }
 
 #[test]
-fn the_leader_compacts_to_the_revision_of_a_period_ago() {
+fn the_leader_compacts_to_the_revision_from_one_period_ago() {
     let mut world = leader(Retention::Period(10 * SECOND));
-    let proposed = run(&mut world, (40, SECOND), busy);
+    let proposed = run(&mut world, (40, SECOND), compact_and_write);
     assert_eq!(proposed, [(10, 1), (20, 10), (30, 20), (40, 30)]);
 }
 
@@ -75,7 +75,7 @@ fn the_leader_compacts_to_the_revision_of_a_period_ago() {
 fn long_periods_are_compacted_every_hour() {
     let mut world = leader(Retention::Period(3 * HOUR));
     // The revision is recorded every six minutes.
-    let proposed = run(&mut world, (360, MINUTE), busy);
+    let proposed = run(&mut world, (360, MINUTE), compact_and_write);
     assert_eq!(proposed, [(180, 1), (240, 10), (300, 20), (360, 30)]);
 }
 
@@ -83,15 +83,15 @@ fn long_periods_are_compacted_every_hour() {
 fn very_short_periods_do_not_keep_the_machine_busy() {
     for period in [Duration::from_nanos(1), MILLISECOND] {
         let mut world = leader(Retention::Period(period));
-        let proposed = run(&mut world, (30, MILLISECOND), busy);
+        let proposed = run(&mut world, (30, MILLISECOND), compact_and_write);
         assert_eq!(proposed, [(10, 1), (20, 2), (30, 3)]);
     }
 }
 
 #[test]
-fn revisions_are_counted_from_the_newest_one() {
+fn revision_mode_retains_the_newest_revisions() {
     let mut world = leader(Retention::Revisions { kept: 3, every: 5 * MINUTE });
-    let proposed = run(&mut world, (25, MINUTE), busy);
+    let proposed = run(&mut world, (25, MINUTE), compact_and_write);
     assert_eq!(proposed, [(15, 1), (20, 2), (25, 3)]);
 }
 
@@ -102,29 +102,29 @@ fn nothing_is_compacted_twice() {
         (Retention::Revisions { kept: 2, every: SECOND }, (31, 30)),
     ] {
         let mut world = leader(retention);
-        run(&mut world, (30, SECOND), busy);
+        run(&mut world, (30, SECOND), compact_and_write);
         assert_eq!(world.revision(), 32);
-        let proposed = run(&mut world, (90, SECOND), idle);
+        let proposed = run(&mut world, (90, SECOND), compact_only);
         assert_eq!(proposed.last(), Some(&last), "{retention:?}");
     }
 }
 
 #[test]
-fn only_the_leader_compacts_and_a_new_one_knows_the_past() {
+fn only_the_leader_compacts_and_a_new_leader_uses_its_earlier_samples() {
     let mut world = follower(Retention::Period(10 * SECOND));
-    assert!(run(&mut world, (30, SECOND), busy).is_empty());
+    assert!(run(&mut world, (30, SECOND), compact_and_write).is_empty());
     world.machine.promote(world.now);
-    assert_eq!(run(&mut world, (31, SECOND), busy), [(31, 21)]);
+    assert_eq!(run(&mut world, (31, SECOND), compact_and_write), [(31, 21)]);
     world.machine.demote();
-    assert!(run(&mut world, (60, SECOND), busy).is_empty());
+    assert!(run(&mut world, (60, SECOND), compact_and_write).is_empty());
 }
 
 #[test]
 fn a_lost_compaction_is_proposed_again() {
     let mut world = leader(Retention::Period(10 * SECOND));
-    let proposed = run(&mut world, (24, SECOND), lossy);
+    let proposed = run(&mut world, (24, SECOND), drop_and_write);
     assert_eq!(proposed, [(10, 1), (17, 7), (24, 14)]);
     // The last one was not lost, but late.
     world.compact(14).expect("the revision can be compacted");
-    assert_eq!(run(&mut world, (34, SECOND), busy), [(34, 24)]);
+    assert_eq!(run(&mut world, (34, SECOND), compact_and_write), [(34, 24)]);
 }

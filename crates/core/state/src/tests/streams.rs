@@ -9,9 +9,9 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest};
 
 use super::ranges::sorted;
-use super::world::{World, delete, range, unspliced};
-use crate::read::{self, Allowance};
-use crate::{RangeRest, RangeStream, Refusal, StreamRefusal};
+use super::world::{World, decode_as_client, delete, range};
+use crate::read::{self, ReadBudget};
+use crate::{ChunkedRange, RangeRemainder, Refusal, StreamRefusal};
 
 fn world() -> World {
     let mut world = World::new();
@@ -23,10 +23,10 @@ fn world() -> World {
 
 /// Reads all chunks, and writes and deletes keys between them.
 fn chunks(world: &mut World, request: RangeRequest, bytes: usize) -> Vec<RangeResponse> {
-    let mut stream = RangeStream::new(request, bytes).expect("it can be streamed");
+    let mut stream = ChunkedRange::new(request, bytes).expect("it can be streamed");
     let mut chunks = Vec::new();
     while let Some(chunk) = stream.next(world.published()).expect("no faults").expect("it reads") {
-        chunks.push(unspliced(&chunk));
+        chunks.push(decode_as_client(&chunk));
         world.put(&format!("{:02}x", chunks.len() * 7), "");
         world.delete(delete(&format!("{:02}", 99 - chunks.len()), "")).expect("it is done");
     }
@@ -34,7 +34,7 @@ fn chunks(world: &mut World, request: RangeRequest, bytes: usize) -> Vec<RangeRe
 }
 
 #[test]
-fn the_joined_chunks_equal_the_answer_of_a_range() {
+fn merged_chunks_equal_the_response_to_a_plain_range() {
     for (limit, revision) in [(0, 0), (5, 0), (10, 0), (11, 0), (60, 0), (100, 0), (0, 90)] {
         for (start, end) in [("00", "\0"), ("05", "95"), ("50", "50"), ("10", "")] {
             let mut world = world();
@@ -83,7 +83,7 @@ fn chunks_grow_while_they_are_small_and_shrink_when_they_are_large() {
 }
 
 #[test]
-fn a_count_is_one_message() {
+fn a_count_only_stream_has_one_chunk() {
     let mut world = world();
     let request = RangeRequest { count_only: true, ..range("00", "50") };
     let chunks = chunks(&mut world, request, 1 << 20);
@@ -93,7 +93,7 @@ fn a_count_is_one_message() {
 
 #[test]
 fn ranges_that_cannot_be_streamed_are_refused() {
-    let new = |request| RangeStream::new(request, 1).map(|_| ());
+    let new = |request| ChunkedRange::new(request, 1).map(|_| ());
     assert_eq!(new(sorted(SortTarget::Key, SortOrder::Ascend, 0)), Ok(()));
     assert_eq!(new(sorted(SortTarget::Mod, SortOrder::None, 0)), Ok(()));
     assert_eq!(new(sorted(SortTarget::Key, SortOrder::Descend, 0)), Err(StreamRefusal::Order));
@@ -105,7 +105,7 @@ fn ranges_that_cannot_be_streamed_are_refused() {
 #[test]
 fn a_compaction_between_two_chunks_ends_the_stream() {
     let mut world = world();
-    let mut stream = RangeStream::new(range("00", "\0"), 1 << 20).expect("it can be streamed");
+    let mut stream = ChunkedRange::new(range("00", "\0"), 1 << 20).expect("it can be streamed");
     assert!(stream.next(world.published()).expect("no faults").is_ok());
     let revision = world.put("new", "");
     world.compact(revision).expect("it can be");
@@ -114,13 +114,13 @@ fn a_compaction_between_two_chunks_ends_the_stream() {
 }
 
 #[test]
-fn the_pieces_of_a_long_answer_are_its_encoding_despite_later_changes() {
+fn the_fragments_of_a_response_add_up_to_its_encoding_despite_later_writes() {
     let mut world = world();
     for number in (0..100).step_by(3) {
         world.put(&format!("{number:02}"), &"long".repeat(number * 5));
         world.delete(delete(&format!("{:02}", number + 1), "")).expect("it is done");
     }
-    let mut begun = Vec::new();
+    let mut started = Vec::new();
     for (limit, bytes_max) in [(0, 1), (0, 90), (-1, 90), (2, 1), (30, 90), (67, 90), (66, 1)] {
         for bits in 0..32 {
             let has = |bit: u8| bits >> bit & 1 == 1;
@@ -133,36 +133,37 @@ fn the_pieces_of_a_long_answer_are_its_encoding_despite_later_changes() {
                 ..if has(4) { range("05", "95") } else { range("00", "\0") }
             };
             let whole = world.range(&request).expect("it can be read");
-            let first = RangeRest::begin(world.published(), &request, bytes_max, in_turn);
-            begun.push((whole, first.expect("no faults").expect("it can be read"), bytes_max));
+            let first =
+                RangeRemainder::start(world.published(), &request, bytes_max, join_sequential);
+            started.push((whole, first.expect("no faults").expect("it can be read"), bytes_max));
         }
     }
     world.delete(delete("00", "\0")).expect("it is done");
     world.compact(world.revision()).expect("it is done");
     world.finish_compaction();
-    for (whole, (first, mut next), bytes_max) in begun {
+    for (whole, (first, mut next), bytes_max) in started {
         let (mut bytes, mut records) = (first.encode_to_vec(), first.kvs.len());
         assert!(next.is_some());
         while let Some(rest) = next {
             assert_eq!(bytes.len() + rest.bytes(), whole.encoded_len());
             assert_eq!(records + rest.records(), whole.kvs.len());
-            let piece;
-            (piece, next) = rest.read(bytes_max).expect("no faults");
-            assert!(piece.kvs.len() <= bytes_max.div_ceil(10));
-            bytes.extend(piece.encode_to_vec());
-            records += piece.kvs.len();
+            let fragment;
+            (fragment, next) = rest.read(bytes_max).expect("no faults");
+            assert!(fragment.kvs.len() <= bytes_max.div_ceil(10));
+            bytes.extend(fragment.encode_to_vec());
+            records += fragment.kvs.len();
         }
         assert_eq!(bytes, whole.encode_to_vec());
     }
 }
 
-fn in_turn(one: &mut (dyn FnMut() + Send), other: &mut dyn FnMut()) {
+fn join_sequential(one: &mut (dyn FnMut() + Send), other: &mut dyn FnMut()) {
     one();
     other();
 }
 
 #[test]
-fn a_range_that_is_read_in_halves_is_the_same() {
+fn a_range_read_in_two_halves_equals_a_plain_range() {
     let mut world = World::new();
     for number in 0..2100 {
         world.put(&format!("{number:04}"), &"v".repeat(if number < 1700 { 1 } else { 1000 }));
@@ -173,16 +174,17 @@ fn a_range_that_is_read_in_halves_is_the_same() {
     for bytes_max in [10_000, 100_000, usize::MAX] {
         for (revision, min_mod_revision) in [(0, 0), (300, 0), (0, 1750)] {
             let request = RangeRequest { revision, min_mod_revision, ..range("0003", "1795") };
-            let begun = RangeRest::begin(world.published(), &request, bytes_max, in_turn);
-            let (mut piece, mut next) = begun.expect("no faults").expect("it can be read");
-            let mut bytes = piece.encode_to_vec();
+            let started =
+                RangeRemainder::start(world.published(), &request, bytes_max, join_sequential);
+            let (mut fragment, mut next) = started.expect("no faults").expect("it can be read");
+            let mut bytes = fragment.encode_to_vec();
             assert_eq!(
-                (piece.encoded_len(), piece.kvs.len()),
-                (bytes.len(), piece.kvs.iter().count())
+                (fragment.encoded_len(), fragment.kvs.len()),
+                (bytes.len(), fragment.kvs.iter().count())
             );
             while let Some(rest) = next {
-                (piece, next) = rest.read(bytes_max).expect("no faults");
-                bytes.extend(piece.encode_to_vec());
+                (fragment, next) = rest.read(bytes_max).expect("no faults");
+                bytes.extend(fragment.encode_to_vec());
             }
             assert_eq!(bytes, world.range(&request).expect("it can be read").encode_to_vec());
         }
@@ -190,13 +192,13 @@ fn a_range_that_is_read_in_halves_is_the_same() {
 }
 
 #[test]
-fn a_read_gives_up_beyond_its_allowance() {
+fn a_read_gives_up_when_it_exceeds_its_budget() {
     let world = world();
     let all = range("00", "\0");
     let (sort_target, sort_order) = (SortTarget::Mod.into(), SortOrder::Descend.into());
     let newest = RangeRequest { sort_target, sort_order, ..all.clone() };
     let few_newest = RangeRequest { limit: 3, ..newest.clone() };
-    for (request, keys, bytes, is_answered) in [
+    for (request, keys, bytes, is_served) in [
         (&all, Some(100), 1 << 20, true),
         (&all, Some(99), 1 << 20, false),
         (&all, Some(100), 500, false),
@@ -206,25 +208,26 @@ fn a_read_gives_up_beyond_its_allowance() {
         (&few_newest, None, 2_000, true),
         (&few_newest, Some(99), 1 << 20, false),
     ] {
-        let (state, allowance) = (world.published(), Allowance::new(keys, bytes));
-        let answer = RangeRest::begin_within(state, request, allowance, in_turn).unwrap().unwrap();
-        let expected = is_answered.then(|| world.range(request).unwrap());
-        assert_eq!(answer.map(|(whole, _)| unspliced(&whole)), expected, "{allowance:?}");
+        let (state, budget) = (world.published(), ReadBudget::new(keys, bytes));
+        let response =
+            RangeRemainder::start_within(state, request, budget, join_sequential).unwrap().unwrap();
+        let expected = is_served.then(|| world.range(request).unwrap());
+        assert_eq!(response.map(|(whole, _)| decode_as_client(&whole)), expected, "{budget:?}");
         let success = [RequestOp { request: Some(Request::RequestRange(request.clone())) }].into();
         let txn = TxnRequest { success, ..TxnRequest::default() };
-        let answer = read::txn_within(state, &txn, allowance).unwrap().unwrap();
-        assert_eq!(answer.is_some(), is_answered, "{allowance:?}");
+        let response = read::txn_within(state, &txn, budget).unwrap().unwrap();
+        assert_eq!(response.is_some(), is_served, "{budget:?}");
     }
     let keys = world.range(&few_newest).unwrap().kvs.into_iter().map(|record| record.key);
     assert_eq!(keys.collect::<Vec<_>>(), ["99", "98", "97"]);
 }
 
 #[test]
-fn chunks_end_at_their_limit_of_bytes() {
+fn chunks_end_at_the_byte_limit() {
     let world = world();
     for sort_target in [SortTarget::Key, SortTarget::Mod].map(i32::from) {
         let request = RangeRequest { sort_target, ..range("00", "\0") };
-        let mut stream = RangeStream::new(request, 1 << 20).unwrap();
+        let mut stream = ChunkedRange::new(request, 1 << 20).unwrap();
         let mut lengths = Vec::new();
         while let Some(chunk) = stream.next_within(world.published(), 1).unwrap().unwrap() {
             lengths.push(chunk.kvs.len());

@@ -31,10 +31,10 @@ fn a_timeline_is_dropped_only_below_its_level_and_replaced_only_by_a_fork() {
 }
 
 #[test]
-fn a_provisional_timeline_does_not_bind_a_member_that_is_added_later() {
+fn a_provisional_timeline_is_not_enforced_by_a_member_that_is_added_later() {
     let mut world = World::new();
-    for (level, is_binding) in [(10, false), (11, true)] {
+    for (level, is_enforced) in [(10, false), (11, true)] {
         propose(&mut world, level, "a");
-        assert_eq!(world.published().enforced_timeline(NodeId(99)).is_some(), is_binding);
+        assert_eq!(world.published().enforced_timeline(NodeId(99)).is_some(), is_enforced);
     }
 }

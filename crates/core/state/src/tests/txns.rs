@@ -11,12 +11,12 @@ use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::{Compare, RangeRequest, RequestOp, ResponseHeader, TxnRequest};
 use proto::spliced::{Response, TxnResponse};
 
-use super::world::{World, all, bytes, delete, op, put, range};
+use super::world::{World, bytes, delete, op, put, range, txn_of};
 use crate::check::{self, InvalidRequest};
 use crate::{Command, Refusal, is_read_only, is_serializable, read};
 
 fn check(ops: impl IntoIterator<Item = RequestOp>) -> Result<(), InvalidRequest> {
-    let request = all(ops);
+    let request = txn_of(ops);
     let swapped = TxnRequest { failure: request.success.clone(), ..TxnRequest::default() };
     let checked = check::txn(&request, 128);
     assert_eq!(check::txn(&swapped, 128), checked, "both branches are checked by the same rules");
@@ -52,9 +52,9 @@ fn two_puts_of_one_key_are_refused() {
 
 #[test]
 fn a_put_and_a_delete_that_covers_its_key_are_refused_in_either_order() {
-    for gone in [delete("k", ""), delete("a", "z"), delete("k", "l")] {
-        assert_eq!(check([op(put("k", "1")), op(gone.clone())]), DUPLICATE);
-        assert_eq!(check([op(gone), op(put("k", "1"))]), DUPLICATE);
+    for delete_request in [delete("k", ""), delete("a", "z"), delete("k", "l")] {
+        assert_eq!(check([op(put("k", "1")), op(delete_request.clone())]), DUPLICATE);
+        assert_eq!(check([op(delete_request), op(put("k", "1"))]), DUPLICATE);
     }
     assert_eq!(check([op(put("k", "1")), op(delete("l", "z"))]), Ok(()));
     assert_eq!(check([op(put("k", "1")), op(delete("a", "k"))]), Ok(()));
@@ -66,14 +66,14 @@ fn a_put_and_a_delete_that_covers_its_key_are_refused_in_either_order() {
 fn deletes_may_overlap() {
     let deletes = [delete("a", "m"), delete("c", "z"), delete("b", ""), delete("x", "b")];
     assert_eq!(check(deletes.map(op)), Ok(()));
-    let around = |key: &str| {
+    let check_put_of = |key: &str| {
         let deletes = [delete("a", "c"), delete("e", "g"), delete("b", "f"), delete("x", "")];
         check(deletes.map(op).into_iter().chain([op(put(key, ""))]))
     };
     for (key, expected) in [("a", DUPLICATE), ("d", DUPLICATE), ("f", DUPLICATE), ("g", Ok(()))] {
-        assert_eq!(around(key), expected, "{key}");
+        assert_eq!(check_put_of(key), expected, "{key}");
     }
-    assert_eq!((around("x"), around("xx")), (DUPLICATE, Ok(())));
+    assert_eq!((check_put_of("x"), check_put_of("xx")), (DUPLICATE, Ok(())));
 }
 
 #[test]
@@ -120,9 +120,9 @@ fn empty_keys_and_empty_operations_are_refused() {
     assert_eq!(check([branches([op(put("", ""))], [])]), Err(InvalidRequest::EmptyKey));
     let compares = TxnRequest { compare: vec![version("", 1)], ..TxnRequest::default() };
     assert_eq!(check::txn(&compares, 128), Err(InvalidRequest::EmptyKey));
-    let strange = Compare { result: 9, target: 9, ..version("k", 1) };
-    let strange = TxnRequest { compare: vec![strange], ..TxnRequest::default() };
-    assert_eq!(check::txn(&strange, 128), Ok(()), "unknown enum values are accepted");
+    let unknown_enums = Compare { result: 9, target: 9, ..version("k", 1) };
+    let unknown_enums = TxnRequest { compare: vec![unknown_enums], ..TxnRequest::default() };
+    assert_eq!(check::txn(&unknown_enums, 128), Ok(()), "unknown enum values are accepted");
 }
 
 fn holds(world: &World, compare: Compare) -> bool {
@@ -140,15 +140,15 @@ fn a_comparison_must_hold_for_every_key_of_its_interval() {
     world.put("a", "x");
     world.put("b", "x");
     let with = |one: Compare, union| Compare { target_union: Some(union), ..one };
-    let ask =
+    let compare_holds =
         |end, target, result, union| holds(&world, with(compare("a", end, target, result), union));
-    assert!(ask("z", Value, Equal, TargetUnion::Value(bytes("x"))));
-    assert!(!ask("z", Version, Equal, TargetUnion::Version(2)));
-    assert!(ask("", Version, Equal, TargetUnion::Version(2)));
-    assert!(ask("z", Version, Greater, TargetUnion::Version(0)));
-    assert!(ask("\0", Mod, Less, TargetUnion::ModRevision(5)));
-    assert!(!ask("\0", Create, NotEqual, TargetUnion::CreateRevision(2)));
-    assert!(ask("z", Lease, Equal, TargetUnion::Lease(0)));
+    assert!(compare_holds("z", Value, Equal, TargetUnion::Value(bytes("x"))));
+    assert!(!compare_holds("z", Version, Equal, TargetUnion::Version(2)));
+    assert!(compare_holds("", Version, Equal, TargetUnion::Version(2)));
+    assert!(compare_holds("z", Version, Greater, TargetUnion::Version(0)));
+    assert!(compare_holds("\0", Mod, Less, TargetUnion::ModRevision(5)));
+    assert!(!compare_holds("\0", Create, NotEqual, TargetUnion::CreateRevision(2)));
+    assert!(compare_holds("z", Lease, Equal, TargetUnion::Lease(0)));
     // The fields of a missing key are zero, but it has no value.
     let missing = |target, result| holds(&world, compare("m", "", target, result));
     assert!(missing(Version, Equal) && missing(Create, Equal) && missing(Mod, Equal));
@@ -157,8 +157,8 @@ fn a_comparison_must_hold_for_every_key_of_its_interval() {
     assert!(holds(&world, compare("m", "z", Version, Equal)));
     // If the field of another target is set, the target is compared with zero or with an empty
     // value.
-    assert!(!ask("", Version, Equal, TargetUnion::ModRevision(2)));
-    assert!(ask("", Value, Greater, TargetUnion::Version(7)));
+    assert!(!compare_holds("", Version, Equal, TargetUnion::ModRevision(2)));
+    assert!(compare_holds("", Value, Greater, TargetUnion::Version(7)));
     // Unknown enum values.
     assert!(holds(&world, Compare { target: 9, ..version("a", 1) }));
     assert!(holds(&world, Compare { result: 9, ..version("a", 1) }));
@@ -172,38 +172,39 @@ fn nested_comparisons_see_the_state_before_the_transaction() {
         success: vec![op(put("saw", ""))],
         failure: vec![op(put("did-not-see", ""))],
     };
-    world.txn(all([op(put("k", "1")), op(nested)])).expect("it is done");
+    world.txn(txn_of([op(put("k", "1")), op(nested)])).expect("it is done");
     assert_eq!(world.keys(), ["did-not-see", "k"]);
 }
 
 #[test]
 fn a_failed_check_of_the_initial_state_refuses_the_whole_transaction() {
     let mut world = World::new();
-    let keeps = proto::etcdserverpb::PutRequest { ignore_value: true, ..put("k", "") };
-    let txn = all([op(put("k", "1")), branches([op(keeps)], [])]);
+    let same_value = proto::etcdserverpb::PutRequest { ignore_value: true, ..put("k", "") };
+    let txn = txn_of([op(put("k", "1")), branches([op(same_value)], [])]);
     assert_eq!(world.txn(txn), Err(Refusal::KeyNotFound));
     let leased = proto::etcdserverpb::PutRequest { lease: 9, ..put("l", "") };
-    assert_eq!(world.txn(all([op(put("k", "1")), op(leased)])), Err(Refusal::LeaseNotFound));
+    assert_eq!(world.txn(txn_of([op(put("k", "1")), op(leased)])), Err(Refusal::LeaseNotFound));
     assert_eq!((world.revision(), world.keys()), (1, vec![]));
     // The result is the first failure in the order of operations.
     let future = RangeRequest { revision: 9, ..range("k", "") };
     let leased = proto::etcdserverpb::PutRequest { lease: 9, ..put("l", "") };
-    assert_eq!(world.txn(all([op(future), op(leased)])), Err(Refusal::Future));
+    assert_eq!(world.txn(txn_of([op(future), op(leased)])), Err(Refusal::Future));
 }
 
 #[test]
 fn a_negative_revision_is_taken_literally() {
     let mut world = World::new();
     world.put("k", "1");
-    let at = |revision| all([op(put("l", "1")), op(RangeRequest { revision, ..range("k", "") })]);
+    let at =
+        |revision| txn_of([op(put("l", "1")), op(RangeRequest { revision, ..range("k", "") })]);
     assert_eq!(world.txn(at(-5)), Err(Refusal::Compacted));
     assert!(world.txn(at(-1)).is_ok());
     world.compact(2).expect("it can be");
     assert_eq!(world.txn(at(-1)), Err(Refusal::Compacted));
-    let reads = all([op(RangeRequest { revision: -5, ..range("k", "") })]);
+    let reads = txn_of([op(RangeRequest { revision: -5, ..range("k", "") })]);
     assert!(is_read_only(&reads));
-    let answer = read::txn(world.published(), &reads).expect("no faults");
-    assert_eq!(answer, Err(Refusal::Compacted));
+    let response = read::txn(world.published(), &reads).expect("no faults");
+    assert_eq!(response, Err(Refusal::Compacted));
 }
 
 #[test]
@@ -217,7 +218,7 @@ fn an_operation_sees_the_changes_of_earlier_operations() {
         other => unreachable!("{other:?}"),
     };
     let past = RangeRequest { revision: 2, ..range("a", "z") };
-    let txn = all([
+    let txn = txn_of([
         op(range("a", "z")),
         op(put("b", "1")),
         op(range("a", "z")),
@@ -226,20 +227,20 @@ fn an_operation_sees_the_changes_of_earlier_operations() {
         op(past),
     ]);
     let response = world.txn(txn).expect("it is done");
-    let answers: Vec<_> =
-        [0, 2, 4, 5].iter().map(|place| count(answer(&response, *place))).collect();
-    assert_eq!(answers, [(1, Some(2)), (2, Some(3)), (1, Some(3)), (1, Some(3))]);
+    let counts: Vec<_> =
+        [0, 2, 4, 5].iter().map(|index| count(response_at(&response, *index))).collect();
+    assert_eq!(counts, [(1, Some(2)), (2, Some(3)), (1, Some(3)), (1, Some(3))]);
 }
 
-fn answer(response: &TxnResponse, place: usize) -> &Response {
-    response.responses[place].response.as_ref().expect("it is answered")
+fn response_at(response: &TxnResponse, index: usize) -> &Response {
+    response.responses[index].response.as_ref().expect("it is answered")
 }
 
 #[test]
 fn each_response_has_the_revision_after_its_operation() {
     let mut world = World::new();
     let revision = |header: &Option<ResponseHeader>| header.as_ref().map(|header| header.revision);
-    let txn = all([
+    let txn = txn_of([
         op(delete("x", "")),
         op(put("k", "1")),
         op(delete("x", "")),
@@ -262,7 +263,7 @@ fn each_response_has_the_revision_after_its_operation() {
         .collect();
     assert_eq!(inner, [Some(1), Some(2), Some(2), Some(0)], "operations see earlier ones");
     // Nothing has changed, so the header has the current revision.
-    let nothing = world.txn(all([op(delete("x", ""))])).expect("it is done");
+    let nothing = world.txn(txn_of([op(delete("x", ""))])).expect("it is done");
     assert_eq!(revision(&nothing.header), Some(2));
     assert_eq!(world.revision(), 2);
 }
@@ -271,12 +272,12 @@ fn each_response_has_the_revision_after_its_operation() {
 fn transactions_are_classified_as_read_only_and_serializable() {
     let local = RangeRequest { serializable: true, ..range("k", "") };
     let cases = [
-        (all([]), true, true),
-        (all([op(range("k", ""))]), true, false),
-        (all([op(local.clone())]), true, true),
-        (all([op(local.clone()), op(range("k", ""))]), true, false),
-        (all([op(put("k", ""))]), false, false),
-        (all([branches([op(local)], [])]), false, false),
+        (txn_of([]), true, true),
+        (txn_of([op(range("k", ""))]), true, false),
+        (txn_of([op(local.clone())]), true, true),
+        (txn_of([op(local.clone()), op(range("k", ""))]), true, false),
+        (txn_of([op(put("k", ""))]), false, false),
+        (txn_of([branches([op(local)], [])]), false, false),
     ];
     for (txn, reads, serializable) in cases {
         assert_eq!((is_read_only(&txn), is_serializable(&txn)), (reads, serializable));
@@ -286,7 +287,7 @@ fn transactions_are_classified_as_read_only_and_serializable() {
 }
 
 #[test]
-fn a_reading_transaction_answers_the_same_with_and_without_the_log() {
+fn a_read_only_transaction_has_the_same_response_with_and_without_the_log() {
     let mut world = World::new();
     world.put("a", "1");
     world.put("b", "2");
@@ -305,21 +306,22 @@ fn a_reading_transaction_answers_the_same_with_and_without_the_log() {
 fn a_key_may_change_twice_in_one_revision() {
     let mut world = World::new();
     world.put("k", "before");
-    let hole = all([branches([op(put("k", "1"))], []), branches([op(delete("a", "z"))], [])]);
-    assert_eq!(check::txn(&hole, 128), Ok(()));
-    let applied = world.apply(Command { txn: Some(hole), ..Command::default() });
+    let put_then_delete =
+        txn_of([branches([op(put("k", "1"))], []), branches([op(delete("a", "z"))], [])]);
+    assert_eq!(check::txn(&put_then_delete, 128), Ok(()));
+    let applied = world.apply(Command { txn: Some(put_then_delete), ..Command::default() });
     assert_eq!(applied.events[0].events.len(), 2);
     assert_eq!((world.revision(), world.get("k")), (3, None));
     // The other order is possible with a deletion to the end of the keyspace.
-    let other = all([op(delete("\0", "\0")), op(put("k", "2"))]);
+    let other = txn_of([op(delete("\0", "\0")), op(put("k", "2"))]);
     assert_eq!(check::txn(&other, 128), Ok(()));
     world.put("k", "again");
     world.txn(other).expect("it is done");
     let kv = world.get("k").expect("it lives");
     assert_eq!((kv.version, kv.create_revision, kv.mod_revision), (1, 5, 5));
     // The value to keep has been deleted before, so the new value is empty.
-    let keeps = proto::etcdserverpb::PutRequest { ignore_value: true, ..put("k", "") };
-    world.txn(all([op(delete("\0", "\0")), op(keeps)])).expect("it is done");
+    let same_value = proto::etcdserverpb::PutRequest { ignore_value: true, ..put("k", "") };
+    world.txn(txn_of([op(delete("\0", "\0")), op(same_value)])).expect("it is done");
     assert_eq!(world.get("k").map(|kv| kv.value), Some(bytes("")));
     world.compact(6).expect("it can be");
     world.finish_compaction();
@@ -327,10 +329,10 @@ fn a_key_may_change_twice_in_one_revision() {
 }
 
 #[test]
-fn a_response_is_what_protobuf_would_have_written() {
+fn a_spliced_response_decodes_as_a_plain_protobuf_message() {
     let mut world = World::new();
     world.put("k", "1");
-    let response = world.txn(all([op(put("k", "2")), op(range("k", ""))])).expect("it is done");
+    let response = world.txn(txn_of([op(put("k", "2")), op(range("k", ""))])).expect("it is done");
     let plain = proto::etcdserverpb::TxnResponse::decode(&*response.encode_to_vec());
     let plain = plain.expect("it is one");
     let text: String = alloc::format!("{plain:?}");
@@ -340,19 +342,19 @@ fn a_response_is_what_protobuf_would_have_written() {
 /// Nested transactions need less than a quarter of a thread's default stack, for the check, the
 /// execution, the response and the description in a log message.
 #[test]
-fn transactions_may_lie_in_each_other() {
+fn deeply_nested_transactions_fit_on_a_small_stack() {
     let small = std::thread::Builder::new().stack_size(1 << 19);
     let test = small.spawn(|| {
         for levels in [49, 50, 100, 127, proto::NESTING_MAX] {
-            let txn = (0..levels).fold(all([op(put("k", "v"))]), |txn, _| all([op(txn)]));
+            let txn = (0..levels).fold(txn_of([op(put("k", "v"))]), |txn, _| txn_of([op(txn)]));
             assert_eq!(check::txn(&txn, levels + 1), Ok(()));
             assert_eq!(check::txn(&txn, levels), Err(InvalidRequest::TooManyOperations));
             assert!(!is_read_only(&txn));
             let mut world = World::new();
             let command = Command { txn: Some(txn.clone()), ..Command::default() };
             assert!(crate::cost(&command) > 0 && !crate::describe::command(&command).is_empty());
-            let answer = world.txn(txn).expect("it can be done");
-            assert!(answer.succeeded && !answer.encode_to_vec().is_empty());
+            let response = world.txn(txn).expect("it can be done");
+            assert!(response.succeeded && !response.encode_to_vec().is_empty());
             assert_eq!(world.revision(), 2);
             assert_eq!(world.restart(0).keys(), ["k"]);
         }

@@ -10,10 +10,10 @@ use proto::etcdserverpb::RequestHeader;
 use units::Revision;
 
 use super::database::{dumped, loaded};
-use super::users::secured;
-use super::world::{CONFIG, World, all, bytes, op};
+use super::users::with_auth;
+use super::world::{CONFIG, World, bytes, op, txn_of};
 use crate::v2::{self, Code, Event, Method, Path, Rejection, Request, Scope};
-use crate::{Command, Config, Export, Level, Machine, Refusal, check, describe, read};
+use crate::{Command, Config, Level, Machine, Refusal, StateExport, check, describe, read};
 
 pub(super) fn set(key: &str, value: &str) -> Request {
     let mut request = Request::new(Method::Put, &Path::key(key.as_bytes()));
@@ -27,21 +27,23 @@ pub(super) fn remove(key: &str) -> Request {
     request
 }
 
-fn ready(config: Config) -> World {
+fn at_v2_level(config: Config) -> World {
     let mut world = World::with(config);
-    world.raise(Level::V2);
+    world.raise_level(Level::V2);
     world
 }
 
 fn run(world: &mut World, request: &Request) -> Result<Event, Rejection> {
     let outcome = world.run(v2::command(request)).expect("it is not refused");
-    let crate::Verdict::V2(answer) = outcome else { panic!("a write has no answer: {outcome:?}") };
-    *answer
+    let crate::Verdict::V2(response) = outcome else {
+        panic!("a write has no answer: {outcome:?}")
+    };
+    *response
 }
 
 fn records(machine: &Machine) -> Vec<(Vec<u8>, Vec<u8>)> {
     let (view, mut all) = (machine.published().snapshot.view(), Vec::new());
-    let read = crate::tables::each(&**view, v2store::TABLE, &mut |key, value| {
+    let read = crate::tables::for_each_record(&**view, v2store::TABLE, &mut |key, value| {
         all.push((key.to_vec(), value.to_vec()));
         Ok(())
     });
@@ -50,12 +52,12 @@ fn records(machine: &Machine) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 #[test]
-fn a_write_needs_its_level_and_is_invisible_to_v3() {
+fn a_v2_write_requires_its_level_and_is_invisible_to_v3() {
     let mut world = World::new();
     let command = v2::command(&set("/k", "secret"));
     assert!(!describe::command(&command).contains("secret"));
     assert_eq!(world.run(command.clone()), Err(Refusal::Unsupported));
-    world.raise(Level::V2);
+    world.raise_level(Level::V2);
     let before = Arc::clone(world.published());
     let applied = world.apply(command);
     let after = &applied.published;
@@ -71,18 +73,18 @@ fn a_write_needs_its_level_and_is_invisible_to_v3() {
 }
 
 #[test]
-fn a_range_in_a_transaction_carries_no_request() {
-    let mut world = ready(CONFIG);
+fn a_range_in_a_transaction_cannot_carry_a_v2_request() {
+    let mut world = at_v2_level(CONFIG);
     let carrier = v2::command(&set("/k", "v")).range.expect("a range carries the request");
     assert!(check::range(&carrier).is_err());
     // Even a transaction that is not checked reads only keys of the v3 API.
-    world.txn(all([op(carrier)])).expect("it is applied");
+    world.txn(txn_of([op(carrier)])).expect("it is applied");
     assert!(records(&world.machine).is_empty());
 }
 
 #[test]
 fn a_full_store_accepts_only_removals() {
-    let mut world = ready(Config { quota_bytes: Some(10_000), ..CONFIG });
+    let mut world = at_v2_level(Config { quota_bytes: Some(10_000), ..CONFIG });
     let applied = world.apply(v2::command(&set("/k", &"v".repeat(10_000))));
     assert_eq!(applied.completions[0].result, Err(Refusal::NoSpace));
     world.run(applied.proposals[0].clone()).expect("the alarm is raised");
@@ -92,29 +94,29 @@ fn a_full_store_accepts_only_removals() {
 }
 
 #[test]
-fn only_root_opens_the_store_while_v3_has_authentication() {
-    let mut world = secured();
+fn with_v3_auth_only_root_can_use_the_store_until_v2_auth_is_enabled() {
+    let mut world = with_auth();
     let mut enable = Request::new(Method::Put, &Path::auth(b"/enabled"));
     enable.value = bytes("true");
-    let by = |user: &str, request: &Request| {
+    let as_user = |user: &str, request: &Request| {
         let header = RequestHeader { username: user.into(), ..RequestHeader::default() };
         Command { header: Some(header), ..v2::command(request) }
     };
     for user in ["", "ann"] {
         assert!(matches!(v2::permit(world.published(), user), Ok(Err(Refusal::Auth(_)))));
         for request in [&enable, &set("/k", ""), &remove("/k")] {
-            assert!(matches!(world.run(by(user, request)), Err(Refusal::Auth(_))));
+            assert!(matches!(world.run(as_user(user, request)), Err(Refusal::Auth(_))));
         }
     }
-    world.run(by("", &Request::sync(1))).expect("nodes expire");
-    world.run(by("root", &enable)).expect("root is permitted");
+    world.run(as_user("", &Request::sync(1))).expect("nodes expire");
+    world.run(as_user("root", &enable)).expect("root is permitted");
     run(&mut world, &set("/k", "")).expect("the users of v2 decide");
 }
 
 #[test]
-fn a_large_removal_survives_a_crash_after_any_piece() {
+fn a_large_removal_survives_a_crash_after_any_chunk() {
     let prepared = || {
-        let mut world = ready(CONFIG);
+        let mut world = at_v2_level(CONFIG);
         for number in 0..6 {
             let mut request = set(&format!("/{}/{number}", number % 2), "v");
             request.expiry_ns = 10 + number;
@@ -123,8 +125,8 @@ fn a_large_removal_survives_a_crash_after_any_piece() {
         world
     };
     for last in [remove("/0"), Request::sync(13)] {
-        let mut whole = prepared();
-        whole.apply(v2::command(&last));
+        let mut uninterrupted = prepared();
+        uninterrupted.apply(v2::command(&last));
         for lost in 0..4 {
             let world = prepared();
             let machine = world.machine.with_batch_bytes_max(NonZeroUsize::MIN);
@@ -134,21 +136,21 @@ fn a_large_removal_survives_a_crash_after_any_piece() {
             let batches = world.disk.unsynced();
             assert!(batches >= before + 3, "the removal has pieces");
             let world = world.restart(batches - lost);
-            assert_eq!(records(&world.machine), records(&whole.machine), "{last:?} {lost}");
-            assert_eq!(world.published().v2_summary(), whole.published().v2_summary());
+            assert_eq!(records(&world.machine), records(&uninterrupted.machine), "{last:?} {lost}");
+            assert_eq!(world.published().v2_summary(), uninterrupted.published().v2_summary());
         }
     }
 }
 
 #[test]
 fn snapshots_and_their_files_contain_the_store() {
-    let mut world = ready(CONFIG);
+    let mut world = at_v2_level(CONFIG);
     assert!(!dumped(&world).contains_key(crate::database::V2));
     let key = format!("/d/{}", "k".repeat(70_000));
     run(&mut world, &set(&key, "v")).expect("it is set");
 
     let backend = MemBackend::open(&MemDisk::new()).expect("the disk is new");
-    backend.replace(&mut Export::new(world.published())).expect("no faults");
+    backend.replace(&mut StateExport::new(world.published())).expect("no faults");
     let installed = Machine::open(Arc::new(backend), CONFIG).expect("no faults");
     let mut buckets = dumped(&world);
     let restored = loaded(&buckets).expect("it is valid").machine;

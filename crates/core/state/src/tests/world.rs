@@ -19,7 +19,7 @@ use proto::spliced;
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
 
 use crate::{
-    Applied, Command, CommonVersion, Config, Level, Machine, Member, MemberChange, Published,
+    AppliedGroup, Command, CommonVersion, Config, Level, Machine, Member, MemberChange, Published,
     Refusal, Verdict, Version, read,
 };
 
@@ -95,7 +95,7 @@ impl World {
     }
 
     /// Applies one entry in a group of its own.
-    pub(super) fn apply(&mut self, command: Command) -> Applied {
+    pub(super) fn apply(&mut self, command: Command) -> AppliedGroup {
         let entry = self.command_entry(command);
         self.machine.apply_group(self.now, &[entry], &|_| true).expect("no faults")
     }
@@ -107,7 +107,7 @@ impl World {
     }
 
     /// Raises the level of the cluster, at version 3.7.0.
-    pub(super) fn raise(&mut self, level: Level) {
+    pub(super) fn raise_level(&mut self, level: Level) {
         self.run(CommonVersion { version: VERSION, level }.command()).expect("the level is known");
     }
 
@@ -199,13 +199,13 @@ impl World {
         let entry = self.change_entry(change);
         let mut applied = self.machine.apply(self.now, &[entry]).expect("no faults");
         let completion = applied.completions.remove(0);
-        assert_eq!(applied.changes, [(completion.index, completion.result.is_ok())]);
+        assert_eq!(applied.conf_changes, [(completion.index, completion.result.is_ok())]);
         completion.result.map(|_| ())
     }
 
     pub(super) fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Refusal> {
         let response = read::range(self.published(), request).expect("no faults")?;
-        Ok(unspliced(&response))
+        Ok(decode_as_client(&response))
     }
 
     pub(super) fn get(&self, key: &str) -> Option<KeyValue> {
@@ -213,8 +213,8 @@ impl World {
     }
 
     pub(super) fn keys(&self) -> Vec<String> {
-        let all = RangeRequest { keys_only: true, ..range("\0", "\0") };
-        let kvs = self.range(&all).expect("the newest can be read").kvs;
+        let txn_of = RangeRequest { keys_only: true, ..range("\0", "\0") };
+        let kvs = self.range(&txn_of).expect("the newest can be read").kvs;
         kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned()).collect()
     }
 }
@@ -225,7 +225,7 @@ fn open(disk: &MemDisk, config: Config) -> Machine {
 }
 
 /// Decodes the response as a client does.
-pub(super) fn unspliced(response: &spliced::RangeResponse) -> RangeResponse {
+pub(super) fn decode_as_client(response: &spliced::RangeResponse) -> RangeResponse {
     RangeResponse::decode(&*response.encode_to_vec()).expect("it is one")
 }
 
@@ -277,7 +277,7 @@ impl From<TxnRequest> for Op {
 }
 
 /// A transaction without comparisons.
-pub(super) fn all(ops: impl IntoIterator<Item = RequestOp>) -> TxnRequest {
+pub(super) fn txn_of(ops: impl IntoIterator<Item = RequestOp>) -> TxnRequest {
     TxnRequest { success: ops.into_iter().collect(), ..TxnRequest::default() }
 }
 

@@ -46,10 +46,10 @@ fn only_offered_work_is_bounded() {
     let queue = queue();
     assert!(queue.offer(1, 2).is_ok());
     assert!(queue.offer(2, 2).is_ok());
-    assert!(matches!(queue.offer(3, 2), Err(Rejected::Full(3))));
+    assert!(matches!(queue.offer(3, 2), Err(RejectedWork::Full(3))));
     queue.post(3);
     queue.close();
-    assert!(matches!(queue.offer(4, 9), Err(Rejected::Closed(4))));
+    assert!(matches!(queue.offer(4, 9), Err(RejectedWork::Closed(4))));
     queue.post(4);
     let mut work = VecDeque::new();
     let owner = queue.begin(&mut work).expect("work that waits is still done");

@@ -11,7 +11,7 @@
 //!   which needs a quorum, and it resumes quiet watchers at revisions that may be compacted.
 
 pub(crate) mod demand;
-mod returns;
+mod retry_tracker;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -28,31 +28,32 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tracing::{info, warn};
 
-use self::demand::Demand;
-use self::returns::{Attempt, Persistence, Returns};
+use self::demand::RequestDemand;
+use self::retry_tracker::{CallAttempt, RetryProgress, RetryTracker};
 use crate::error;
 
 /// A client that has returned so often probably has no other endpoint. It is asked to connect anew,
 /// because a gateway or a load balancer may be in between.
-const DISMISSED_AFTER: Persistence = Persistence { age: Duration::from_millis(100), attempts: 6 };
+const RECONNECT_AFTER: RetryProgress =
+    RetryProgress { age: Duration::from_millis(100), attempts: 6 };
 
 /// A call that has returned so often is admitted. With three endpoints, chance brings back one call
 /// in 40 million for as many attempts. The time is enough for a new connection.
-const ADMITTED_AFTER: Persistence = Persistence { age: Duration::from_millis(500), attempts: 16 };
+const ADMIT_AFTER: RetryProgress = RetryProgress { age: Duration::from_millis(500), attempts: 16 };
 
 /// For this long, streams that return end at once, so that all find another endpoint.
-const STREAMS_BOUNCE_FOR: Duration = Duration::from_secs(1);
+const STREAM_REJECTION_PERIOD: Duration = Duration::from_secs(1);
 
 /// The longest life of a stream that keeps returning. It still ends, because the streams of one
 /// machine cannot be told apart, and this one may have another endpoint.
-const STREAM_LIFE_MAX: Duration = Duration::from_secs(5);
+const STREAM_LIFETIME_MAX: Duration = Duration::from_secs(5);
 
 /// A drained member lets younger connections be. They may have come back for lack of another
 /// member, and each handshake delays the client's calls.
 const DRAINED_CONNECTION_AGE: Duration = Duration::from_secs(5);
 
 /// Whether the client retries this call after [`proto::DIVERTED`].
-pub(crate) fn retries(method: Method, caller: &Caller) -> bool {
+pub(crate) fn client_retries(method: Method, caller: &Caller) -> bool {
     match caller.failover {
         Failover::Unknown => false,
         Failover::NextEndpoint => method != Method::KvRangeStream,
@@ -61,60 +62,60 @@ pub(crate) fn retries(method: Method, caller: &Caller) -> bool {
 }
 
 /// Completes with the status that ends a stream.
-pub(crate) type Diverted = Pin<Box<dyn Future<Output = Status> + Send + Sync>>;
+pub(crate) type DiversionFuture = Pin<Box<dyn Future<Output = Status> + Send + Sync>>;
 
 /// The member's fitness, and the clients that it has sent away. The default is fit.
 #[derive(Default)]
 pub(crate) struct Diversion {
     /// Whether the member is not fit. Each call reads this.
     is_active: AtomicBool,
-    fitness: watch::Sender<Fitness>,
+    health: watch::Sender<Fitness>,
     /// Wakes the reads that wait when the member gets stuck.
-    fell_behind: Notify,
-    returns: Mutex<Returns>,
-    count: AtomicU64,
+    became_stuck: Notify,
+    retries: Mutex<RetryTracker>,
+    diverted_count: AtomicU64,
 }
 
 impl Diversion {
-    pub(crate) fn set(&self, fitness: Fitness) {
-        let former = self.fitness();
-        if fitness == former {
+    pub(crate) fn set_health(&self, health: Fitness) {
+        let previous = self.health();
+        if health == previous {
             return;
         }
-        self.is_active.store(fitness != Fitness::Fit, Ordering::Relaxed);
-        self.fitness.send_replace(fitness);
-        if !former.is_stuck() && fitness.is_stuck() {
-            self.fell_behind.notify_waiters();
+        self.is_active.store(health != Fitness::Fit, Ordering::Relaxed);
+        self.health.send_replace(health);
+        if !previous.is_stuck() && health.is_stuck() {
+            self.became_stuck.notify_waiters();
         }
-        if let Some(problem) = fitness.problem() {
+        if let Some(problem) = health.problem() {
             // A member catches up at the end of each partition.
-            if (former, fitness) != (Fitness::CutOff, Fitness::Behind)
-                && former.problem() != Some(problem)
+            if (previous, health) != (Fitness::CutOff, Fitness::Behind)
+                && previous.problem() != Some(problem)
             {
                 warn!("reason" = problem, "sending clients to other members");
             }
         } else {
-            *self.returns.lock() = Returns::default();
+            *self.retries.lock() = RetryTracker::default();
             info!("stopped sending clients away");
         }
     }
 
-    pub(crate) fn fitness(&self) -> Fitness {
-        *self.fitness.borrow()
+    pub(crate) fn health(&self) -> Fitness {
+        *self.health.borrow()
     }
 
-    pub(crate) fn watch(&self) -> watch::Receiver<Fitness> {
-        self.fitness.subscribe()
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Fitness> {
+        self.health.subscribe()
     }
 
-    pub(crate) fn show(&self, page: &mut Page) {
-        page.add("etcdd_diverting_clients", &[], self.fitness() != Fitness::Fit);
-        page.add("etcdd_diverted_total", &[], self.count.load(Ordering::Relaxed));
+    pub(crate) fn add_metrics(&self, page: &mut Page) {
+        page.add("etcdd_diverting_clients", &[], self.health() != Fitness::Fit);
+        page.add("etcdd_diverted_total", &[], self.diverted_count.load(Ordering::Relaxed));
     }
 
     /// Whether [`admit`](Self::admit) must see the calls of this caller.
     #[inline]
-    pub(crate) fn concerns(&self, caller: &Caller) -> bool {
+    pub(crate) fn applies_to(&self, caller: &Caller) -> bool {
         caller.failover != Failover::Unknown && self.is_active.load(Ordering::Relaxed)
     }
 
@@ -123,27 +124,27 @@ impl Diversion {
         &self,
         method: Method,
         caller: &Caller,
-        demand: Demand,
+        demand: RequestDemand,
         request_timeout: Duration,
     ) -> Result<(), Status> {
-        if !retries(method, caller) || demand.is_met_by(self.fitness(), caller.failover) {
+        if !client_retries(method, caller) || demand.is_met_by(self.health(), caller.failover) {
             return Ok(());
         }
-        let attempt = Attempt::of_call(method, caller, demand.digest);
-        let returned = self.record(attempt, caller);
+        let attempt = CallAttempt::of_call(method, caller, demand.digest);
+        let streak = self.record_attempt(attempt, caller);
         // Only Go's client returns by chance. The others have tried all their endpoints.
-        let is_stuck = match caller.failover {
-            Failover::NextEndpoint => returned.reaches(ADMITTED_AFTER),
-            _ => returned.age >= ADMITTED_AFTER.age,
+        let has_no_alternative = match caller.failover {
+            Failover::NextEndpoint => streak.reaches(ADMIT_AFTER),
+            _ => streak.age >= ADMIT_AFTER.age,
         };
-        if !is_stuck {
-            return Err(self.refusal());
+        if !has_no_alternative {
+            return Err(self.reject());
         }
-        self.returns.lock().expect(attempt, Instant::now() + request_timeout);
+        self.retries.lock().expect_retry(attempt, Instant::now() + request_timeout);
         // The node would forward a write when it hears the leader again, and lose it if the other
         // direction does not work yet.
-        let mut fitness = self.watch();
-        let reconnected = fitness.wait_for(|fitness| *fitness != Fitness::CutOff);
+        let mut health = self.subscribe();
+        let reconnected = health.wait_for(|health| *health != Fitness::CutOff);
         timeout(request_timeout, reconnected).await.map(drop).map_err(|_| match method {
             Method::KvRange | Method::KvRangeStream => error::timed_out(),
             // This is etcd's status for a write that it has not proposed. Go's client retries it.
@@ -152,40 +153,44 @@ impl Diversion {
     }
 
     /// Waits for a step of a call that only reads, unless the member falls behind meanwhile.
-    pub(crate) async fn read(
+    pub(crate) async fn unless_stuck(
         &self,
         caller: &Caller,
-        step: impl Future<Output = Result<(), Status>>,
+        future: impl Future<Output = Result<(), Status>>,
     ) -> Result<(), Status> {
         tokio::select! {
             biased;
-            result = step => result,
-            () = self.fell_behind.notified(), if caller.failover != Failover::Unknown => {
-                Err(self.refusal())
+            result = future => result,
+            () = self.became_stuck.notified(), if caller.failover != Failover::Unknown => {
+                Err(self.reject())
             }
         }
     }
 
     /// The end of a stream that this caller opens. Unless it has opted in, it keeps the stream
     /// for at least as long as it would with etcd, which exits if its disk is full.
-    pub(crate) fn end_of(self: &Arc<Self>, method: Method, caller: &Caller) -> Diverted {
+    pub(crate) fn divert_stream(
+        self: &Arc<Self>,
+        method: Method,
+        caller: &Caller,
+    ) -> DiversionFuture {
         let (this, caller) = (Arc::clone(self), caller.clone());
         Box::pin(async move {
-            let (attempt, mut fitness) = (Attempt::of_stream(method, &caller), this.watch());
-            let must_end = |fitness: &Fitness| match caller.moves_streams {
-                true => !fitness.keeps_streams(),
-                false => *fitness == Fitness::Full && method == Method::WatchWatch,
+            let (attempt, mut health) = (CallAttempt::of_stream(method, &caller), this.subscribe());
+            let must_end = |health: &Fitness| match caller.moves_streams {
+                true => !health.keeps_streams(),
+                false => *health == Fitness::Full && method == Method::WatchWatch,
             };
             loop {
-                fitness.wait_for(must_end).await.map(drop).expect("this future holds the sender");
-                let age = this.record(attempt, &caller).age;
-                let life = age.saturating_sub(STREAMS_BOUNCE_FOR).min(STREAM_LIFE_MAX);
-                this.returns.lock().expect(attempt, Instant::now() + life);
-                sleep(life).await;
+                health.wait_for(must_end).await.map(drop).expect("this future holds the sender");
+                let age = this.record_attempt(attempt, &caller).age;
+                let lifetime = age.saturating_sub(STREAM_REJECTION_PERIOD).min(STREAM_LIFETIME_MAX);
+                this.retries.lock().expect_retry(attempt, Instant::now() + lifetime);
+                sleep(lifetime).await;
                 if let Some(problem) =
-                    Some(this.fitness()).filter(must_end).and_then(Fitness::problem)
+                    Some(this.health()).filter(must_end).and_then(Fitness::problem)
                 {
-                    this.count.fetch_add(1, Ordering::Relaxed);
+                    this.diverted_count.fetch_add(1, Ordering::Relaxed);
                     return Status::unavailable(format!("etcdd: {problem}; use another member"));
                 }
             }
@@ -194,36 +199,36 @@ impl Diversion {
 
     /// Steers Go's client to another member in ways that its application does not see.
     pub(crate) fn redirect(&self, caller: &Caller, obstacle: Option<Obstacle>) {
-        let is_drained = self.fitness() == Fitness::Drained
+        let is_drained = self.health() == Fitness::Drained
             && caller.connection.opened.elapsed() >= DRAINED_CONNECTION_AGE;
         if is_drained || caller.moves_streams && obstacle == Some(Obstacle::NoLeader) {
-            self.dismiss(caller);
+            self.request_reconnect(caller);
         }
     }
 
     /// Asks Go's client to reconnect, so that a load balancer can choose another member. Its open
     /// calls and streams continue. Its round robin restarts at a random endpoint, so doing this
     /// after each failed call would bring more calls to this member.
-    fn dismiss(&self, caller: &Caller) {
+    fn request_reconnect(&self, caller: &Caller) {
         // If the quorum is lost, a load balancer has no healthy member for a new connection.
-        let is_safe = self.fitness() != Fitness::CutOff || caller.moves_streams;
+        let is_safe = self.health() != Fitness::CutOff || caller.moves_streams;
         if caller.failover == Failover::NextEndpoint && is_safe {
             caller.connection.dismiss();
         }
     }
 
-    fn record(&self, attempt: Attempt, caller: &Caller) -> Persistence {
+    fn record_attempt(&self, attempt: CallAttempt, caller: &Caller) -> RetryProgress {
         // An attempt that cannot be recorded could be refused for ever.
-        let endless = Persistence { age: Duration::MAX, attempts: u32::MAX };
-        let returned = self.returns.lock().record(attempt, Instant::now()).unwrap_or(endless);
-        if returned.reaches(DISMISSED_AFTER) {
-            self.dismiss(caller);
+        let saturated = RetryProgress { age: Duration::MAX, attempts: u32::MAX };
+        let streak = self.retries.lock().record(attempt, Instant::now()).unwrap_or(saturated);
+        if streak.reaches(RECONNECT_AFTER) {
+            self.request_reconnect(caller);
         }
-        returned
+        streak
     }
 
-    fn refusal(&self) -> Status {
-        self.count.fetch_add(1, Ordering::Relaxed);
+    fn reject(&self) -> Status {
+        self.diverted_count.fetch_add(1, Ordering::Relaxed);
         error::diverted()
     }
 }

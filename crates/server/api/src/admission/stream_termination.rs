@@ -16,7 +16,7 @@ use crate::error;
 
 /// Successive checks without a leader after which it counts as lost, one per election timeout.
 /// etcd's number.
-const LOOKS: u32 = 3;
+const LEADERLESS_CHECKS: u32 = 3;
 
 /// Decides when streams end. Checks for a leader as long as this or a clone exists.
 #[derive(Clone)]
@@ -26,11 +26,11 @@ pub(crate) struct StreamTerminator {
     stopping: watch::Receiver<bool>,
     leader_lost: watch::Receiver<bool>,
     out_of_service: watch::Receiver<bool>,
-    _looking: Arc<Looking>,
+    _task: Arc<LeaderCheckTask>,
 }
 
 /// The conditions that end one stream.
-pub(crate) struct StreamEnd {
+pub(crate) struct StreamEndSignal {
     stopping: watch::Receiver<bool>,
     out_of_service: watch::Receiver<bool>,
     /// `None` if the client did not ask to be told.
@@ -38,13 +38,13 @@ pub(crate) struct StreamEnd {
 }
 
 /// The task that checks for a leader. Dropping this ends the task.
-struct Looking(JoinHandle<()>);
+struct LeaderCheckTask(JoinHandle<()>);
 
 /// The checks for a leader.
 #[derive(Default)]
-struct Looks {
+struct LeaderMonitor {
     /// The successive checks that have found none.
-    in_vain: u32,
+    leaderless_checks: u32,
     /// Signals each check at which the leader counts as lost. That ends the streams that are open
     /// then. A later stream is not affected, because a leader may have been elected before it.
     leader_lost: watch::Sender<bool>,
@@ -57,16 +57,17 @@ impl StreamTerminator {
         election_timeout: Duration,
         stopping: watch::Receiver<bool>,
     ) -> Self {
-        let mut looks = Looks::default();
-        let leader_lost = looks.leader_lost.subscribe();
-        let (service, out_of_service) = watch::channel(false);
-        let looking = tokio::spawn(async move {
+        let mut monitor = LeaderMonitor::default();
+        let leader_lost = monitor.leader_lost.subscribe();
+        let (out_of_service_sender, out_of_service) = watch::channel(false);
+        let task = tokio::spawn(async move {
             loop {
                 time::sleep(election_timeout).await;
                 let obstacle = || handle.condition(Need::LEADER).obstacle(Need::LEADER);
-                looks.check(|| obstacle() != Some(Obstacle::NoLeader));
+                monitor.check(|| obstacle() != Some(Obstacle::NoLeader));
                 let is_out = obstacle() == Some(Obstacle::OutOfService);
-                service.send_if_modified(|was_out| std::mem::replace(was_out, is_out) != is_out);
+                out_of_service_sender
+                    .send_if_modified(|was_out| std::mem::replace(was_out, is_out) != is_out);
             }
         });
         Self {
@@ -74,7 +75,7 @@ impl StreamTerminator {
             stopping,
             leader_lost,
             out_of_service,
-            _looking: Arc::new(Looking(looking)),
+            _task: Arc::new(LeaderCheckTask(task)),
         }
     }
 
@@ -84,24 +85,25 @@ impl StreamTerminator {
     }
 
     /// The conditions that end a stream of this caller.
-    pub(crate) fn of(&self, caller: &Caller) -> StreamEnd {
+    pub(crate) fn signal_for(&self, caller: &Caller) -> StreamEndSignal {
         let leader_lost = caller.requires_leader.then_some(&self.leader_lost);
-        StreamEnd::new(&self.stopping, &self.out_of_service, leader_lost)
+        StreamEndSignal::new(&self.stopping, &self.out_of_service, leader_lost)
     }
 }
 
-impl Looks {
+impl LeaderMonitor {
     fn check(&mut self, has_leader: impl FnOnce() -> bool) {
         // The check holds the channel's lock, so no stream begins between the check and its signal.
         self.leader_lost.send_if_modified(|is_lost| {
-            self.in_vain = if has_leader() { 0 } else { LOOKS.min(self.in_vain + 1) };
-            *is_lost = self.in_vain == LOOKS;
+            self.leaderless_checks =
+                if has_leader() { 0 } else { LEADERLESS_CHECKS.min(self.leaderless_checks + 1) };
+            *is_lost = self.leaderless_checks == LEADERLESS_CHECKS;
             *is_lost
         });
     }
 }
 
-impl StreamEnd {
+impl StreamEndSignal {
     fn new(
         stopping: &watch::Receiver<bool>,
         out_of_service: &watch::Receiver<bool>,
@@ -151,7 +153,7 @@ impl StreamEnd {
     }
 }
 
-impl Drop for Looking {
+impl Drop for LeaderCheckTask {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -164,25 +166,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_streams_that_are_open_at_a_check_without_a_leader_end() {
+    fn leader_loss_closes_only_the_streams_that_are_open_when_it_is_detected() {
         let (_stop, stopping) = watch::channel(false);
-        let mut looks = Looks::default();
-        let leader_lost = looks.leader_lost.subscribe();
-        let open = || StreamEnd::new(&stopping, &stopping, Some(&leader_lost));
-        let reason = |end: &mut StreamEnd| Some(end.wait().now_or_never()?.message().to_owned());
+        let mut monitor = LeaderMonitor::default();
+        let leader_lost = monitor.leader_lost.subscribe();
+        let open = || StreamEndSignal::new(&stopping, &stopping, Some(&leader_lost));
+        let reason =
+            |end: &mut StreamEndSignal| Some(end.wait().now_or_never()?.message().to_owned());
         let no_leader = Some(error::no_leader().message().to_owned());
-        let (mut early, mut indifferent) = (open(), StreamEnd::new(&stopping, &stopping, None));
-        for _ in 0..LOOKS {
+        let (mut early, mut leader_optional) =
+            (open(), StreamEndSignal::new(&stopping, &stopping, None));
+        for _ in 0..LEADERLESS_CHECKS {
             assert_eq!(reason(&mut early), None);
-            looks.check(|| false);
+            monitor.check(|| false);
         }
         // A leader is elected between two checks.
         let mut late = open();
         assert_eq!(reason(&mut late), None);
-        looks.check(|| true);
-        assert_eq!((reason(&mut late), reason(&mut indifferent)), (None, None));
+        monitor.check(|| true);
+        assert_eq!((reason(&mut late), reason(&mut leader_optional)), (None, None));
         assert_eq!(reason(&mut early), no_leader);
-        (0..LOOKS).for_each(|_| looks.check(|| false));
+        (0..LEADERLESS_CHECKS).for_each(|_| monitor.check(|| false));
         assert_eq!((reason(&mut late), reason(&mut early)), (no_leader.clone(), no_leader));
     }
 }

@@ -18,31 +18,31 @@ const BURST: Duration = Duration::from_secs(1);
 /// The counts of this member. Those of a limit that was deleted are dropped by
 /// [`retain`](Self::retain).
 #[derive(Default)]
-pub(crate) struct Tenants {
+pub(crate) struct TenantLimiter {
     users: Mutex<HashMap<String, UserCounts>>,
     /// The watchers of each user that has any. They are counted without a limit, too, so that a new
     /// limit includes them.
-    watchers: Arc<Watchers>,
+    watchers: Arc<WatchersByUser>,
     /// The refused writes of each prefix.
-    refusals: Mutex<BTreeMap<Bytes, u64>>,
+    rejected_writes: Mutex<BTreeMap<Bytes, u64>>,
 }
 
 /// Counts as a watcher of a user until it is dropped. The default counts for no user.
 #[derive(Debug, Default)]
-pub(crate) struct WatcherPlace(Option<(Arc<Watchers>, String)>);
+pub(crate) struct WatcherSlot(Option<(Arc<WatchersByUser>, String)>);
 
-type Watchers = Mutex<HashMap<String, u64>>;
+type WatchersByUser = Mutex<HashMap<String, u64>>;
 
 #[derive(Default)]
 struct UserCounts {
     /// When the admitted calls would have ended if they had come evenly at the allowed rate. This
     /// is the generic cell rate algorithm.
     busy_until: Option<Instant>,
-    refused_requests: u64,
-    refused_watchers: u64,
+    rejected_requests: u64,
+    rejected_watchers: u64,
 }
 
-impl Tenants {
+impl TenantLimiter {
     /// Admits a call of a user that may make so many in a second.
     pub(crate) fn admit(&self, user: &str, per_second: u64, now: Instant) -> Result<(), Status> {
         let cost = BURST.checked_div(u32::try_from(per_second).unwrap_or(u32::MAX));
@@ -50,23 +50,23 @@ impl Tenants {
             let from = counts.busy_until.map_or(now, |until| until.max(now));
             let until = cost.map(|cost| from + cost).filter(|until| *until <= now + BURST);
             counts.busy_until = until.or(counts.busy_until);
-            counts.refused_requests += u64::from(until.is_none());
+            counts.rejected_requests += u64::from(until.is_none());
             until.is_some()
         });
         if is_admitted { Ok(()) } else { Err(over_limit(user, per_second, "requests per second")) }
     }
 
     /// Counts a new watcher of a user that may have so many.
-    pub(crate) fn add_watcher(&self, user: &str, max: Option<u64>) -> Result<WatcherPlace, Status> {
+    pub(crate) fn add_watcher(&self, user: &str, max: Option<u64>) -> Result<WatcherSlot, Status> {
         let mut watchers = self.watchers.lock();
         let count = watchers.get(user).copied().unwrap_or(0);
         if let Some(max) = max.filter(|max| count >= *max) {
             drop(watchers);
-            self.with_counts(user, |counts| counts.refused_watchers += 1);
+            self.with_counts(user, |counts| counts.rejected_watchers += 1);
             return Err(over_limit(user, max, "watchers"));
         }
         watchers.insert(user.to_owned(), count + 1);
-        Ok(WatcherPlace(Some((Arc::clone(&self.watchers), user.to_owned()))))
+        Ok(WatcherSlot(Some((Arc::clone(&self.watchers), user.to_owned()))))
     }
 
     /// Drops the counts of all limits but these.
@@ -76,33 +76,33 @@ impl Tenants {
             .lock()
             .retain(|name, _| users.binary_search_by(|one| one.user.cmp(name)).is_ok());
         let exists = |prefix: &Bytes| quotas.binary_search_by(|one| one.prefix.cmp(prefix)).is_ok();
-        self.refusals.lock().retain(|prefix, _| exists(prefix));
+        self.rejected_writes.lock().retain(|prefix, _| exists(prefix));
     }
 
     /// Adds the usage and the refusals of these limits to the page of metrics.
-    pub(crate) fn show(&self, limits: &LimitList, page: &mut Page) {
+    pub(crate) fn add_metrics(&self, limits: &LimitList, page: &mut Page) {
         self.retain(limits);
         for quota in &limits.quotas {
             let prefix = quota.prefix.escape_ascii().to_string();
             let labels = [("prefix", &*prefix)];
-            let refusals = self.refusals.lock().get(&quota.prefix).copied().unwrap_or(0);
-            for (name, figure) in [
+            let rejections = self.rejected_writes.lock().get(&quota.prefix).copied().unwrap_or(0);
+            for (name, value) in [
                 ("etcdd_quota_limit_bytes", quota.bytes_max),
                 ("etcdd_quota_limit_keys", quota.keys_max),
-                ("etcdd_quota_refusals_total", Some(refusals)),
+                ("etcdd_quota_refusals_total", Some(rejections)),
                 ("etcdd_quota_used_bytes", Some(quota.bytes)),
                 ("etcdd_quota_used_keys", Some(quota.keys)),
             ] {
-                if let Some(figure) = figure {
-                    page.add(name, &labels, figure);
+                if let Some(value) = value {
+                    page.add(name, &labels, value);
                 }
             }
         }
         for user in limits.users.iter().map(|limit| limit.user.as_str()) {
-            let refusals = self.with_counts(user, |counts| {
-                [("requests", counts.refused_requests), ("watchers", counts.refused_watchers)]
+            let rejections = self.with_counts(user, |counts| {
+                [("requests", counts.rejected_requests), ("watchers", counts.rejected_watchers)]
             });
-            for (limit, count) in refusals {
+            for (limit, count) in rejections {
                 page.add("etcdd_user_refusals_total", &[("limit", limit), ("user", user)], count);
             }
             let watchers = self.watchers.lock().get(user).copied().unwrap_or(0);
@@ -111,19 +111,23 @@ impl Tenants {
     }
 
     /// Adds the refusals of all these limits together, without prefixes and names.
-    pub(crate) fn show_totals(&self, limits: &LimitList, page: &mut Page) {
+    pub(crate) fn add_total_metrics(&self, limits: &LimitList, page: &mut Page) {
         self.retain(limits);
-        page.add("etcdd_quota_refusals_total", &[], self.refusals.lock().values().sum::<u64>());
-        let of_users = limits.users.iter().map(|limit| {
-            self.with_counts(&limit.user, |one| one.refused_requests + one.refused_watchers)
+        page.add(
+            "etcdd_quota_refusals_total",
+            &[],
+            self.rejected_writes.lock().values().sum::<u64>(),
+        );
+        let per_user = limits.users.iter().map(|limit| {
+            self.with_counts(&limit.user, |one| one.rejected_requests + one.rejected_watchers)
         });
-        page.add("etcdd_user_refusals_total", &[], of_users.sum::<u64>());
+        page.add("etcdd_user_refusals_total", &[], per_user.sum::<u64>());
     }
 
     /// Counts a write that would exceed this quota, and returns its status.
     #[cold]
-    pub(crate) fn refuse_write(&self, quota: &PrefixQuota) -> Status {
-        *self.refusals.lock().entry(quota.prefix.clone()).or_default() += 1;
+    pub(crate) fn reject_write(&self, quota: &PrefixQuota) -> Status {
+        *self.rejected_writes.lock().entry(quota.prefix.clone()).or_default() += 1;
         let numbers =
             [(quota.bytes, quota.bytes_max, "bytes"), (quota.keys, quota.keys_max, "keys")];
         let excesses = numbers.into_iter().filter_map(|(used, max, unit)| {
@@ -145,7 +149,7 @@ impl Tenants {
     }
 }
 
-impl Drop for WatcherPlace {
+impl Drop for WatcherSlot {
     fn drop(&mut self) {
         let Some((watchers, user)) = &self.0 else { return };
         let mut watchers = watchers.lock();
@@ -166,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_user_gets_a_burst_and_then_its_rate() {
-        let (tenants, start) = (Tenants::default(), Instant::now());
+        let (tenants, start) = (TenantLimiter::default(), Instant::now());
         let admitted = |user, per_second, ms| {
             let now = start + Duration::from_millis(ms);
             (0..100).filter(|_| tenants.admit(user, per_second, now).is_ok()).count()
@@ -181,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_watcher_counts_until_it_is_dropped() {
-        let tenants = Tenants::default();
+        let tenants = TenantLimiter::default();
         let early = tenants.add_watcher("ann", None).unwrap();
         let second = tenants.add_watcher("ann", Some(2)).unwrap();
         let refused = tenants.add_watcher("ann", Some(2)).unwrap_err();

@@ -11,11 +11,11 @@ use jiff::Timestamp;
 pub(crate) const TEXT_BYTES_MAX: usize = 4 << 10;
 
 /// The room for the record of a put with a key of Kubernetes.
-const USUAL_BYTES: usize = 384;
+const TYPICAL_LINE_BYTES: usize = 384;
 
 thread_local! {
     /// The last Unix time that was formatted, and its text.
-    static SECOND: RefCell<(u64, String)> = const { RefCell::new((u64::MAX, String::new())) };
+    static CACHED_SECOND: RefCell<(u64, String)> = const { RefCell::new((u64::MAX, String::new())) };
 }
 
 /// A line, or some of its fields. Each field is followed by a comma.
@@ -25,10 +25,10 @@ pub(crate) struct JsonLine(Vec<u8>);
 impl JsonLine {
     /// Starts a line with the current time.
     pub(crate) fn start(operation: &'static str) -> Self {
-        let mut line = Self(Vec::with_capacity(USUAL_BYTES));
+        let mut line = Self(Vec::with_capacity(TYPICAL_LINE_BYTES));
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         line.raw("{\"time\":\"");
-        SECOND.with_borrow_mut(|(second, text)| {
+        CACHED_SECOND.with_borrow_mut(|(second, text)| {
             if *second != now.as_secs() {
                 let time = Timestamp::from_second(now.as_secs().cast_signed()).unwrap_or_default();
                 (*second, *text) = (now.as_secs(), time.strftime("%FT%T.").to_string());
@@ -37,17 +37,17 @@ impl JsonLine {
         });
         line.raw(&itoa::Buffer::new().format(1_000_000 + now.subsec_micros())[1..]);
         line.raw("Z\",");
-        line.word("operation", operation);
+        line.literal("operation", operation);
         line
     }
 
     /// Adds text from a client. Bytes that are not UTF-8 go into `<name>_base64`, as in an export.
     pub(crate) fn text(&mut self, name: &str, bytes: &[u8]) {
-        self.text_within(name, bytes, TEXT_BYTES_MAX);
+        self.text_with_limit(name, bytes, TEXT_BYTES_MAX);
     }
 
     /// Like [`text`](Self::text), with another limit for the encoded value.
-    pub(crate) fn text_within(&mut self, name: &str, bytes: &[u8], limit: usize) {
+    pub(crate) fn text_with_limit(&mut self, name: &str, bytes: &[u8], limit: usize) {
         let head = &bytes[..bytes.len().min(limit)];
         let is_plain =
             |byte: &u8| (b' '..=b'~').contains(byte) & (*byte != b'"') & (*byte != b'\\');
@@ -55,36 +55,36 @@ impl JsonLine {
         let valid = head.utf8_chunks().next().map_or("", |chunk| chunk.valid());
         let is_text =
             valid.len() == head.len() || head.len() < bytes.len() && head.len() - valid.len() < 4;
-        let kept = if !is_text {
-            let kept = head.len().min(limit / 4 * 3);
-            self.word(&format!("{name}_base64"), &STANDARD.encode(&head[..kept]));
-            kept
+        let written = if !is_text {
+            let written = head.len().min(limit / 4 * 3);
+            self.literal(&format!("{name}_base64"), &STANDARD.encode(&head[..written]));
+            written
         } else if valid.bytes().all(|byte| is_plain(&byte)) {
-            self.word(name, valid);
+            self.literal(name, valid);
             valid.len()
         } else {
-            let (text, kept) = escaped(valid, limit);
-            self.word(name, &text);
-            kept
+            let (text, written) = escape_json(valid, limit);
+            self.literal(name, &text);
+            written
         };
-        if kept < bytes.len() {
+        if written < bytes.len() {
             self.bool(&format!("{name}_truncated"), true);
         }
     }
 
     /// Adds text that needs no escaping.
     #[inline]
-    pub(crate) fn word(&mut self, name: &str, word: &str) {
-        self.open(name, "\"");
-        self.raw(word);
+    pub(crate) fn literal(&mut self, name: &str, literal: &str) {
+        self.open_field(name, "\"");
+        self.raw(literal);
         self.raw("\",");
     }
 
     pub(crate) fn address(&mut self, name: &str, address: std::net::SocketAddr) {
         let std::net::IpAddr::V4(ip) = address.ip().to_canonical() else {
-            return self.word(name, &address.to_string());
+            return self.literal(name, &address.to_string());
         };
-        self.open(name, "\"");
+        self.open_field(name, "\"");
         for (octet, separator) in ip.octets().into_iter().zip(*b"...:") {
             self.raw(itoa::Buffer::new().format(octet));
             self.0.push(separator);
@@ -94,12 +94,12 @@ impl JsonLine {
     }
 
     pub(crate) fn number(&mut self, name: &str, number: impl itoa::Integer) {
-        self.open(name, itoa::Buffer::new().format(number));
+        self.open_field(name, itoa::Buffer::new().format(number));
         self.raw(",");
     }
 
     pub(crate) fn bool(&mut self, name: &str, value: bool) {
-        self.open(name, if value { "true," } else { "false," });
+        self.open_field(name, if value { "true," } else { "false," });
     }
 
     /// Adds a list with an object for each item, as long as the line stays within `limit` bytes.
@@ -110,7 +110,7 @@ impl JsonLine {
         (items, limit): (&[T], usize),
         fields: impl Fn(&mut Self, &T),
     ) -> usize {
-        self.open(name, "[");
+        self.open_field(name, "[");
         let added = items.iter().take_while(|item| {
             let before = self.0.len();
             self.raw("{");
@@ -135,7 +135,7 @@ impl JsonLine {
     }
 
     #[inline]
-    fn open(&mut self, name: &str, value: &str) {
+    fn open_field(&mut self, name: &str, value: &str) {
         self.raw("\"");
         self.raw(name);
         self.raw("\":");
@@ -155,7 +155,7 @@ impl JsonLine {
 
 /// Escapes all but printable ASCII, so that a key can neither forge a line nor control a terminal.
 /// Stops at `limit` bytes, and also returns how many bytes of the text it has taken.
-fn escaped(text: &str, limit: usize) -> (String, usize) {
+fn escape_json(text: &str, limit: usize) -> (String, usize) {
     let escape = |unit: &mut u16| match u8::try_from(*unit).map(char::from) {
         Ok(quote @ ('"' | '\\')) => format!("\\{quote}"),
         Ok(plain @ ' '..='~') => plain.to_string(),
@@ -178,7 +178,7 @@ mod tests {
 
     use super::*;
 
-    fn parsed(key: &[u8]) -> Value {
+    fn round_trip(key: &[u8]) -> Value {
         let mut line = JsonLine::start("KV/Put");
         line.objects("keys", (&[key], usize::MAX), |line, key| line.text("key", key));
         let line = line.end();
@@ -190,14 +190,17 @@ mod tests {
     fn any_key_is_one_line_of_printable_json() {
         for character in ('\0'..'\u{300}').chain(['\u{202e}', '\u{1f600}']) {
             let key = format!("a{character}b");
-            assert_eq!(parsed(key.as_bytes())["key"], key);
+            assert_eq!(round_trip(key.as_bytes())["key"], key);
         }
-        assert_eq!(parsed(b"\xff")["key_base64"], "/w==");
-        assert_eq!(parsed(&[b'k'; TEXT_BYTES_MAX + 1])["key_truncated"], true);
+        assert_eq!(round_trip(b"\xff")["key_base64"], "/w==");
+        assert_eq!(round_trip(&[b'k'; TEXT_BYTES_MAX + 1])["key_truncated"], true);
         for unit in [&b"\x01"[..], b"\xff", "k\u{20ac}".as_bytes(), "k\u{1f600}".as_bytes()] {
-            let cut = parsed(&unit.repeat(TEXT_BYTES_MAX));
-            assert!(cut["key_truncated"] == true && cut.to_string().len() < TEXT_BYTES_MAX + 50);
-            assert_eq!(cut["key"].is_string(), unit != b"\xff");
+            let truncated = round_trip(&unit.repeat(TEXT_BYTES_MAX));
+            assert!(
+                truncated["key_truncated"] == true
+                    && truncated.to_string().len() < TEXT_BYTES_MAX + 50
+            );
+            assert_eq!(truncated["key"].is_string(), unit != b"\xff");
         }
     }
 }

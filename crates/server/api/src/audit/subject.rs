@@ -51,7 +51,7 @@ pub(crate) struct KeyAccess {
 
 /// The parts of a request that are logged.
 #[derive(Debug)]
-pub(crate) struct Subject {
+pub(crate) struct AuditSubject {
     pub(crate) class: AuditClass,
     pub(crate) keys: Vec<KeyAccess>,
     /// IDs, numbers and fixed words.
@@ -68,11 +68,11 @@ pub(crate) struct Subject {
 
 /// A request that can be audited.
 pub(crate) trait Audited {
-    fn subject(&self) -> Subject;
+    fn subject(&self) -> AuditSubject;
 }
 
 impl KeyOperation {
-    pub(crate) fn word(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Compare => "compare",
             Delete => "delete",
@@ -88,7 +88,7 @@ impl KeyOperation {
     }
 }
 
-impl Subject {
+impl AuditSubject {
     pub(crate) fn new(class: AuditClass) -> Self {
         Self {
             class,
@@ -121,22 +121,22 @@ impl Subject {
             self.range(Compare, &compare.key, &compare.range_end);
         }
         let branches = [(true, &txn.success), (false, &txn.failure)].into_iter();
-        let ran = branches.filter(|branch| response.is_none_or(|it| it.succeeded == branch.0));
-        for (at, operation) in ran.flat_map(|branch| branch.1).enumerate() {
+        let executed = branches.filter(|branch| response.is_none_or(|it| it.succeeded == branch.0));
+        for (at, operation) in executed.flat_map(|branch| branch.1).enumerate() {
             let result = response.and_then(|it| it.responses.get(at)?.response.as_ref());
             match (&operation.request, result) {
                 (Some(Request::RequestRange(it)), _) => _ = self.range(Get, &it.key, &it.range_end),
                 (Some(Request::RequestPut(it)), _) => _ = self.key(Put, &it.key),
                 (Some(Request::RequestDeleteRange(it)), _) => {
                     let access = self.range(Delete, &it.key, &it.range_end).keys.last_mut();
-                    if let (Some(access), Some(Response::ResponseDeleteRange(done))) =
+                    if let (Some(access), Some(Response::ResponseDeleteRange(op_response))) =
                         (access, result)
                     {
-                        access.deleted = Some(done.deleted);
+                        access.deleted = Some(op_response.deleted);
                     }
                 }
-                (Some(Request::RequestTxn(it)), Some(Response::ResponseTxn(done))) => {
-                    self.add_txn(it, Some(done))
+                (Some(Request::RequestTxn(it)), Some(Response::ResponseTxn(op_response))) => {
+                    self.add_txn(it, Some(op_response))
                 }
                 (Some(Request::RequestTxn(it)), _) => self.add_txn(it, None),
                 (None, _) => {}
@@ -146,22 +146,22 @@ impl Subject {
 
     pub(crate) fn text(&mut self, name: &'static str, text: impl AsRef<[u8]>) -> &mut Self {
         // One more byte shows that it is truncated.
-        let kept = text.as_ref().iter().take(TEXT_BYTES_MAX + 1).copied();
-        self.texts.extend(Some((name, Vec::from_iter(kept))).filter(|it| !it.1.is_empty()));
+        let truncated = text.as_ref().iter().take(TEXT_BYTES_MAX + 1).copied();
+        self.texts.extend(Some((name, Vec::from_iter(truncated))).filter(|it| !it.1.is_empty()));
         self
     }
 
-    fn word(&mut self, name: &str, word: &str) -> &mut Self {
-        self.details.word(name, word);
+    fn literal(&mut self, name: &str, value: &str) -> &mut Self {
+        self.details.literal(name, value);
         self
     }
 
     pub(crate) fn member(&mut self, id: u64) -> &mut Self {
-        self.word("member", &format!("{id:x}"))
+        self.literal("member", &format!("{id:x}"))
     }
 
     pub(crate) fn lease(&mut self, id: i64) -> &mut Self {
-        if id == 0 { self } else { self.word("lease", &format!("{id:016x}")) }
+        if id == 0 { self } else { self.literal("lease", &format!("{id:016x}")) }
     }
 
     /// A URL can contain a password before its host.
@@ -177,8 +177,8 @@ impl Subject {
 macro_rules! subjects {
     ($it:ident, $subject:ident; $($class:ident $($request:ty),+ => $fill:expr;)*) => {
         $($(impl Audited for $request {
-            fn subject(&self) -> Subject {
-                let ($it, mut $subject) = (self, Subject::new(AuditClass::$class));
+            fn subject(&self) -> AuditSubject {
+                let ($it, mut $subject) = (self, AuditSubject::new(AuditClass::$class));
                 _ = ($it, &mut $subject);
                 _ = $fill;
                 $subject
@@ -217,7 +217,7 @@ subjects! {
     Always pb::AuthRoleAddRequest => subject.text("role", &it.name);
     Always pb::AuthRoleDeleteRequest => subject.text("role", &it.role);
     Always pb::AuthRoleGrantPermissionRequest => it.perm.as_ref().map(|granted| {
-        subject.text("role", &it.name).word("permission", granted.perm_type().as_str_name());
+        subject.text("role", &it.name).literal("permission", granted.perm_type().as_str_name());
         subject.text("key", &granted.key).text("range_end", &granted.range_end)
     });
     Always pb::AuthRoleRevokePermissionRequest
@@ -233,17 +233,17 @@ subjects! {
     Always pb::DowngradeRequest => subject.details.number("downgrade_action", it.action);
     IfDenied pb::AlarmRequest => if it.action() != AlarmAction::Get {
         subject.class = AuditClass::Always;
-        subject.word("action", it.action().as_str_name()).word("alarm", it.alarm().as_str_name());
+        subject.literal("action", it.action().as_str_name()).literal("alarm", it.alarm().as_str_name());
     };
 
     Always limitspb::ChangeRequest => it.limit_change.as_ref().map(|change| match change {
-        LimitChange::SetQuota(quota) => subject.word("action", "SET").text("prefix", &quota.prefix),
-        LimitChange::DeleteQuota(prefix) => subject.word("action", "DELETE").text("prefix", prefix),
+        LimitChange::SetQuota(quota) => subject.literal("action", "SET").text("prefix", &quota.prefix),
+        LimitChange::DeleteQuota(prefix) => subject.literal("action", "DELETE").text("prefix", prefix),
         LimitChange::SetUserLimit(it) => {
-            subject.word("action", "SET").text("target_user", &it.user)
+            subject.literal("action", "SET").text("target_user", &it.user)
         }
         LimitChange::DeleteUserLimit(user) => {
-            subject.word("action", "DELETE").text("target_user", user)
+            subject.literal("action", "DELETE").text("target_user", user)
         }
         _ => &mut subject,
     });
@@ -252,7 +252,7 @@ subjects! {
     Always autopilotpb::RevokeRequest
         => (it.name.len() <= REVOKED_BYTES_MAX).then(|| subject.text("revoked", &it.name));
     Always autopilotpb::CaRotateRequest => {
-        subject.word("action", it.step().as_str_name()).details.bool("force", it.force);
+        subject.literal("action", it.step().as_str_name()).details.bool("force", it.force);
         subject.text("lost_machines", it.lost_machines.join(","));
         subject.text("leaked_recipients", it.leaked_recipients.join(","));
         subject.text("new_recipients", it.new_recipients.join(","))

@@ -4,11 +4,11 @@ use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 use units::NodeId;
 
-use crate::shared::Shared;
+use crate::shared::ApiContext;
 
 /// `None` if the node has stopped or is stuck.
-pub(crate) async fn raft_status(service: &Shared) -> Option<Value> {
-    let status = timeout(service.options.election_timeout, service.handle.status()).await;
+pub(crate) async fn raft_status(shared: &ApiContext) -> Option<Value> {
+    let status = timeout(shared.options.election_timeout, shared.handle.status()).await;
     let status = status.ok()?.ok()?.consensus;
     let id = |id: Option<NodeId>| id.map_or("0".to_owned(), |id| id.to_string());
     let mut progress = Map::new();

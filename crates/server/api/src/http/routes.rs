@@ -17,22 +17,22 @@ use proto::{ETCD_VERSION as VERSION, RELEASE_HEADER};
 use state::read;
 
 use crate::error;
-use crate::http::metrics_page::{Pages, metrics};
-use crate::http::peer_pages::{downgrade_enabled, hash_kv, members, promote};
-use crate::shared::Shared;
+use crate::http::metrics_endpoint::{HttpState, metrics};
+use crate::http::peer_endpoints::{downgrade_enabled, hash_kv, members, promote};
+use crate::shared::ApiContext;
 
 /// The pages for clients.
-pub(crate) fn client_pages(pages: Pages) -> Router {
-    checks().route("/version", page(version)).with_state(pages)
+pub(crate) fn client_router(state: HttpState) -> Router {
+    monitoring_routes().route("/version", page(version)).with_state(state)
 }
 
 /// The pages for monitoring: the health checks and the metrics.
-pub(crate) fn check_pages(pages: Pages) -> Router {
-    checks().fallback(not_found).with_state(pages)
+pub(crate) fn monitoring_router(state: HttpState) -> Router {
+    monitoring_routes().fallback(not_found).with_state(state)
 }
 
 /// The pages of both.
-fn checks() -> Router<Pages> {
+fn monitoring_routes() -> Router<HttpState> {
     Router::new()
         .route("/health", page(health))
         .route("/metrics", any(metrics))
@@ -43,7 +43,7 @@ fn checks() -> Router<Pages> {
 }
 
 /// The pages for other members.
-pub(crate) fn peer_pages(service: Shared) -> Router {
+pub(crate) fn peer_router(shared: ApiContext) -> Router {
     Router::new()
         .route("/downgrade/enabled", page(downgrade_enabled))
         .route("/members", page(members))
@@ -51,22 +51,23 @@ pub(crate) fn peer_pages(service: Shared) -> Router {
         .route("/members/promote/{id}", any(promote))
         .route("/version", page(peer_version))
         .fallback(not_found)
-        .with_state(service)
+        .with_state(shared)
 }
 
-async fn version(State(pages): State<Pages>) -> Response {
-    ([(RELEASE_HEADER, pages.facts.release)], version_page(&pages.shared, VERSION)).into_response()
+async fn version(State(state): State<HttpState>) -> Response {
+    ([(RELEASE_HEADER, state.build_info.release)], version_response(&state.shared, VERSION))
+        .into_response()
 }
 
 /// A leader of etcd raises the cluster's version to the lowest one on these pages. So the members
 /// of an open cluster report the version for which it is open.
-async fn peer_version(State(service): State<Shared>) -> Response {
-    let server = service.policy().admitted_etcd.map_or(VERSION.to_owned(), |open| open.to_string());
-    version_page(&service, &server)
+async fn peer_version(State(shared): State<ApiContext>) -> Response {
+    let server = shared.policy().admitted_etcd.map_or(VERSION.to_owned(), |open| open.to_string());
+    version_response(&shared, &server)
 }
 
-fn version_page(service: &Shared, server: &str) -> Response {
-    let cluster = service.handle.published().cluster_version;
+fn version_response(shared: &ApiContext, server: &str) -> Response {
+    let cluster = shared.handle.published().cluster_version;
     let known = |unknown: &str| cluster.map_or(unknown.to_owned(), |version| version.to_string());
     let text = format!(
         "{{\"etcdserver\":\"{server}\",\"etcdcluster\":\"{}\",\"storage\":\"{}\"}}",
@@ -76,11 +77,11 @@ fn version_page(service: &Shared, server: &str) -> Response {
     ([(header::CONTENT_TYPE, JSON)], text).into_response()
 }
 
-async fn health(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Response {
+async fn health(State(state): State<HttpState>, RawQuery(query): RawQuery) -> Response {
     let query = Query(query.unwrap_or_default());
-    let problem = pages.health_problem(&query).await;
-    let monitor = &pages.shared.monitor;
-    let count = if problem.is_none() { &monitor.healthy } else { &monitor.unhealthy };
+    let problem = state.health_problem(&query).await;
+    let api_metrics = &state.shared.metrics;
+    let count = if problem.is_none() { &api_metrics.healthy } else { &api_metrics.unhealthy };
     count.add(1);
     let (code, text) = match problem {
         None => (StatusCode::OK, "{\"health\":\"true\",\"reason\":\"\"}".to_owned()),
@@ -94,34 +95,34 @@ async fn health(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Respon
     (code, [(header::CONTENT_TYPE, TEXT)], text).into_response()
 }
 
-async fn livez(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Response {
-    pages.check(LIVEZ, &Check::LIVE, query).await
+async fn livez(State(state): State<HttpState>, RawQuery(query): RawQuery) -> Response {
+    state.run_checks(LIVEZ, &HealthCheck::LIVE, query).await
 }
 
-async fn readyz(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Response {
-    pages.check(READYZ, &Check::READY, query).await
+async fn readyz(State(state): State<HttpState>, RawQuery(query): RawQuery) -> Response {
+    state.run_checks(READYZ, &HealthCheck::READY, query).await
 }
 
 async fn livez_check(
-    State(pages): State<Pages>,
+    State(state): State<HttpState>,
     Path(name): Path<String>,
     RawQuery(query): RawQuery,
     request: Request,
 ) -> Response {
-    match Check::LIVE.into_iter().find(|check| check.name() == name) {
-        Some(check) => pages.check(LIVEZ, &[check], query).await,
+    match HealthCheck::LIVE.into_iter().find(|check| check.name() == name) {
+        Some(check) => state.run_checks(LIVEZ, &[check], query).await,
         None => not_found(request).await,
     }
 }
 
 async fn readyz_check(
-    State(pages): State<Pages>,
+    State(state): State<HttpState>,
     Path(name): Path<String>,
     RawQuery(query): RawQuery,
     request: Request,
 ) -> Response {
-    match Check::READY.into_iter().find(|check| check.name() == name) {
-        Some(check) => pages.check(READYZ, &[check], query).await,
+    match HealthCheck::READY.into_iter().find(|check| check.name() == name) {
+        Some(check) => state.run_checks(READYZ, &[check], query).await,
         None => not_found(request).await,
     }
 }
@@ -132,7 +133,7 @@ const READYZ: &str = "readyz";
 
 /// A health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Check {
+enum HealthCheck {
     DataCorruption,
     LinearizableRead,
     NonLearner,
@@ -141,7 +142,7 @@ enum Check {
 
 /// Why a check of `/livez` or `/readyz` fails.
 #[derive(Debug, thiserror::Error)]
-enum CheckFailure {
+enum HealthCheckFailure {
     #[error("alarm activated: CORRUPT")]
     CorruptAlarm,
     #[error("not supported for learner")]
@@ -152,7 +153,7 @@ enum CheckFailure {
     Status(tonic::Status),
 }
 
-impl Check {
+impl HealthCheck {
     /// The checks of `/livez`. A member that fails them should be restarted.
     const LIVE: [Self; 1] = [Self::SerializableRead];
 
@@ -170,26 +171,32 @@ impl Check {
     }
 }
 
-impl Pages {
+impl HttpState {
     /// Runs checks of a page, all of them even when one fails.
-    async fn check(&self, page: &'static str, checks: &[Check], query: Option<String>) -> Response {
+    async fn run_checks(
+        &self,
+        endpoint: &'static str,
+        checks: &[HealthCheck],
+        query: Option<String>,
+    ) -> Response {
         let query = Query(query.unwrap_or_default());
         let mut lines = String::new();
-        let mut is_well = true;
-        for check in checks.iter().filter(|check| !excludes(&query, check.name())) {
-            let held = self.holds(*check).await;
-            self.shared.monitor.checked(page, check.name(), held.is_ok());
-            match held {
+        let mut is_healthy = true;
+        for check in checks.iter().filter(|check| !is_excluded(&query, check.name())) {
+            let result = self.run_check(*check).await;
+            self.shared.metrics.record_health_check(endpoint, check.name(), result.is_ok());
+            match result {
                 Ok(()) => writeln!(lines, "[+]{} ok", check.name()),
                 Err(reason) => {
-                    is_well = false;
+                    is_healthy = false;
                     writeln!(lines, "[-]{} failed: {reason}", check.name())
                 }
             }
             .expect("writing to a string does not fail");
         }
-        if !is_well {
-            if let Some(wait) = self.wait.as_ref().and_then(|wait| wait.borrow().clone()) {
+        if !is_healthy {
+            if let Some(wait) = self.startup_status.as_ref().and_then(|wait| wait.borrow().clone())
+            {
                 lines += &format!("[-]started failed: {wait}\n");
             }
             return failure(StatusCode::SERVICE_UNAVAILABLE, lines);
@@ -199,35 +206,37 @@ impl Pages {
         failure(StatusCode::OK, text)
     }
 
-    async fn holds(&self, check: Check) -> Result<(), CheckFailure> {
+    async fn run_check(&self, check: HealthCheck) -> Result<(), HealthCheckFailure> {
         match check {
-            Check::DataCorruption | Check::LinearizableRead
+            HealthCheck::DataCorruption | HealthCheck::LinearizableRead
                 if self.shared.obstacle(Need::DATA).is_some() =>
             {
-                Err(CheckFailure::Status(error::out_of_service()))
+                Err(HealthCheckFailure::Status(error::out_of_service()))
             }
-            Check::DataCorruption => {
+            HealthCheck::DataCorruption => {
                 let is_corrupt = self.shared.handle.published().alarms.any(AlarmType::Corrupt);
-                if is_corrupt { Err(CheckFailure::CorruptAlarm) } else { Ok(()) }
+                if is_corrupt { Err(HealthCheckFailure::CorruptAlarm) } else { Ok(()) }
             }
-            Check::LinearizableRead => {
-                let fitness = self.shared.diversion.fitness();
-                match fitness.problem() {
+            HealthCheck::LinearizableRead => {
+                let member_health = self.shared.diversion.health();
+                match member_health.problem() {
                     // The check waits as in etcd. Otherwise a short loss of the quorum would make a
                     // load balancer drop all members.
-                    Some(problem) if fitness == lifecycle::Fitness::CutOff => self
-                        .read_one(Freshness::Linearizable)
+                    Some(problem) if member_health == lifecycle::Fitness::CutOff => self
+                        .read_one(ReadConsistency::Linearizable)
                         .await
-                        .map_err(|_| CheckFailure::Unhealthy(problem)),
-                    Some(problem) if !fitness.is_ready() => Err(CheckFailure::Unhealthy(problem)),
-                    _ => self.read_one(Freshness::Linearizable).await,
+                        .map_err(|_| HealthCheckFailure::Unhealthy(problem)),
+                    Some(problem) if !member_health.is_ready() => {
+                        Err(HealthCheckFailure::Unhealthy(problem))
+                    }
+                    _ => self.read_one(ReadConsistency::Linearizable).await,
                 }
             }
-            Check::NonLearner => {
-                let refuses = self.shared.obstacle(Need::VOTER) == Some(Obstacle::Learner);
-                if refuses { Err(CheckFailure::Learner) } else { Ok(()) }
+            HealthCheck::NonLearner => {
+                let is_learner = self.shared.obstacle(Need::VOTER) == Some(Obstacle::Learner);
+                if is_learner { Err(HealthCheckFailure::Learner) } else { Ok(()) }
             }
-            Check::SerializableRead => self.read_one(Freshness::Serializable).await,
+            HealthCheck::SerializableRead => self.read_one(ReadConsistency::Serializable).await,
         }
     }
 
@@ -238,30 +247,33 @@ impl Pages {
         let obstacle =
             self.shared.obstacle(if is_serializable { Need::DATA } else { Need::LINEARIZABLE });
         if obstacle == Some(Obstacle::OutOfService) {
-            return (!is_serializable).then(|| error::in_words(&error::out_of_service()));
+            return (!is_serializable).then(|| error::http_body(&error::out_of_service()));
         }
         let alarms = Arc::clone(&self.shared.handle.published().alarms);
         for alarm in alarms.of(AlarmType::None) {
             let name =
                 AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
-            if !excludes(query, name) {
+            if !is_excluded(query, name) {
                 return Some(format!("ALARM {name}"));
             }
         }
-        let freshness =
-            if is_serializable { Freshness::Serializable } else { Freshness::Linearizable };
+        let consistency = if is_serializable {
+            ReadConsistency::Serializable
+        } else {
+            ReadConsistency::Linearizable
+        };
         match obstacle {
             // The page needs no login, so it names only the kind of the fault.
             Some(Obstacle::Journal(fault)) => Some(format!("JOURNAL ERROR:{fault}")),
             Some(Obstacle::NoLeader) => Some("RAFT NO LEADER".to_owned()),
-            _ => self.read_one(freshness).await.err().map(|why| format!("RANGE ERROR:{why}")),
+            _ => self.read_one(consistency).await.err().map(|why| format!("RANGE ERROR:{why}")),
         }
     }
 
     /// Reads at most one key, to check that reads work.
-    async fn read_one(&self, freshness: Freshness) -> Result<(), CheckFailure> {
+    async fn read_one(&self, consistency: ReadConsistency) -> Result<(), HealthCheckFailure> {
         let read = async {
-            if freshness == Freshness::Linearizable {
+            if consistency == ReadConsistency::Linearizable {
                 self.shared.linearize().await?;
             }
             let request = RangeRequest { keys_only: true, limit: 1, ..RangeRequest::default() };
@@ -269,14 +281,14 @@ impl Pages {
         };
         match read.await {
             Ok(_) => Ok(()),
-            Err(status) => Err(CheckFailure::Status(status)),
+            Err(status) => Err(HealthCheckFailure::Status(status)),
         }
     }
 }
 
 /// How recent the state must be that a read returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Freshness {
+enum ReadConsistency {
     /// It contains all writes that were completed before.
     Linearizable,
     /// It may be out of date.
@@ -284,6 +296,6 @@ enum Freshness {
 }
 
 /// Whether a query leaves out the check or the alarm with this name.
-fn excludes(query: &Query, name: &str) -> bool {
+fn is_excluded(query: &Query, name: &str) -> bool {
     query.values("exclude").any(|value| value == name)
 }

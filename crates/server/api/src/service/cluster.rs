@@ -17,14 +17,14 @@ use units::NodeId;
 use urls::{Urls, ids};
 
 use crate::error;
-use crate::shared::Shared;
+use crate::shared::ApiContext;
 
 /// The handlers of the calls.
-pub(crate) struct Cluster {
-    pub(crate) shared: Shared,
+pub(crate) struct ClusterService {
+    pub(crate) shared: ApiContext,
 }
 
-impl Cluster {
+impl ClusterService {
     pub(crate) async fn member_add(
         &self,
         _: &Caller,
@@ -41,11 +41,11 @@ impl Cluster {
             name: String::new(),
             client_urls: Vec::new(),
         };
-        let members = self.change(MemberChange::Add(added.clone())).await?;
+        let members = self.change_membership(MemberChange::Add(added.clone())).await?;
         Ok(MemberAddResponse {
             header: Some(self.shared.header_without_revision()),
-            member: Some(message(&added)),
-            members: listed(&members),
+            member: Some(member_to_proto(&added)),
+            members: members_to_proto(&members),
         })
     }
 
@@ -55,12 +55,12 @@ impl Cluster {
         request: MemberRemoveRequest,
     ) -> Result<MemberRemoveResponse, Status> {
         let id = NodeId(request.id);
-        let members = match self.forbid_return(id).await? {
+        let members = match self.forbid_rejoin(id).await? {
             Some(members) if !members.current.contains_key(&id) => members,
-            _ => self.change(MemberChange::Remove { id }).await?,
+            _ => self.change_membership(MemberChange::Remove { id }).await?,
         };
         let header = Some(self.shared.header_without_revision());
-        Ok(MemberRemoveResponse { header, members: listed(&members) })
+        Ok(MemberRemoveResponse { header, members: members_to_proto(&members) })
     }
 
     pub(crate) async fn member_update(
@@ -70,9 +70,9 @@ impl Cluster {
     ) -> Result<MemberUpdateResponse, Status> {
         let MemberUpdateRequest { id, peer_urls } = request;
         let id = NodeId(id);
-        let members = self.change(MemberChange::Update { id, peer_urls }).await?;
+        let members = self.change_membership(MemberChange::Update { id, peer_urls }).await?;
         let header = Some(self.shared.header_without_revision());
-        Ok(MemberUpdateResponse { header, members: listed(&members) })
+        Ok(MemberUpdateResponse { header, members: members_to_proto(&members) })
     }
 
     pub(crate) async fn member_list(
@@ -83,7 +83,7 @@ impl Cluster {
         if request.linearizable {
             self.shared.linearize().await?;
         }
-        let members = listed(&self.shared.handle.published().members);
+        let members = members_to_proto(&self.shared.handle.published().members);
         let header = Some(self.shared.header_without_revision());
         Ok(MemberListResponse { header, members })
     }
@@ -97,17 +97,17 @@ impl Cluster {
         let promoted = self.shared.handle.promote_with_token(id, caller.token.as_deref()).await;
         let members = promoted.map_err(error::of_host)?;
         let header = Some(self.shared.header_without_revision());
-        Ok(MemberPromoteResponse { header, members: listed(&members) })
+        Ok(MemberPromoteResponse { header, members: members_to_proto(&members) })
     }
 
     /// Keeps out a member that the autopilot has replaced, or a machine without a member, whose ID
     /// begins its hash. Returns the members if it is such a one.
-    async fn forbid_return(&self, id: NodeId) -> Result<Option<Arc<Members>>, Status> {
+    async fn forbid_rejoin(&self, id: NodeId) -> Result<Option<Arc<Members>>, Status> {
         let handle = &self.shared.handle;
-        let digits = format!("{:016x}", id.0);
+        let hex_id = format!("{:016x}", id.0);
         let registry = handle.peek(|state| Arc::clone(state.registry()));
         if !registry.replaced.contains(&id.0)
-            && !registry.machines.iter().any(|machine| machine.hash.starts_with(&digits))
+            && !registry.machines.iter().any(|machine| machine.hash.starts_with(&hex_id))
         {
             return Ok(None);
         }
@@ -126,7 +126,7 @@ impl Cluster {
                 }
             }
             registry.replaced.retain(|replaced| *replaced != id.0);
-            for machine in registry.machines.iter_mut().filter(|it| it.hash.starts_with(&digits)) {
+            for machine in registry.machines.iter_mut().filter(|it| it.hash.starts_with(&hex_id)) {
                 if members.current.contains_key(&NodeId(machine.member)) {
                     return Ok(None);
                 }
@@ -140,15 +140,15 @@ impl Cluster {
     /// Refuses URLs that the members' transport cannot connect to. Such a member would count
     /// towards the quorum, but could never take part. (etcd's transport connects to every URL that
     /// etcd accepts.)
-    fn check_reach(&self, urls: &Urls) -> Result<(), Status> {
+    fn check_url_schemes(&self, urls: &Urls) -> Result<(), Status> {
         let schemes = self.shared.options.peer_schemes;
         match urls.iter().find(|url| !schemes.contains(&url.scheme())) {
             None => Ok(()),
-            Some(url) => Err(error::member_out_of_reach(url, schemes)),
+            Some(url) => Err(error::unsupported_peer_url(url, schemes)),
         }
     }
 
-    async fn change(&self, change: MemberChange) -> Result<Arc<Members>, Status> {
+    async fn change_membership(&self, change: MemberChange) -> Result<Arc<Members>, Status> {
         self.shared.check_admission(ProposedWrite::MemberChange(&change))?;
         if let MemberChange::Add(state::Member { peer_urls, .. })
         | MemberChange::Update { peer_urls, .. } = &change
@@ -156,23 +156,23 @@ impl Cluster {
             for url in peer_urls {
                 // Like etcd, an update accepts a text that is not a URL.
                 if let Ok(url) = Urls::parse(slice::from_ref(url)) {
-                    self.check_reach(&url)?;
+                    self.check_url_schemes(&url)?;
                 }
             }
         }
-        let failed = |why| {
+        let to_status = |why| {
             error::of_journal(&self.shared.handle, why).unwrap_or_else(|| error::of_host(why))
         };
-        self.shared.handle.change(change).await.map_err(failed)
+        self.shared.handle.change(change).await.map_err(to_status)
     }
 }
 
 /// All members, by id.
-pub(crate) fn listed(members: &Members) -> Vec<Member> {
-    members.current.values().map(message).collect()
+pub(crate) fn members_to_proto(members: &Members) -> Vec<Member> {
+    members.current.values().map(member_to_proto).collect()
 }
 
-fn message(member: &state::Member) -> Member {
+fn member_to_proto(member: &state::Member) -> Member {
     Member {
         id: member.id,
         name: member.name.clone(),

@@ -11,15 +11,15 @@ use services::Caller;
 use tonic::Status;
 
 use crate::error;
-use crate::service::downgrade::Downgrades;
-use crate::service::limits::Limits;
-use crate::service::migrate::Migrate;
+use crate::service::downgrade::DowngradeService;
+use crate::service::limits::LimitsService;
+use crate::service::migrate::MigrateService;
 
 /// The services that answer the actions of `Downgrade`.
-pub(crate) struct Actions {
-    pub(crate) downgrades: Downgrades,
-    pub(crate) limits: Limits,
-    pub(crate) migrate: Migrate,
+pub(crate) struct DowngradeDispatcher {
+    pub(crate) downgrades: DowngradeService,
+    pub(crate) limits: LimitsService,
+    pub(crate) migrate: MigrateService,
 }
 
 /// Whether a learner answers the request. The gate admits all actions, because it has not read it.
@@ -27,14 +27,14 @@ pub(crate) fn is_for_learners(request: &DowngradeRequest) -> bool {
     MigrationAction::of(request.action).is_some_and(MigrationAction::only_reads)
 }
 
-impl Actions {
+impl DowngradeDispatcher {
     pub(crate) async fn downgrade(
         &self,
         caller: &Caller,
         request: DowngradeRequest,
     ) -> Result<DowngradeResponse, Status> {
         if let Some(action) = MigrationAction::of(request.action) {
-            self.migration(caller, action, request.version).await
+            self.run_migration_action(caller, action, request.version).await
         } else if let Some(action) = LimitAction::of(request.action) {
             let LimitsResponse { header, limits, .. } = match action {
                 LimitAction::List => {
@@ -53,7 +53,7 @@ impl Actions {
         }
     }
 
-    async fn migration(
+    async fn run_migration_action(
         &self,
         caller: &Caller,
         action: MigrationAction,
@@ -63,17 +63,18 @@ impl Actions {
         let (header, version) = match action {
             MigrationAction::Status => {
                 let status = migrate.migrate_status(caller, StatusRequest::default()).await?;
-                let named =
+                let to_json =
                     |one: &migratepb::MemberProgram| json!({ "id": one.id, "program": one.name() });
-                let members: Vec<Value> = status.members.iter().map(named).collect();
+                let members: Vec<Value> = status.members.iter().map(to_json).collect();
                 (status.header, json!({ "open": status.open_for, "members": members }).to_string())
             }
             MigrationAction::Hash => {
-                let request = hash_request(&argument).ok_or_else(error::wrong_hash_argument)?;
+                let request =
+                    parse_hash_argument(&argument).ok_or_else(error::wrong_hash_argument)?;
                 let migratepb::HashResponse { header, hash, compacted, newest, .. } =
                     migrate.migrate_hash(caller, request).await?;
-                let answer = json!({ "hash": hash, "compacted": compacted, "newest": newest });
-                (header, answer.to_string())
+                let body = json!({ "hash": hash, "compacted": compacted, "newest": newest });
+                (header, body.to_string())
             }
             MigrationAction::Finish => {
                 let finished = migrate.migrate_finish(caller, FinishRequest::default()).await?;
@@ -91,7 +92,7 @@ impl Actions {
     }
 }
 
-fn hash_request(argument: &str) -> Option<HashRequest> {
+fn parse_hash_argument(argument: &str) -> Option<HashRequest> {
     let (id, revision) = argument.split_once(' ')?;
     let mut request = HashRequest::default();
     (request.member_id, request.revision) = (id.parse().ok()?, revision.parse().ok()?);

@@ -8,14 +8,14 @@ use tonic::Status;
 use tracing::warn;
 
 use crate::error;
-use crate::shared::Shared;
+use crate::shared::ApiContext;
 
 /// The handlers of the calls.
-pub(crate) struct Downgrades {
-    pub(crate) shared: Shared,
+pub(crate) struct DowngradeService {
+    pub(crate) shared: ApiContext,
 }
 
-impl Downgrades {
+impl DowngradeService {
     pub(crate) async fn downgrade(
         &self,
         request: DowngradeRequest,
@@ -51,9 +51,9 @@ impl Downgrades {
         let downgrade = downgrade_to(None);
         self.shared
             .check_admission(ProposedWrite::Command(&downgrade, AvailableSpace::UNLIMITED))?;
-        let asked = major_and_minor(text).ok_or_else(error::wrong_downgrade_format)?;
+        let requested = parse_major_minor(text).ok_or_else(error::wrong_downgrade_format)?;
         let (current, target) = self.versions().await?;
-        if current.previous().map(|to| (to.major.into(), to.minor.into())) != Some(asked) {
+        if current.previous().map(|to| (to.major.into(), to.minor.into())) != Some(requested) {
             return Err(error::invalid_downgrade_target());
         }
         if target.is_some() { Err(error::downgrade_in_process()) } else { Ok(current) }
@@ -69,9 +69,9 @@ impl Downgrades {
 }
 
 /// Reads `3.6`, or a semantic version such as `3.6.2-rc.1`.
-pub(crate) fn major_and_minor(text: &str) -> Option<(i64, i64)> {
+pub(crate) fn parse_major_minor(text: &str) -> Option<(i64, i64)> {
     let core = text.split(['-', '+']).next()?;
-    let numbers: Option<Vec<i64>> = core.splitn(3, '.').map(|part| part.parse().ok()).collect();
+    let numbers: Option<Vec<i64>> = core.splitn(3, '.').map(|number| number.parse().ok()).collect();
     match numbers?[..] {
         [major, minor] if core == text => Some((major, minor)),
         [major, minor, _] => Some((major, minor)),

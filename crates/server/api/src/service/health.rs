@@ -12,24 +12,24 @@ use proto::health::{
 use services::{Caller, Messages};
 use tonic::Status;
 
-use crate::shared::Shared;
+use crate::shared::ApiContext;
 
 /// The name that stands for the whole server, the only one that etcd has.
-const OVERALL: &str = "";
+const WHOLE_SERVER: &str = "";
 
 /// The handlers of the calls.
-pub(crate) struct Health {
-    pub(crate) shared: Shared,
+pub(crate) struct HealthService {
+    pub(crate) shared: ApiContext,
 }
 
-impl Health {
+impl HealthService {
     pub(crate) async fn health_check(
         &self,
         _: &Caller,
         request: HealthCheckRequest,
     ) -> Result<HealthCheckResponse, Status> {
-        if request.service == OVERALL {
-            Ok(answer(status(self.shared.diversion.fitness())))
+        if request.service == WHOLE_SERVER {
+            Ok(health_response(status(self.shared.diversion.health())))
         } else {
             Err(Status::not_found("unknown service"))
         }
@@ -40,8 +40,10 @@ impl Health {
         _: &Caller,
         _: HealthListRequest,
     ) -> Result<HealthListResponse, Status> {
-        let statuses =
-            BTreeMap::from([(OVERALL.to_owned(), answer(status(self.shared.diversion.fitness())))]);
+        let statuses = BTreeMap::from([(
+            WHOLE_SERVER.to_owned(),
+            health_response(status(self.shared.diversion.health())),
+        )]);
         Ok(HealthListResponse { statuses })
     }
 
@@ -50,27 +52,27 @@ impl Health {
         caller: &Caller,
         request: HealthCheckRequest,
     ) -> Result<Messages<HealthCheckResponse>, Status> {
-        let is_known = request.service == OVERALL;
-        let of =
-            move |fitness| if is_known { status(fitness) } else { ServingStatus::ServiceUnknown };
-        let watching = (self.shared.terminator.of(caller), self.shared.diversion.watch(), None);
-        let changes =
-            stream::try_unfold(watching, move |(mut end, mut fitness, sent)| async move {
-                let status = tokio::select! {
-                    biased;
-                    Ok(changed) = fitness.wait_for(|now| Some(of(*now)) != sent) => of(*changed),
-                    status = end.wait() => return Err(status),
-                };
-                Ok(Some((answer(status), (end, fitness, Some(status)))))
-            });
+        let is_known = request.service == WHOLE_SERVER;
+        let status_of =
+            move |health| if is_known { status(health) } else { ServingStatus::ServiceUnknown };
+        let state =
+            (self.shared.terminator.signal_for(caller), self.shared.diversion.subscribe(), None);
+        let changes = stream::try_unfold(state, move |(mut end, mut health, sent)| async move {
+            let status = tokio::select! {
+                biased;
+                Ok(changed) = health.wait_for(|now| Some(status_of(*now)) != sent) => status_of(*changed),
+                status = end.wait() => return Err(status),
+            };
+            Ok(Some((health_response(status), (end, health, Some(status)))))
+        });
         Ok(changes.boxed())
     }
 }
 
-fn status(fitness: Fitness) -> ServingStatus {
-    if fitness == Fitness::Fit { ServingStatus::Serving } else { ServingStatus::NotServing }
+fn status(health: Fitness) -> ServingStatus {
+    if health == Fitness::Fit { ServingStatus::Serving } else { ServingStatus::NotServing }
 }
 
-fn answer(status: ServingStatus) -> HealthCheckResponse {
+fn health_response(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse { status: status.into() }
 }

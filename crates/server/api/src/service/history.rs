@@ -9,22 +9,22 @@ use recovery::times::{TimeMap, TimeSample};
 use services::Caller;
 use tonic::Status;
 
-use crate::shared::Shared;
+use crate::shared::ApiContext;
 
 /// The handler of the call.
-pub(crate) struct History {
-    pub(crate) shared: Shared,
+pub(crate) struct HistoryService {
+    pub(crate) shared: ApiContext,
     pub(crate) times: Arc<Mutex<TimeMap>>,
 }
 
-impl History {
+impl HistoryService {
     pub(crate) async fn revision_times(
         &self,
         caller: &Caller,
         _: TimesRequest,
     ) -> Result<TimesResponse, Status> {
         if self.shared.has_user_limits() {
-            self.shared.count_call(caller).await?;
+            self.shared.check_caller_rate(caller).await?;
         }
         self.shared.linearize().await?;
         let mut map = self.times.lock().clone();

@@ -13,21 +13,21 @@ use state::{Published, read};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
-use crate::admission::stream_termination::StreamEnd;
+use crate::admission::stream_termination::StreamEndSignal;
 use crate::error;
-use crate::shared::Shared;
-use crate::shared::identify::Identity;
-use crate::telemetry::activity::{Grouping, Recording};
+use crate::shared::ApiContext;
+use crate::shared::identify::UserIdentity;
+use crate::telemetry::activity::{TrafficGrouping, TrafficRecording};
 
 /// The time between reports. Each report visits all watchers, so it must not be too frequent.
-const INTERVALS_MS: RangeInclusive<u64> = 100..=3_600_000;
+const REPORT_INTERVALS_MS: RangeInclusive<u64> = 100..=3_600_000;
 
 /// The handlers of the calls.
-pub(crate) struct Inspect {
-    pub(crate) shared: Shared,
+pub(crate) struct InspectService {
+    pub(crate) shared: ApiContext,
 }
 
-impl Inspect {
+impl InspectService {
     pub(crate) async fn usage(
         &self,
         caller: &Caller,
@@ -50,10 +50,10 @@ impl Inspect {
             }
         };
         let mut response = match counted {
-            Some(state) => self.shared.glance(|_| measure(&state))?,
+            Some(state) => self.shared.read_inline(|_| measure(&state))?,
             None => self.shared.read_for(flow, measure).await?,
         };
-        self.shared.complete(&mut response.header);
+        self.shared.fill_header(&mut response.header);
         Ok(response)
     }
 
@@ -63,7 +63,7 @@ impl Inspect {
         request: TopRequest,
     ) -> Result<Messages<TopResponse>, Status> {
         let TopRequest { interval_ms, separator, depth, by_host } = request;
-        if !INTERVALS_MS.contains(&interval_ms) {
+        if !REPORT_INTERVALS_MS.contains(&interval_ms) {
             return Err(Status::invalid_argument("the interval must be 100ms to 1h"));
         }
         let (&[separator], 1..) = (&separator[..], depth) else {
@@ -73,15 +73,15 @@ impl Inspect {
         let period = Duration::from_millis(interval_ms);
         let mut ticks = interval_at(Instant::now() + period, period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let reports = Reports {
-            service: self.shared.clone(),
+        let reports = TopStream {
+            shared: self.shared.clone(),
             identity: self.shared.identify(caller).await?,
-            recording: Arc::new(self.shared.activity.record(Grouping {
+            recording: Arc::new(self.shared.activity.start_recording(TrafficGrouping {
                 separator,
                 depth,
                 by_host,
             })?),
-            end: self.shared.terminator.of(caller),
+            end: self.shared.terminator.signal_for(caller),
             ticks,
         };
         let reports = stream::try_unfold(reports, |mut reports| async move {
@@ -92,15 +92,15 @@ impl Inspect {
 }
 
 /// The stream of one call of `Top`.
-struct Reports {
-    service: Shared,
-    identity: Identity,
-    recording: Arc<Recording>,
-    end: StreamEnd,
+struct TopStream {
+    shared: ApiContext,
+    identity: UserIdentity,
+    recording: Arc<TrafficRecording>,
+    end: StreamEndSignal,
     ticks: Interval,
 }
 
-impl Reports {
+impl TopStream {
     async fn next(&mut self) -> Result<TopResponse, Status> {
         tokio::select! {
             _ = self.ticks.tick() => {}
@@ -110,8 +110,8 @@ impl Reports {
         // The number of watchers has no limit, so a report counts as a long answer.
         let report = on_suitable_thread(usize::MAX, move || Ok(recording.report())).await?;
         // The user may have lost the role, or authentication may have been enabled.
-        let permitted = self.service.handle.published().auth.check_root(self.identity.user());
+        let permitted = self.shared.handle.published().auth.check_root(self.identity.user());
         permitted.map_err(|refusal| error::of_refusal(refusal.into()))?;
-        Ok(TopResponse { header: Some(self.service.header()), ..report })
+        Ok(TopResponse { header: Some(self.shared.header()), ..report })
     }
 }

@@ -17,61 +17,61 @@ use proto::etcdserverpb::{
 use proto::spliced::{
     DeleteRangeResponse, PutResponse, RangeResponse, RangeStreamResponse, TxnResponse,
 };
-use scheduler::fair::Flow;
+use scheduler::fair::ClientFlow;
 use services::{Caller, Messages, PayloadKind, Unsent};
-use state::read::Allowance;
+use state::read::ReadBudget;
 use state::{
-    ANSWER_BYTES_MAX, Command, Level, Published, RangePiece, RangeRest, RangeStream, Refusal,
-    StreamRefusal, Verdict, Version, check, permit, read,
+    ChunkedRange, Command, Level, Published, RESPONSE_BYTES_MAX, RangeFragment, RangeRemainder,
+    Refusal, StreamRefusal, Verdict, Version, check, permit, read,
 };
 use tokio::task::JoinSet;
 use tonic::Status;
 use units::{Revision, planted};
 
-use crate::admission::diversion::retries;
+use crate::admission::diversion::client_retries;
 use crate::error;
-use crate::shared::fair_scheduling::{Collected, SMALL_BYTES};
-use crate::shared::identify::Identity;
-use crate::shared::{Shared, expect_outcome};
+use crate::shared::fair_scheduling::{ReadMemoryProfile, SMALL_READ_BYTES};
+use crate::shared::identify::UserIdentity;
+use crate::shared::{ApiContext, expect_outcome};
 use crate::telemetry::activity::{received, sent};
-use crate::telemetry::attributes::Described;
-use crate::telemetry::slow::Reading;
+use crate::telemetry::attributes::SpanAttributes;
+use crate::telemetry::slow::ReadTimer;
 
 /// A range whose chunks are not all read yet.
-struct Chunks {
-    range: RangeStream,
-    flow: Flow,
+struct RangeStreamState {
+    range: ChunkedRange,
+    flow: ClientFlow,
     /// The caller and its request, until the first chunk is read.
-    unchecked: Option<(Identity, RangeRequest)>,
+    pending_check: Option<(UserIdentity, RangeRequest)>,
     /// The memory of the records that are sorted and not sent.
-    sorting: Grant,
+    sort_memory: Grant,
 }
 
 /// The handlers of the calls.
 #[derive(Clone)]
-pub(crate) struct Kv {
-    pub(crate) shared: Shared,
+pub(crate) struct KvService {
+    pub(crate) shared: ApiContext,
 }
 
-impl Kv {
+impl KvService {
     /// Reads a range, or its beginning if it is long.
     pub(crate) async fn begin_range(
         &self,
         caller: &Caller,
         request: &RangeRequest,
-    ) -> Result<RangePiece, Status> {
+    ) -> Result<RangeFragment, Status> {
         // The gate admits learners to every range, because it has not read the request.
         if !request.serializable {
             self.shared.require(Need::VOTER)?;
         }
         check::range(request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("range", || request.attributes());
-        let reading = Reading::begin(self.shared.handle.metrics(), self.shared.options.slow_read);
-        let answer = self.read_range(caller, request).await;
-        reading.end_range(request, &answer);
-        let (mut response, rest) = answer?;
-        self.shared.complete(&mut response.header);
-        self.shared.activity.count(&request.key, request, &response);
+        let timer = ReadTimer::start(self.shared.handle.metrics(), self.shared.options.slow_read);
+        let result = self.read_range(caller, request).await;
+        timer.finish_range(request, &result);
+        let (mut response, rest) = result?;
+        self.shared.fill_header(&mut response.header);
+        self.shared.activity.count_operation(&request.key, request, &response);
         if let Some(rest) = &rest {
             self.shared.activity.count_key(&request.key, || sent(rest.bytes()));
         }
@@ -85,18 +85,18 @@ impl Kv {
     ) -> Result<Messages<RangeStreamResponse>, Status> {
         check::range(&request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("range_streaming", || request.attributes());
-        let range = RangeStream::new(request.clone(), self.shared.options.request_bytes_max);
+        let range = ChunkedRange::new(request.clone(), self.shared.options.request_bytes_max);
         let range = range.map_err(|refusal| match refusal {
             StreamRefusal::Filters => error::range_stream_filters(),
             StreamRefusal::Order => error::range_stream_sort(),
         })?;
-        match (request.serializable, retries(Method::KvRangeStream, caller)) {
+        match (request.serializable, client_retries(Method::KvRangeStream, caller)) {
             (true, _) => {}
             (false, true) => self.shared.linearize_for(caller).await?,
             (false, false) => self.shared.linearize().await?,
         }
         let identity = self.shared.identify(caller).await?;
-        permit_range(&self.shared.handle.published(), &identity, &request)
+        check_range_permission(&self.shared.handle.published(), &identity, &request)
             .map_err(error::of_refusal)?;
         let key = request.key.clone();
         self.shared.activity.count_key(&key, || received(request.encoded_len()));
@@ -104,8 +104,8 @@ impl Kv {
         // The first chunk fixes the revision of all chunks, and the client can delay it. So its
         // read checks the permission again.
         let flow = self.shared.queues.flow(caller, identity.user());
-        let (unchecked, sorting) = (Some((identity, request)), Grant::default());
-        let chunks = Some(Chunks { range, flow, unchecked, sorting });
+        let (pending_check, sort_memory) = (Some((identity, request)), Grant::default());
+        let chunks = Some(RangeStreamState { range, flow, pending_check, sort_memory });
         let chunks = stream::try_unfold((chunks, None), move |(chunks, unsent)| {
             let (service, connection, key) =
                 (service.clone(), Arc::clone(&connection), key.clone());
@@ -116,8 +116,8 @@ impl Kv {
                 // Dropping the set ends that task.
                 let mut task = JoinSet::new();
                 task.spawn(async move {
-                    let _place = connection.budget.for_a_long_answer().await;
-                    service.chunk(chunks).await.map(|chunk| {
+                    let _permit = connection.budget.for_a_long_answer().await;
+                    service.next_chunk(chunks).await.map(|chunk| {
                         let (chunk, rest) = chunk?;
                         let bytes = chunk.encoded_len();
                         service.shared.activity.count_key(&key, || sent(bytes));
@@ -137,11 +137,11 @@ impl Kv {
     ) -> Result<PutResponse, Status> {
         check::put(&request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("put", || request.attributes());
-        let kept = self.shared.activity.keep(&request);
-        let unmeasured = self.unmeasured_put(&request);
+        let saved = self.shared.activity.clone_if_recording(&request);
+        let unmeasured = self.try_unmeasured_put(&request);
         let _grant = if unmeasured.is_none() {
             let put = Operation::RequestPut(request.clone());
-            Box::pin(self.reserve_previous(caller, put)).await.map(|kept| Some(Box::new(kept)))?
+            Box::pin(self.reserve_prev_kv(caller, put)).await.map(|saved| Some(Box::new(saved)))?
         } else {
             None
         };
@@ -153,9 +153,9 @@ impl Kv {
         if planted!(ApiRepeatsWrite) && self.shared.header().revision % 16 == 0 {
             return Err(error::diverted());
         }
-        self.shared.complete(&mut response.header);
-        if let Some(request) = kept {
-            self.shared.activity.count(&request.key, &request, &response);
+        self.shared.fill_header(&mut response.header);
+        if let Some(request) = saved {
+            self.shared.activity.count_operation(&request.key, &request, &response);
         }
         Ok(response)
     }
@@ -167,10 +167,10 @@ impl Kv {
     ) -> Result<DeleteRangeResponse, Status> {
         check::delete_range(&request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("delete_range", || request.attributes());
-        let kept = self.shared.activity.keep(&request);
+        let saved = self.shared.activity.clone_if_recording(&request);
         let _grant = if request.prev_kv {
             let delete = Operation::RequestDeleteRange(request.clone());
-            Some(Box::pin(self.reserve_previous(caller, delete)).await?)
+            Some(Box::pin(self.reserve_prev_kv(caller, delete)).await?)
         } else {
             None
         };
@@ -178,9 +178,9 @@ impl Kv {
         let proposed =
             self.shared.propose_for(caller, Command { header, delete_range, ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, DeleteRange);
-        self.shared.complete(&mut response.header);
-        if let Some(request) = kept {
-            self.shared.activity.count(&request.key, &request, &response);
+        self.shared.fill_header(&mut response.header);
+        if let Some(request) = saved {
+            self.shared.activity.count_operation(&request.key, &request, &response);
         }
         Ok(response)
     }
@@ -196,17 +196,17 @@ impl Kv {
         }
         check::txn(&request, self.shared.options.txn_ops_max).map_err(error::of_invalid)?;
         let _step = caller.traces.step("txn", || request.attributes());
-        let kept = self.shared.activity.keep(&request);
+        let saved = self.shared.activity.clone_if_recording(&request);
         let mut response = if state::is_read_only(&request) {
-            let reading =
-                Reading::begin(self.shared.handle.metrics(), self.shared.options.slow_read);
-            let answer = Box::pin(self.read_txn(caller, &request)).await;
-            reading.end_txn(&request, &answer);
-            answer?
+            let timer =
+                ReadTimer::start(self.shared.handle.metrics(), self.shared.options.slow_read);
+            let result = Box::pin(self.read_txn(caller, &request)).await;
+            timer.finish_txn(&request, &result);
+            result?
         } else {
-            let unmeasured = self.unmeasured_txn(&request);
+            let unmeasured = self.try_unmeasured_txn(&request);
             let _grant = if unmeasured.is_none() {
-                Some(Box::pin(self.reserve_answer(caller, &request)).await?)
+                Some(Box::pin(self.reserve_response(caller, &request)).await?)
             } else {
                 None
             };
@@ -216,13 +216,13 @@ impl Kv {
                 .propose_for(caller, Command { header, txn: Some(request), ..Command::default() });
             match proposed.await? {
                 Verdict::Done if self.ignores_failed_ranges() => {
-                    return Err(error::unanswered_ranges());
+                    return Err(error::txn_response_missing());
                 }
                 outcome => expect_outcome!(outcome, Txn),
             }
         };
-        self.shared.complete(&mut response.header);
-        if let Some(request) = kept {
+        self.shared.fill_header(&mut response.header);
+        if let Some(request) = saved {
             self.shared.activity.count_txn(&request, &response);
         }
         Ok(response)
@@ -242,7 +242,7 @@ impl Kv {
         if physical {
             self.wait_for_compaction(revision).await?;
         }
-        self.shared.complete(&mut response.header);
+        self.shared.fill_header(&mut response.header);
         Ok(response)
     }
 
@@ -252,59 +252,62 @@ impl Kv {
         &self,
         caller: &Caller,
         request: &RangeRequest,
-    ) -> Result<RangePiece, Status> {
+    ) -> Result<RangeFragment, Status> {
         if !request.serializable && !planted!(ApiReadsLocally) {
             self.shared.linearize_for(caller).await?;
         }
         let identity = self.shared.identify(caller).await?;
         let budget = &caller.connection.budget;
         // The other reads are boxed, because they would enlarge the future of every call.
-        let (began, answer) = if request.range_end.is_empty() {
+        let (start, result) = if request.range_end.is_empty() {
             budget.to_send(PayloadKind::Answer).await;
-            let began = Instant::now();
+            let start = Instant::now();
             let bytes = match self.read_key(request, &identity) {
-                Ok(response) if !self.has_room_for(&response) => response.kvs.encoded_len(),
-                answer => return self.timed(began, answer.map(|response| (response, None))),
+                Ok(response) if !self.has_memory_for(&response) => response.kvs.encoded_len(),
+                result => {
+                    return self.record_latency(start, result.map(|response| (response, None)));
+                }
             };
-            let answer = Box::pin(self.read_key_later(request, &identity, bytes)).await;
-            (began, answer.map(|response| (response, None)))
+            let result = Box::pin(self.read_key_after_reserving(request, &identity, bytes)).await;
+            (start, result.map(|response| (response, None)))
         } else {
-            let _place = budget.for_a_long_answer().await;
+            let _permit = budget.for_a_long_answer().await;
             (Instant::now(), Box::pin(self.read_keys(caller, request.clone(), identity)).await)
         };
-        self.timed(began, answer)
+        self.record_latency(start, result)
     }
 
-    fn timed<T>(&self, began: Instant, answer: Result<T, Status>) -> Result<T, Status> {
-        self.shared.handle.metrics().ranges[usize::from(answer.is_ok())].took(began.elapsed());
-        answer
+    fn record_latency<T>(&self, start: Instant, result: Result<T, Status>) -> Result<T, Status> {
+        self.shared.handle.metrics().ranges[usize::from(result.is_ok())].took(start.elapsed());
+        result
     }
 
     fn read_key(
         &self,
         request: &RangeRequest,
-        identity: &Identity,
+        identity: &UserIdentity,
     ) -> Result<RangeResponse, Status> {
-        self.shared.glance(|state| match permit_range(state, identity, request) {
+        self.shared.read_inline(|state| match check_range_permission(state, identity, request) {
             Ok(()) => read::range(state, request),
             Err(refusal) => Ok(Err(refusal)),
         })
     }
 
     /// Whether the budget has room for an answer. The connection is charged for it later.
-    fn has_room_for(&self, response: &RangeResponse) -> bool {
+    fn has_memory_for(&self, response: &RangeResponse) -> bool {
         let bytes = response.kvs.encoded_len();
-        bytes <= SMALL_BYTES || self.shared.handle.memory().try_take(Purpose::Answer, bytes).is_ok()
+        bytes <= SMALL_READ_BYTES
+            || self.shared.handle.memory().try_take(Purpose::Answer, bytes).is_ok()
     }
 
     /// Reads a key when the budget has room for so many bytes.
-    async fn read_key_later(
+    async fn read_key_after_reserving(
         &self,
         request: &RangeRequest,
-        identity: &Identity,
+        identity: &UserIdentity,
         bytes: usize,
     ) -> Result<RangeResponse, Status> {
-        let _grant = self.shared.take(Purpose::Answer, bytes).await?;
+        let _grant = self.shared.reserve_memory(Purpose::Answer, bytes).await?;
         self.read_key(request, identity)
     }
 
@@ -312,17 +315,18 @@ impl Kv {
         &self,
         caller: &Caller,
         request: RangeRequest,
-        identity: Identity,
-    ) -> Result<RangePiece, Status> {
+        identity: UserIdentity,
+    ) -> Result<RangeFragment, Status> {
         let flow = self.shared.queues.flow(caller, identity.user());
-        let collected = if is_sorted(&request) { Collected::SORTED } else { Collected::RANGE };
-        let read = move |state: &Published, allowance: Allowance| match permit_range(
+        let profile =
+            if is_sorted(&request) { ReadMemoryProfile::SORTED } else { ReadMemoryProfile::RANGE };
+        let read = move |state: &Published, allowance: ReadBudget| match check_range_permission(
             state, &identity, &request,
         ) {
-            Ok(()) => RangeRest::begin_within(state, &request, allowance, host::join_parallel),
+            Ok(()) => RangeRemainder::start_within(state, &request, allowance, host::join_parallel),
             Err(refusal) => Ok(Err(refusal)),
         };
-        Ok(self.shared.collect(flow, collected, read).await?.0)
+        Ok(self.shared.collect(flow, profile, read).await?.0)
     }
 
     async fn read_txn(&self, caller: &Caller, request: &TxnRequest) -> Result<TxnResponse, Status> {
@@ -330,24 +334,26 @@ impl Kv {
             self.shared.linearize_for(caller).await?;
         }
         let (identity, request) = (self.shared.identify(caller).await?, request.clone());
-        let _place = caller.connection.budget.for_a_long_answer().await;
+        let _permit = caller.connection.budget.for_a_long_answer().await;
         let flow = self.shared.queues.flow(caller, identity.user());
-        let read = move |state: &Published, allowance: Allowance| {
+        let read = move |state: &Published, allowance: ReadBudget| {
             let permitted = permit::txn(state, identity.caller(), &request)?;
             if let Err(refusal) = permitted.and(identity.check_read(state)) {
                 return Ok(Err(refusal));
             }
             // More memory does not help an answer that exceeds the limit of all answers.
-            let is_final = allowance.bytes >= ANSWER_BYTES_MAX;
-            let answer = read::txn_within(state, &request, allowance)?;
-            Ok(answer.map(|answer| (is_final || answer.is_some()).then_some(answer)))
+            let is_final = allowance.bytes >= RESPONSE_BYTES_MAX;
+            let response = read::txn_within(state, &request, allowance)?;
+            Ok(response.map(|response| (is_final || response.is_some()).then_some(response)))
         };
-        let (answer, _) = self.shared.collect(flow, Collected::TRANSACTION, read).await?;
-        answer.ok_or_else(error::answer_too_large)
+        let (response, _) = self.shared.collect(flow, ReadMemoryProfile::TRANSACTION, read).await?;
+        response.ok_or_else(error::response_too_large)
     }
 
     fn ignores_failed_ranges(&self) -> bool {
-        self.shared.handle.peek(|state| writes_despite_ranges(state.level, state.cluster_version))
+        self.shared
+            .handle
+            .peek(|state| writes_despite_failed_ranges(state.level, state.cluster_version))
     }
 
     /// Waits until this member has removed the versions that were compacted.
@@ -362,27 +368,30 @@ impl Kv {
     }
 
     /// The next chunk of a range, and the rest of the range. Only the last chunk has a header.
-    async fn chunk(
+    async fn next_chunk(
         &self,
-        chunks: Option<Chunks>,
-    ) -> Result<Option<(RangeStreamResponse, Option<Chunks>)>, Status> {
-        let Some(Chunks { mut range, flow, mut unchecked, mut sorting }) = chunks else {
+        chunks: Option<RangeStreamState>,
+    ) -> Result<Option<(RangeStreamResponse, Option<RangeStreamState>)>, Status> {
+        let Some(RangeStreamState { mut range, flow, mut pending_check, mut sort_memory }) = chunks
+        else {
             return Ok(None);
         };
-        if let Some((identity, request)) = unchecked.take_if(|(_, request)| is_sorted(request)) {
+        if let Some((identity, request)) = pending_check.take_if(|(_, request)| is_sorted(request))
+        {
             let unsorted = range;
-            let sort = move |state: &Published, allowance: Allowance| match permit_range(
+            let sort = move |state: &Published, allowance: ReadBudget| match check_range_permission(
                 state, &identity, &request,
             ) {
                 Ok(()) => unsorted.sorted_within(state, allowance),
                 Err(refusal) => Ok(Err(refusal)),
             };
-            (range, sorting) = self.shared.collect(flow, Collected::SORTED, sort).await?;
-            sorting.resize(range.sorted_bytes());
+            (range, sort_memory) =
+                self.shared.collect(flow, ReadMemoryProfile::SORTED, sort).await?;
+            sort_memory.resize(range.sorted_bytes());
         }
         let read = self.shared.read_short(flow, move |state, bytes_max| {
-            if let Some((identity, request)) = &unchecked
-                && let Err(refusal) = permit_range(state, identity, request)
+            if let Some((identity, request)) = &pending_check
+                && let Err(refusal) = check_range_permission(state, identity, request)
             {
                 return Ok(Err(refusal));
             }
@@ -392,11 +401,11 @@ impl Kv {
         let Some(mut chunk) = chunk else { return Ok(None) };
         let is_last = chunk.header.is_some();
         if is_last {
-            self.shared.complete(&mut chunk.header);
+            self.shared.fill_header(&mut chunk.header);
         }
-        let answer = RangeStreamResponse { range_response: Some(chunk) };
-        let rest = Chunks { range, flow, unchecked: None, sorting };
-        Ok(Some((answer, (!is_last).then_some(rest))))
+        let response = RangeStreamResponse { range_response: Some(chunk) };
+        let rest = RangeStreamState { range, flow, pending_check: None, sort_memory };
+        Ok(Some((response, (!is_last).then_some(rest))))
     }
 }
 
@@ -413,9 +422,9 @@ fn is_sorted(request: &RangeRequest) -> bool {
     request.sort_target != i32::from(SortTarget::Key) && !request.count_only
 }
 
-fn permit_range(
+fn check_range_permission(
     state: &Published,
-    identity: &Identity,
+    identity: &UserIdentity,
     request: &RangeRequest,
 ) -> Result<(), Refusal> {
     permit::range(state, identity.caller(), request).and(identity.check_read(state))
@@ -423,21 +432,25 @@ fn permit_range(
 
 /// Whether a transaction writes although one of its ranges fails, as in etcd 3.4 to 3.6. The open
 /// version does not decide that, because it can be above the cluster's version.
-fn writes_despite_ranges(level: Level, cluster_version: Option<Version>) -> bool {
+fn writes_despite_failed_ranges(level: Level, cluster_version: Option<Version>) -> bool {
     level == Level::FIRST && matches!(cluster_version, Some(Version { major: 3, minor: 4..=6, .. }))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Level, Version, writes_despite_ranges};
+    use super::{Level, Version, writes_despite_failed_ranges};
 
     #[test]
     fn the_version_of_the_cluster_decides_whether_failed_ranges_are_ignored() {
         let version = |minor| Some(Version { major: 3, minor, patch: 0 });
         for (minor, expected) in [(0, false), (4, true), (6, true), (7, false)] {
-            assert_eq!(writes_despite_ranges(Level::FIRST, version(minor)), expected, "{minor}");
+            assert_eq!(
+                writes_despite_failed_ranges(Level::FIRST, version(minor)),
+                expected,
+                "{minor}"
+            );
         }
-        assert!(!writes_despite_ranges(Level::FIRST, None));
-        assert!(!writes_despite_ranges(Level::NEWEST, version(6)));
+        assert!(!writes_despite_failed_ranges(Level::FIRST, None));
+        assert!(!writes_despite_failed_ranges(Level::NEWEST, version(6)));
     }
 }

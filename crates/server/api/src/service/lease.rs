@@ -20,12 +20,12 @@ use state::{Command, Published};
 use tonic::Status;
 use units::{LeaseId, planted};
 
-use crate::admission::stream_termination::StreamEnd;
+use crate::admission::stream_termination::StreamEndSignal;
 use crate::error;
-use crate::shared::identify::Identity;
-use crate::shared::{Shared, expect_outcome};
-use crate::telemetry::attributes::Described;
-use crate::telemetry::monitor::{Monitor, note_broken};
+use crate::shared::identify::UserIdentity;
+use crate::shared::{ApiContext, expect_outcome};
+use crate::telemetry::api_metrics::{ApiMetrics, count_stream_failure};
+use crate::telemetry::attributes::SpanAttributes;
 
 /// The TTL that `LeaseTimeToLive` reports for a lease that does not exist. A keep-alive reports 0.
 const NO_TTL: i64 = -1;
@@ -33,16 +33,16 @@ const NO_TTL: i64 = -1;
 /// Renewals of a stream that run at once. A follower asks the leader for each, and the answers come
 /// in the order of the requests. Further requests wait in the client's flow control. Go's client
 /// repeats a request every 500 ms until it is answered, unless flow control holds it back.
-const RENEWALS_MAX: usize = 128;
+const RENEWALS_IN_FLIGHT_MAX: usize = 128;
 
 /// The handlers of the calls.
 #[derive(Clone)]
-pub(crate) struct Lease {
-    pub(crate) shared: Shared,
-    pub(crate) renewable: Renewable,
+pub(crate) struct LeaseService {
+    pub(crate) shared: ApiContext,
+    pub(crate) renewal_permits: RenewalPermitCache,
 }
 
-impl Lease {
+impl LeaseService {
     pub(crate) async fn lease_grant(
         &self,
         caller: &Caller,
@@ -56,7 +56,7 @@ impl Lease {
         let command = Command { lease_grant: Some(request), ..Command::default() };
         let mut response =
             expect_outcome!(self.shared.propose_for(caller, command).await?, LeaseGrant);
-        self.shared.complete(&mut response.header);
+        self.shared.fill_header(&mut response.header);
         Ok(response)
     }
 
@@ -74,7 +74,7 @@ impl Lease {
             self.shared.propose_for(caller, command).await?
         };
         let mut response = expect_outcome!(outcome, LeaseRevoke);
-        self.shared.complete(&mut response.header);
+        self.shared.fill_header(&mut response.header);
         Ok(response)
     }
 
@@ -83,19 +83,20 @@ impl Lease {
         caller: &Caller,
         requests: Messages<LeaseKeepAliveRequest>,
     ) -> Result<Messages<LeaseKeepAliveResponse>, Status> {
-        let (end, monitor) = (self.shared.terminator.of(caller), Arc::clone(&self.shared.monitor));
-        let diverted = self.shared.diversion.end_of(Method::LeaseLeaseKeepAlive, caller);
-        let asked = KeepAlives { end, requests, monitor };
-        let asked = stream::try_unfold(asked, |mut asked| async move {
-            Ok(asked.next().await?.map(|id| (id, asked)))
+        let (end, metrics) =
+            (self.shared.terminator.signal_for(caller), Arc::clone(&self.shared.metrics));
+        let diverted = self.shared.diversion.divert_stream(Method::LeaseLeaseKeepAlive, caller);
+        let incoming = KeepAliveRequests { end, requests, metrics };
+        let incoming = stream::try_unfold(incoming, |mut incoming| async move {
+            Ok(incoming.next().await?.map(|id| (id, incoming)))
         });
         let call = Arc::new((self.clone(), caller.clone()));
-        let answers = asked
+        let responses = incoming
             .map_ok(move |id| {
                 let call = Arc::clone(&call);
                 async move {
                     let (service, caller) = &*call;
-                    let renewed = service.kept_alive(caller, id).await;
+                    let renewed = service.renew(caller, id).await;
                     let (path, request) =
                         (Method::LeaseLeaseKeepAlive.path(), LeaseKeepAliveRequest { id: id.0 });
                     if renewed.is_err()
@@ -106,18 +107,18 @@ impl Lease {
                     renewed
                 }
             })
-            .try_buffered(RENEWALS_MAX)
+            .try_buffered(RENEWALS_IN_FLIGHT_MAX)
             .boxed();
         // The stream ends after the first renewal that fails.
-        let answers =
-            stream::try_unfold((answers, diverted), |(mut answers, mut diverted)| async {
-                let answer = tokio::select! {
-                    answer = answers.try_next() => answer?,
+        let responses =
+            stream::try_unfold((responses, diverted), |(mut responses, mut diverted)| async {
+                let response = tokio::select! {
+                    response = responses.try_next() => response?,
                     status = &mut diverted => return Err(status),
                 };
-                Ok(answer.map(|answer| (answer, (answers, diverted))))
+                Ok(response.map(|response| (response, (responses, diverted))))
             });
-        Ok(answers.boxed())
+        Ok(responses.boxed())
     }
 
     pub(crate) async fn lease_time_to_live(
@@ -199,13 +200,13 @@ impl Lease {
 }
 
 /// The requests of a stream of keep-alives.
-struct KeepAlives {
+struct KeepAliveRequests {
     requests: Messages<LeaseKeepAliveRequest>,
-    end: StreamEnd,
-    monitor: Arc<Monitor>,
+    end: StreamEndSignal,
+    metrics: Arc<ApiMetrics>,
 }
 
-impl KeepAlives {
+impl KeepAliveRequests {
     /// The lease of the next request; `None` when the client sends no more.
     async fn next(&mut self) -> Result<Option<LeaseId>, Status> {
         // Waiting for the end costs more than a renewal, so a busy stream only checks for it.
@@ -215,18 +216,14 @@ impl KeepAlives {
             request = self.requests.try_next() => request,
             status = self.end.wait() => return Err(status),
         };
-        let broken = &self.monitor.renewals_broken;
-        let request = request.map_err(|status| note_broken(status, broken))?;
+        let broken = &self.metrics.keep_alive_failures;
+        let request = request.map_err(|status| count_stream_failure(status, broken))?;
         Ok(request.map(|request| LeaseId(request.id)))
     }
 }
 
-impl Lease {
-    async fn kept_alive(
-        &self,
-        caller: &Caller,
-        id: LeaseId,
-    ) -> Result<LeaseKeepAliveResponse, Status> {
+impl LeaseService {
+    async fn renew(&self, caller: &Caller, id: LeaseId) -> Result<LeaseKeepAliveResponse, Status> {
         let _step = caller.traces.step("lease_renew", || id.attributes());
         let identity = self.shared.require_user(caller).await?;
         self.require_renewable(identity, id).await?;
@@ -243,17 +240,17 @@ impl Lease {
     }
 
     /// Refuses a user that cannot write all keys of a lease.
-    async fn require_renewable(&self, identity: Identity, id: LeaseId) -> Result<(), Status> {
+    async fn require_renewable(&self, identity: UserIdentity, id: LeaseId) -> Result<(), Status> {
         let published = self.shared.handle.published();
-        let is_administrator = published.auth.check_root(identity.user()).is_ok();
-        if is_administrator || self.renewable.has(&published, &identity, id) {
+        let is_root = published.auth.check_root(identity.user()).is_ok();
+        if is_root || self.renewal_permits.contains(&published, &identity, id) {
             return Ok(());
         }
         drop(published);
         let user = identity.user().into();
         let check =
             move |state: &Published| permit::lease(state, identity.caller(), Access::Write, id);
-        self.renewable.add(id, user, Box::pin(self.shared.read(check)).await?);
+        self.renewal_permits.insert(id, user, Box::pin(self.shared.read(check)).await?);
         Ok(())
     }
 }
@@ -261,27 +258,27 @@ impl Lease {
 /// The leases that users were permitted to renew. Keep-alives are frequent, so that the keys of a
 /// lease are not read and checked for each.
 #[derive(Clone, Default)]
-pub(crate) struct Renewable(Arc<RwLock<Permits>>);
+pub(crate) struct RenewalPermitCache(Arc<RwLock<RenewalPermits>>);
 
 /// Each lease with the name of a user that could write all of its keys.
-type Permits = HashMap<LeaseId, (Box<str>, LeasePermit)>;
+type RenewalPermits = HashMap<LeaseId, (Box<str>, LeasePermit)>;
 
 /// The most leases that are kept, with one user each. They take about 20 MB. If there are more, all
 /// are checked again.
-const RENEWABLE_MAX: usize = 1 << 18;
+const CACHED_PERMITS_MAX: usize = 1 << 18;
 
-impl Renewable {
+impl RenewalPermitCache {
     /// Whether the user has a permit for this lease that still holds.
-    fn has(&self, published: &Published, identity: &Identity, id: LeaseId) -> bool {
+    fn contains(&self, published: &Published, identity: &UserIdentity, id: LeaseId) -> bool {
         let permits = self.0.read();
         permits.get(&id).is_some_and(|(user, permit)| {
-            **user == *identity.user() && permit.holds(published, identity.caller())
+            **user == *identity.user() && permit.is_valid(published, identity.caller())
         })
     }
 
-    fn add(&self, id: LeaseId, user: Box<str>, permit: LeasePermit) {
+    fn insert(&self, id: LeaseId, user: Box<str>, permit: LeasePermit) {
         let mut permits = self.0.write();
-        if permits.len() >= RENEWABLE_MAX {
+        if permits.len() >= CACHED_PERMITS_MAX {
             permits.clear();
         }
         permits.insert(id, (user, permit));

@@ -8,21 +8,21 @@ use state::{Command, Refusal};
 use tonic::Status;
 
 use crate::error;
-use crate::shared::Shared;
+use crate::shared::ApiContext;
 
 /// The handlers of the calls.
-pub(crate) struct Limits {
-    pub(crate) shared: Shared,
+pub(crate) struct LimitsService {
+    pub(crate) shared: ApiContext,
 }
 
-impl Limits {
+impl LimitsService {
     pub(crate) async fn limits_list(
         &self,
         _: &Caller,
         _: ListRequest,
     ) -> Result<LimitsResponse, Status> {
         self.shared.linearize().await?;
-        Ok(self.listed())
+        Ok(self.current_limits())
     }
 
     pub(crate) async fn limits_change(
@@ -31,11 +31,11 @@ impl Limits {
         request: ChangeRequest,
     ) -> Result<LimitsResponse, Status> {
         let change = request.limit_change.ok_or_else(error::wrong_limit_argument)?;
-        self.change(caller, change).await?;
-        Ok(self.listed())
+        self.apply_change(caller, change).await?;
+        Ok(self.current_limits())
     }
 
-    fn listed(&self) -> LimitsResponse {
+    fn current_limits(&self) -> LimitsResponse {
         let limits = self.shared.handle.published().limits().list();
         self.shared.tenants.retain(&limits);
         let mut response = LimitsResponse::default();
@@ -43,7 +43,7 @@ impl Limits {
         response
     }
 
-    async fn change(&self, caller: &Caller, mut change: LimitChange) -> Result<(), Status> {
+    async fn apply_change(&self, caller: &Caller, mut change: LimitChange) -> Result<(), Status> {
         if !change.is_valid() {
             return Err(Status::invalid_argument(format!(
                 "etcdd: a prefix can have up to {NAME_BYTES_MAX} bytes, and the name of a user 1 \
@@ -67,8 +67,8 @@ impl Limits {
         Err(match failure {
             host::Error::NotCapable => error::limits_need_upgrade(),
             // The usual status of this refusal would tell the client that this member is too old.
-            host::Error::Refused(Refusal::Unsupported) => error::changed_meanwhile(),
-            host::Error::Refused(Refusal::KeyNotFound) => missing(&change),
+            host::Error::Refused(Refusal::Unsupported) => error::cluster_changed(),
+            host::Error::Refused(Refusal::KeyNotFound) => limit_not_found(&change),
             host::Error::Refused(Refusal::KeyLength) => Status::failed_precondition(format!(
                 "etcdd: a cluster can have up to {LIMITS_MAX} quotas, and as many limits of users"
             )),
@@ -78,7 +78,7 @@ impl Limits {
 }
 
 /// The status for the deletion of a limit that does not exist.
-fn missing(change: &LimitChange) -> Status {
+fn limit_not_found(change: &LimitChange) -> Status {
     Status::not_found(match change {
         LimitChange::DeleteQuota(prefix) => {
             format!("etcdd: prefix \"{}\" has no quota", prefix.escape_ascii())

@@ -7,9 +7,9 @@ use budget::Purpose;
 use bytes::{Buf, BytesMut};
 use futures_util::{StreamExt, stream};
 use proto::etcdserverpb::RangeRequest;
-use scheduler::fair::Flow;
+use scheduler::fair::ClientFlow;
 use services::{Caller, Connection, Data, Messages, PayloadKind, SplicedRange, Unsent};
-use state::RangeRest;
+use state::RangeRemainder;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -17,20 +17,20 @@ use tonic::Status;
 use tracing::warn;
 
 use crate::error;
-use crate::service::kv::Kv;
+use crate::service::kv::KvService;
 
 /// What a view is charged. It keeps indexes of files in memory that the engine has replaced.
 const VIEW_BYTES: usize = 256 << 10;
 
 /// The size of later pieces. Each begins with a search, and may read 1 MiB beyond its end.
-const PIECE_BYTES: usize = 4 << 20;
+const CHUNK_BYTES: usize = 4 << 20;
 
 /// An answer ends if its client accepts no piece for so long, because its view keeps old files of
 /// the engine on the disk.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(600);
 
 /// The messages that a task sends, followed by its error if it fails.
-pub(crate) fn sent_by<T: Send + 'static>(
+pub(crate) fn stream_from_task<T: Send + 'static>(
     task: JoinHandle<Result<(), Status>>,
     mut messages: mpsc::Receiver<T>,
 ) -> Messages<T> {
@@ -40,7 +40,7 @@ pub(crate) fn sent_by<T: Send + 'static>(
     messages.map(Ok).chain(failure).boxed()
 }
 
-impl Kv {
+impl KvService {
     /// Answers a range.
     pub(crate) async fn send_range(
         &self,
@@ -51,7 +51,7 @@ impl Kv {
         let Some(rest) = rest else { return Ok(first.into()) };
         let flow = Box::pin(self.flow_of(caller)).await;
         let view = self.shared.handle.memory().charge(Purpose::View, VIEW_BYTES);
-        let (sender, pieces) = mpsc::channel(1);
+        let (sender, chunks) = mpsc::channel(1);
         let bytes = rest.bytes();
         let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
         // A body is not polled while its client does not read. The view must be released then too.
@@ -67,11 +67,11 @@ impl Kv {
                 warn!("error" = status.message(), "failed to send range to client");
             })
         });
-        Ok(SplicedRange::begun(first, bytes, sent_by(task, pieces)))
+        Ok(SplicedRange::begun(first, bytes, stream_from_task(task, chunks)))
     }
 
     /// The flow of a caller whose permission was checked. Its token may have expired since.
-    async fn flow_of(&self, caller: &Caller) -> Flow {
+    async fn flow_of(&self, caller: &Caller) -> ClientFlow {
         self.shared
             .queues
             .flow(caller, self.shared.identify(caller).await.unwrap_or_default().user())
@@ -79,30 +79,30 @@ impl Kv {
 
     async fn send_rest(
         &self,
-        flow: Flow,
-        rest: Box<RangeRest>,
+        flow: ClientFlow,
+        rest: Box<RangeRemainder>,
         sender: &mpsc::Sender<Data>,
         connection: &Arc<Connection>,
     ) -> Result<(), Status> {
         let mut next = Some(rest);
         while let Some(rest) = next {
-            let place = timeout(STALL_MAX, sender.reserve())
+            let slot = timeout(STALL_MAX, sender.reserve())
                 .await
                 .map_err(|_| Status::deadline_exceeded("the client has stopped reading the range"))?
                 .map_err(|_| Status::cancelled("context canceled"))?;
-            let turn = self.shared.long_read_permit(flow).await?;
-            let bytes = PIECE_BYTES.min(rest.bytes());
-            let (turn, _grant) =
-                self.shared.with_memory(flow, turn, Purpose::Answer, bytes).await?;
-            let piece;
+            let permit = self.shared.long_read_permit(flow).await?;
+            let bytes = CHUNK_BYTES.min(rest.bytes());
+            let (permit, _grant) =
+                self.shared.with_memory(flow, permit, Purpose::Answer, bytes).await?;
+            let chunk;
             let read = self.shared.handle.read_on(move || {
-                let _turn = turn;
-                rest.read(PIECE_BYTES)
+                let _permit = permit;
+                rest.read(CHUNK_BYTES)
             });
-            (piece, next) = read.await.map_err(error::of_read)?;
-            let mut data = Data::from(piece.into_pieces(BytesMut::new()));
+            (chunk, next) = read.await.map_err(error::of_read)?;
+            let mut data = Data::from(chunk.into_pieces(BytesMut::new()));
             data.count(Unsent::new(connection, PayloadKind::Range, data.remaining()));
-            place.send(data);
+            slot.send(data);
         }
         Ok(())
     }

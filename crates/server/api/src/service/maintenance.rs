@@ -20,14 +20,14 @@ use tracing::{info, warn};
 use units::{NodeId, Revision};
 
 use crate::error;
-use crate::shared::{Shared, expect_outcome};
+use crate::shared::{ApiContext, expect_outcome};
 
 /// The handlers of the calls.
-pub(crate) struct Maintenance {
-    pub(crate) shared: Shared,
+pub(crate) struct MaintenanceService {
+    pub(crate) shared: ApiContext,
 }
 
-impl Maintenance {
+impl MaintenanceService {
     pub(crate) async fn alarm(
         &self,
         caller: &Caller,
@@ -38,7 +38,7 @@ impl Maintenance {
         }
         let command = Command { alarm: Some(request), ..Command::default() };
         let mut response = expect_outcome!(self.shared.propose(command).await?, Alarm);
-        self.shared.complete(&mut response.header);
+        self.shared.fill_header(&mut response.header);
         Ok(response)
     }
 
@@ -51,20 +51,20 @@ impl Maintenance {
         // one.
         let published = self.shared.handle.published();
         let status = self.shared.handle.status().await.map_err(error::of_host)?.consensus;
-        let (size, in_use) = self.sizes(&published);
+        let (size, in_use) = self.db_sizes(&published);
         let mut errors = errors(status.leader, &published);
         errors.extend(published.out_of_service_notice(self.shared.handle.identity().node));
         errors.extend(self.shared.handle.journal_fault().map(|fault| fault.to_string()));
         Ok(StatusResponse {
             header: Some(self.shared.header()),
             version: VERSION.to_owned(),
-            db_size: bytes(size),
+            db_size: saturating_i64(size),
             leader: status.leader.map_or(0, |leader| leader.0),
             raft_index: status.commit.0,
             raft_term: status.term.0,
             raft_applied_index: published.applied.index.0,
             errors,
-            db_size_in_use: bytes(in_use),
+            db_size_in_use: saturating_i64(in_use),
             is_learner: self.shared.is_learner(),
             storage_version: published
                 .cluster_version
@@ -76,7 +76,7 @@ impl Maintenance {
                 .state
                 .or_shared(published.registry())
                 .quota_bytes
-                .map_or(0, bytes),
+                .map_or(0, saturating_i64),
             downgrade_info: Some(DowngradeInfo {
                 enabled: published.downgrade.is_some(),
                 target_version: published.downgrade.map(|to| to.to_string()).unwrap_or_default(),
@@ -90,13 +90,13 @@ impl Maintenance {
         _: DefragmentRequest,
     ) -> Result<DefragmentResponse, Status> {
         info!("starting defragment");
-        let began = Instant::now();
-        let (former_size, former_in_use) = self.sizes(&self.shared.handle.published());
+        let start = Instant::now();
+        let (previous_size, previous_in_use) = self.db_sizes(&self.shared.handle.published());
         info!(
-            "current-db-size-bytes" = former_size,
-            "current-db-size" = format_size(former_size),
-            "current-db-size-in-use-bytes" = former_in_use,
-            "current-db-size-in-use" = format_size(former_in_use),
+            "current-db-size-bytes" = previous_size,
+            "current-db-size" = format_size(previous_size),
+            "current-db-size-in-use-bytes" = previous_in_use,
+            "current-db-size-in-use" = format_size(previous_in_use),
             "defragmenting"
         );
         match self.shared.handle.defragment().await {
@@ -107,15 +107,16 @@ impl Maintenance {
             Err(error) => Err(error::of_host(error)),
         }
         .inspect_err(|status| warn!("error" = status.message(), "failed to defragment"))?;
-        let (size, in_use) = self.sizes(&self.shared.handle.published());
+        let (size, in_use) = self.db_sizes(&self.shared.handle.published());
         info!(
-            "current-db-size-bytes-diff" = bytes(size) - bytes(former_size),
+            "current-db-size-bytes-diff" = saturating_i64(size) - saturating_i64(previous_size),
             "current-db-size-bytes" = size,
             "current-db-size" = format_size(size),
-            "current-db-size-in-use-bytes-diff" = bytes(in_use) - bytes(former_in_use),
+            "current-db-size-in-use-bytes-diff" =
+                saturating_i64(in_use) - saturating_i64(previous_in_use),
             "current-db-size-in-use-bytes" = in_use,
             "current-db-size-in-use" = format_size(in_use),
-            "took" = format_duration(began.elapsed()),
+            "took" = format_duration(start.elapsed()),
             "finished defragmenting directory"
         );
         info!("finished defragment");
@@ -123,28 +124,28 @@ impl Maintenance {
     }
 
     /// The size of the engine's files, and the size in use.
-    fn sizes(&self, published: &Published) -> (u64, u64) {
+    fn db_sizes(&self, published: &Published) -> (u64, u64) {
         let in_use = published.size();
         // The engine's files may not contain the newest writes yet. Tools subtract the size in use
         // from the size of the files, so the latter must not be smaller.
         (self.shared.handle.engine_stats().disk_bytes.max(in_use), in_use)
     }
 
-    async fn hash_turn(&self) -> Result<OwnedSemaphorePermit, Status> {
+    async fn hash_permit(&self) -> Result<OwnedSemaphorePermit, Status> {
         Arc::clone(&self.shared.queues.hashes).acquire_owned().await.map_err(|_| error::stopped())
     }
 
     pub(crate) async fn hash(&self, _: &Caller, _: HashRequest) -> Result<HashResponse, Status> {
-        let (turn, pace) = (self.hash_turn().await?, Arc::clone(self.shared.handle.pace()));
-        let began = Instant::now();
+        let (permit, pace) = (self.hash_permit().await?, Arc::clone(self.shared.handle.pace()));
+        let start = Instant::now();
         let hashed = self.shared.read(move |published| {
-            let _turn = turn;
+            let _permit = permit;
             let revision = published.snapshot.revision().0;
             Ok(read::hash_all(&pace.awaited_state(published))?.map(|hash| (hash, revision)))
         });
         // The hash does not cover revisions that are published meanwhile.
         let (hash, revision) = hashed.await?;
-        self.shared.handle.metrics().hash.took(began.elapsed());
+        self.shared.handle.metrics().hash.took(start.elapsed());
         let header = ResponseHeader { revision, ..self.shared.header_without_revision() };
         Ok(HashResponse { header: Some(header), hash })
     }
@@ -171,10 +172,10 @@ impl Maintenance {
         &self,
         hash: impl Future<Output = Result<host::KeyspaceHash, host::Error>> + Send + 'static,
     ) -> Result<HashKvResponse, Status> {
-        let turn = self.hash_turn().await?;
+        let permit = self.hash_permit().await?;
         // The read continues if the call is cancelled, so a task keeps its turn.
         let hashed = tokio::spawn(async move {
-            let _turn = turn;
+            let _permit = permit;
             hash.await
         });
         let hashed = hashed.await.map_err(|_| error::stopped())?.map_err(error::of_read)?;
@@ -202,7 +203,7 @@ impl Maintenance {
     }
 }
 
-fn bytes(count: u64) -> i64 {
+fn saturating_i64(count: u64) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
@@ -210,11 +211,11 @@ fn bytes(count: u64) -> i64 {
 fn errors(leader: Option<NodeId>, published: &Published) -> Vec<String> {
     let alarms = published.alarms.of(AlarmType::None);
     let no_leader = leader.is_none().then(|| error::no_leader().message().to_owned());
-    no_leader.into_iter().chain(alarms.iter().map(in_words)).collect()
+    no_leader.into_iter().chain(alarms.iter().map(format_alarm)).collect()
 }
 
 /// An alarm in protobuf's text form, which leaves out a member that is 0.
-fn in_words(alarm: &AlarmMember) -> String {
+fn format_alarm(alarm: &AlarmMember) -> String {
     let kind = AlarmType::try_from(alarm.alarm);
     let kind = kind.map_or_else(|_| alarm.alarm.to_string(), |kind| kind.as_str_name().to_owned());
     match alarm.member_id {

@@ -13,15 +13,15 @@ use tracing::debug;
 use units::{NodeId, Revision};
 
 use crate::error;
-use crate::service::downgrade::major_and_minor;
-use crate::shared::Shared;
+use crate::service::downgrade::parse_major_minor;
+use crate::shared::ApiContext;
 
 /// The handlers of the calls.
-pub(crate) struct Migrate {
-    pub(crate) shared: Shared,
+pub(crate) struct MigrateService {
+    pub(crate) shared: ApiContext,
 }
 
-impl Migrate {
+impl MigrateService {
     pub(crate) async fn migrate_status(
         &self,
         _: &Caller,
@@ -33,10 +33,10 @@ impl Migrate {
         if !matches!(linearized, Ok(Ok(()))) {
             debug!("the status of the migration may be out of date");
         }
-        let programs = self.shared.handle.programs().await.into_iter();
+        let binaries = self.shared.handle.programs().await.into_iter();
         let mut response = StatusResponse::default();
-        response.members = programs.map(|(id, name)| MemberProgram::named(id.0, &name)).collect();
-        response.open_for = self.shared.policy().admitted_etcd.map(short);
+        response.members = binaries.map(|(id, name)| MemberProgram::named(id.0, &name)).collect();
+        response.open_for = self.shared.policy().admitted_etcd.map(format_major_minor);
         response.header = Some(self.shared.header());
         Ok(response)
     }
@@ -75,18 +75,19 @@ impl Migrate {
     ) -> Result<ReopenResponse, Status> {
         let version = match request.version.as_str() {
             "" => self.version_to_reopen().await?,
-            text => cluster_version(text).ok_or_else(error::wrong_etcd_version)?,
+            text => parse_cluster_version(text).ok_or_else(error::wrong_etcd_version)?,
         };
         self.migrate(ClusterTransition::Reopen(version)).await?;
         let mut response = ReopenResponse::default();
-        (response.header, response.version) = (Some(self.shared.header()), short(version));
+        (response.header, response.version) =
+            (Some(self.shared.header()), format_major_minor(version));
         Ok(response)
     }
 
     /// The version of etcd for which the cluster is or was open, or else the newest.
     async fn version_to_reopen(&self) -> Result<Version, Status> {
         self.shared.linearize().await?;
-        let origin = self.shared.glance(|state| Ok(Ok(state.origin()?)))?;
+        let origin = self.shared.read_inline(|state| Ok(Ok(state.origin()?)))?;
         let known = self.shared.policy().admitted_etcd.or(origin);
         Ok(known.unwrap_or(self.shared.handle.config().version.without_patch()))
     }
@@ -96,17 +97,17 @@ impl Migrate {
             Ok(Ok(())) => Ok(()),
             Ok(Err(reasons)) => Err(Status::failed_precondition(reasons.join("; "))),
             // The usual status of this refusal would tell the client that this member runs etcd.
-            Err(host::Error::Refused(Refusal::Unsupported)) => Err(error::changed_meanwhile()),
+            Err(host::Error::Refused(Refusal::Unsupported)) => Err(error::cluster_changed()),
             Err(why) => Err(error::of_host(why)),
         }
     }
 }
 
-fn cluster_version(text: &str) -> Option<Version> {
-    let (major, minor) = major_and_minor(text)?;
+fn parse_cluster_version(text: &str) -> Option<Version> {
+    let (major, minor) = parse_major_minor(text)?;
     Some(Version { major: major.try_into().ok()?, minor: minor.try_into().ok()?, patch: 0 })
 }
 
-fn short(Version { major, minor, .. }: Version) -> String {
+fn format_major_minor(Version { major, minor, .. }: Version) -> String {
     format!("{major}.{minor}")
 }

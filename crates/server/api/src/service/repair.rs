@@ -7,14 +7,14 @@ use tonic::Status;
 use units::NodeId;
 
 use crate::error;
-use crate::shared::Shared;
+use crate::shared::ApiContext;
 
 /// The handlers of the calls.
-pub(crate) struct Repair {
-    pub(crate) shared: Shared,
+pub(crate) struct RepairService {
+    pub(crate) shared: ApiContext,
 }
 
-impl Repair {
+impl RepairService {
     pub(crate) async fn member_repair(
         &self,
         _: &Caller,
@@ -27,8 +27,8 @@ impl Repair {
         if !self.shared.handle.published().members.current.contains_key(&id) {
             return Err(error::of_host(Refusal::MemberNotFound.into()));
         }
-        let failed = |why| Status::failed_precondition(format!("etcdd: cannot repair {why}"));
-        self.shared.handle.repair_member(id).await.map_err(failed)?;
+        let to_status = |why| Status::failed_precondition(format!("etcdd: cannot repair {why}"));
+        self.shared.handle.repair_member(id).await.map_err(to_status)?;
         Ok(MemberRepairResponse { header: Some(self.shared.header_without_revision()) })
     }
 }

@@ -6,11 +6,11 @@ use proto::autopilotpb as pb;
 use services::{Autopilot, Caller};
 use tonic::Status;
 
-use crate::shared::Shared;
+use crate::shared::ApiContext;
 
 /// The handlers of the calls.
 pub(crate) struct SecretFilter {
-    pub(crate) shared: Shared,
+    pub(crate) shared: ApiContext,
     pub(crate) autopilot: Arc<dyn Autopilot>,
 }
 
@@ -49,11 +49,12 @@ impl SecretFilter {
         if request.wants_authorities {
             self.shared.require_verified_root(caller).await?;
         }
-        let mut facts = self.autopilot.backup_facts(caller, request).await?;
+        let mut response = self.autopilot.backup_facts(caller, request).await?;
         // They name the target.
-        if !facts.problems.is_empty() && self.shared.require_verified_root(caller).await.is_err() {
-            facts.problems.clear();
+        if !response.problems.is_empty() && self.shared.require_verified_root(caller).await.is_err()
+        {
+            response.problems.clear();
         }
-        Ok(facts)
+        Ok(response)
     }
 }

@@ -12,8 +12,8 @@ use tonic::Status;
 use tracing::warn;
 
 use crate::error;
-use crate::service::long_range::{STALL_MAX, sent_by};
-use crate::shared::Shared;
+use crate::service::long_range::{STALL_MAX, stream_from_task};
+use crate::shared::ApiContext;
 
 /// Downloads that run at once; others wait. Each occupies one of the threads for long reads.
 pub(crate) const DOWNLOADS_MAX: usize = 4;
@@ -22,27 +22,27 @@ pub(crate) const DOWNLOADS_MAX: usize = 4;
 const MESSAGE_BYTES: usize = 32 << 10;
 
 /// Messages that wait for the client. They bridge the time to wake a thread.
-const QUEUED_MAX: usize = 16;
+const QUEUED_MESSAGES_MAX: usize = 16;
 
 /// Chunks that wait to be cut into messages. They bridge the rests of the thread that reads.
-const CHUNKS_MAX: usize = 8;
+const QUEUED_CHUNKS_MAX: usize = 8;
 
 /// The handlers of the calls.
 #[derive(Clone)]
-pub(crate) struct Snapshots {
-    pub(crate) shared: Shared,
+pub(crate) struct SnapshotService {
+    pub(crate) shared: ApiContext,
     /// Permits for downloads.
     pub(crate) downloads: Arc<Semaphore>,
 }
 
-impl Snapshots {
+impl SnapshotService {
     pub(crate) async fn snapshot(
         &self,
         caller: &Caller,
         _: SnapshotRequest,
     ) -> Result<Messages<SnapshotResponse>, Status> {
-        let (to_client, messages) = mpsc::channel(QUEUED_MAX);
-        let (service, mut end) = (self.clone(), self.shared.terminator.of(caller));
+        let (to_client, messages) = mpsc::channel(QUEUED_MESSAGES_MAX);
+        let (service, mut end) = (self.clone(), self.shared.terminator.signal_for(caller));
         // A stream is not polled while its client does not read. The download must end then too,
         // because a member that stops waits for its reads.
         let task = tokio::spawn(async move {
@@ -56,13 +56,13 @@ impl Snapshots {
                 warn!("error" = status.message(), "failed to send database snapshot to client");
             })
         });
-        Ok(sent_by(task, messages))
+        Ok(stream_from_task(task, messages))
     }
 
     /// Sends the file. Dropping the future ends the read.
     async fn download(&self, to_client: &mpsc::Sender<SnapshotResponse>) -> Result<(), Status> {
-        let _turn = self.downloads.acquire().await.map_err(|_| error::stopped())?;
-        let (sender, mut chunks) = mpsc::channel(CHUNKS_MAX);
+        let _permit = self.downloads.acquire().await.map_err(|_| error::stopped())?;
+        let (sender, mut chunks) = mpsc::channel(QUEUED_CHUNKS_MAX);
         let pace = Arc::clone(self.shared.handle.pace());
         let send = move |state: &_| send_snapshot_file(state, &sender, &pace);
         let read = async {
@@ -86,9 +86,9 @@ impl Snapshots {
             }
             Ok(())
         };
-        let began = Instant::now();
+        let start = Instant::now();
         tokio::try_join!(read, forward)?;
-        self.shared.handle.metrics().exports.took(began.elapsed());
+        self.shared.handle.metrics().exports.took(start.elapsed());
         Ok(())
     }
 }

@@ -4,19 +4,19 @@ use host::UpgradeAction;
 use proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 use proto::upgradepb::{FinishRequest, FinishResponse, StatusRequest, StatusResponse};
 use services::Caller;
-use state::read::former_hash_kv;
+use state::read::legacy_hash_kv;
 use tonic::Status;
 use units::Revision;
 
 use crate::error;
-use crate::shared::Shared;
+use crate::shared::ApiContext;
 
 /// The handlers of the calls.
-pub(crate) struct Upgrade {
-    pub(crate) shared: Shared,
+pub(crate) struct UpgradeService {
+    pub(crate) shared: ApiContext,
 }
 
-impl Upgrade {
+impl UpgradeService {
     pub(crate) async fn upgrade_status(
         &self,
         _: &Caller,
@@ -50,8 +50,8 @@ impl Upgrade {
         request: HashKvRequest,
     ) -> Result<HashKvResponse, Status> {
         let revision = Revision(request.revision);
-        let mut response = self.shared.read(move |state| former_hash_kv(state, revision)).await?;
-        self.shared.complete(&mut response.header);
+        let mut response = self.shared.read(move |state| legacy_hash_kv(state, revision)).await?;
+        self.shared.fill_header(&mut response.header);
         Ok(response)
     }
 }

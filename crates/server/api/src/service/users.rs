@@ -25,28 +25,28 @@ use tonic::Status;
 use tracing::{info, warn};
 
 use crate::error;
-use crate::shared::Shared;
+use crate::shared::ApiContext;
 use crate::shared::identify;
 
 /// The program of a member that does not answer, in [`host::Handle::programs`].
 const UNREACHABLE: &str = "unreachable";
 
 /// The handlers of the calls.
-pub(crate) struct Users {
-    pub(crate) shared: Shared,
+pub(crate) struct AuthService {
+    pub(crate) shared: ApiContext,
 }
 
 /// Defines the handlers of calls that become a command as they are, and whose answer is a header.
 macro_rules! commands {
     ($($handler:ident($request:ident) -> $response:ident, $field:ident;)*) => {
-        impl Users {
+        impl AuthService {
             $(pub(crate) async fn $handler(
                 &self,
                 caller: &Caller,
                 request: $request,
             ) -> Result<$response, Status> {
                 let command = Command { $field: Some(request), ..Command::default() };
-                self.manage(caller, command).await?;
+                self.propose_auth_change(caller, command).await?;
                 Ok($response { header: Some(self.shared.header()) })
             })*
         }
@@ -64,17 +64,21 @@ commands! {
         auth_role_revoke_permission;
 }
 
-impl Users {
+impl AuthService {
     /// Enables authentication, unless a member may apply transactions that this one refuses.
     pub(crate) async fn auth_enable(
         &self,
         caller: &Caller,
         request: AuthEnableRequest,
     ) -> Result<AuthEnableResponse, Status> {
-        if !self.shared.policy().has_uniform_users {
-            self.check_programs().await?;
+        if !self.shared.policy().has_uniform_auth {
+            self.check_member_versions().await?;
         }
-        self.manage(caller, Command { auth_enable: Some(request), ..Command::default() }).await?;
+        self.propose_auth_change(
+            caller,
+            Command { auth_enable: Some(request), ..Command::default() },
+        )
+        .await?;
         Ok(AuthEnableResponse { header: Some(self.shared.header()) })
     }
 
@@ -114,7 +118,7 @@ impl Users {
                 }
                 return Err(status);
             }
-            let token = self.shared.token(caller, &name, revision).await?;
+            let token = self.shared.create_token(caller, &name, revision).await?;
             if self.shared.handle.published().auth.revision() == revision {
                 return Ok(AuthenticateResponse { header: Some(self.shared.header()), token });
             }
@@ -129,11 +133,11 @@ impl Users {
         mut request: AuthUserAddRequest,
     ) -> Result<AuthUserAddResponse, Status> {
         if !request.options.unwrap_or_default().no_password {
-            request.hashed_password = self.hashed(caller, &mut request.password).await?;
+            request.hashed_password = self.hash_password(caller, &mut request.password).await?;
         }
         request.password.clear();
         let auth_user_add = Some(request);
-        self.manage(caller, Command { auth_user_add, ..Command::default() }).await?;
+        self.propose_auth_change(caller, Command { auth_user_add, ..Command::default() }).await?;
         Ok(AuthUserAddResponse { header: Some(self.shared.header()) })
     }
 
@@ -144,7 +148,7 @@ impl Users {
     ) -> Result<AuthUserDeleteResponse, Status> {
         let name = request.name.clone();
         let command = Command { auth_user_delete: Some(request), ..Command::default() };
-        let deleted = self.manage(caller, command).await;
+        let deleted = self.propose_auth_change(caller, command).await;
         // An earlier attempt may have failed between the two steps.
         if deleted.as_ref().err().is_none_or(|it| Reason::of(it.message()) == Reason::UserNotFound)
         {
@@ -160,10 +164,14 @@ impl Users {
         mut request: AuthUserChangePasswordRequest,
     ) -> Result<AuthUserChangePasswordResponse, Status> {
         if !request.password.is_empty() {
-            request.hashed_password = self.hashed(caller, &mut request.password).await?;
+            request.hashed_password = self.hash_password(caller, &mut request.password).await?;
         }
         let auth_user_change_password = Some(request);
-        self.manage(caller, Command { auth_user_change_password, ..Command::default() }).await?;
+        self.propose_auth_change(
+            caller,
+            Command { auth_user_change_password, ..Command::default() },
+        )
+        .await?;
         Ok(AuthUserChangePasswordResponse { header: Some(self.shared.header()) })
     }
 
@@ -172,8 +180,8 @@ impl Users {
         caller: &Caller,
         request: AuthUserGetRequest,
     ) -> Result<AuthUserGetResponse, Status> {
-        let ask = |auth: &Auth, user: &str| Ok(auth.roles_of(&request.name, user)?.to_vec());
-        let roles = self.ask_users(caller, ask).await?;
+        let query = |auth: &Auth, user: &str| Ok(auth.roles_of(&request.name, user)?.to_vec());
+        let roles = self.query_auth(caller, query).await?;
         Ok(AuthUserGetResponse { header: Some(self.shared.header()), roles })
     }
 
@@ -182,11 +190,11 @@ impl Users {
         caller: &Caller,
         _: AuthUserListRequest,
     ) -> Result<AuthUserListResponse, Status> {
-        let ask = |auth: &Auth, user: &str| {
+        let query = |auth: &Auth, user: &str| {
             auth.check_root(user)?;
             Ok(auth.users().map(str::to_owned).collect())
         };
-        let users = self.ask_users(caller, ask).await?;
+        let users = self.query_auth(caller, query).await?;
         Ok(AuthUserListResponse { header: Some(self.shared.header()), users })
     }
 
@@ -196,20 +204,24 @@ impl Users {
         caller: &Caller,
         request: AuthRoleGrantPermissionRequest,
     ) -> Result<AuthRoleGrantPermissionResponse, Status> {
-        if !self.shared.policy().has_uniform_users
+        if !self.shared.policy().has_uniform_auth
             && let Some(permission) = &request.perm
         {
             // Other callers must not learn about the role. The state machine refuses them.
-            let ask = |auth: &Auth, user: &str| {
+            let query = |auth: &Auth, user: &str| {
                 Ok(auth.check_root(user).is_ok()
                     && auth.grant_depends_on_order(&request.name, permission))
             };
-            if self.ask_users(caller, ask).await? {
+            if self.query_auth(caller, query).await? {
                 return Err(error::ambiguous_grant());
             }
         }
         let auth_role_grant_permission = Some(request);
-        self.manage(caller, Command { auth_role_grant_permission, ..Command::default() }).await?;
+        self.propose_auth_change(
+            caller,
+            Command { auth_role_grant_permission, ..Command::default() },
+        )
+        .await?;
         Ok(AuthRoleGrantPermissionResponse { header: Some(self.shared.header()) })
     }
 
@@ -218,8 +230,8 @@ impl Users {
         caller: &Caller,
         request: AuthRoleGetRequest,
     ) -> Result<AuthRoleGetResponse, Status> {
-        let ask = |auth: &Auth, user: &str| auth.permissions_of(&request.role, user);
-        let perm = self.ask_users(caller, ask).await?;
+        let query = |auth: &Auth, user: &str| auth.permissions_of(&request.role, user);
+        let perm = self.query_auth(caller, query).await?;
         Ok(AuthRoleGetResponse { header: Some(self.shared.header()), perm })
     }
 
@@ -228,34 +240,34 @@ impl Users {
         caller: &Caller,
         _: AuthRoleListRequest,
     ) -> Result<AuthRoleListResponse, Status> {
-        let ask = |auth: &Auth, user: &str| {
+        let query = |auth: &Auth, user: &str| {
             auth.check_root(user)?;
             Ok(auth.roles().map(str::to_owned).collect())
         };
-        let roles = self.ask_users(caller, ask).await?;
+        let roles = self.query_auth(caller, query).await?;
         Ok(AuthRoleListResponse { header: Some(self.shared.header()), roles })
     }
 
     /// Checks that each member runs a program beside which authentication can be enabled.
-    async fn check_programs(&self) -> Result<(), Status> {
+    async fn check_member_versions(&self) -> Result<(), Status> {
         // A member may have been added through another one just before.
         self.shared.linearize().await?;
         if self.shared.handle.peek(|state| state.auth.is_enabled()) {
             return Ok(());
         }
-        let (programs, rule) =
+        let (binaries, rule) =
             (self.shared.handle.programs().await, ApplyRule::PermissionsInTransactions);
         if let Some((member, release)) = self.shared.handle.etcd_without(rule) {
             return Err(error::outdated_etcd(member, release, rule));
         }
-        match programs.into_iter().find(|(_, program)| program == UNREACHABLE) {
-            Some((member, _)) => Err(error::unknown_program(member)),
+        match binaries.into_iter().find(|(_, binary)| binary == UNREACHABLE) {
+            Some((member, _)) => Err(error::unknown_member_version(member)),
             None => Ok(()),
         }
     }
 
     /// Proposes a command about users or roles. The state machine checks the caller's permission.
-    async fn manage(&self, caller: &Caller, command: Command) -> Result<(), Status> {
+    async fn propose_auth_change(&self, caller: &Caller, command: Command) -> Result<(), Status> {
         // Otherwise any client could make itself root while authentication is disabled.
         if self.shared.has_own_ca && !self.shared.handle.published().auth.is_enabled() {
             self.shared.require_verified_root(caller).await?;
@@ -267,23 +279,33 @@ impl Users {
         }
     }
 
-    /// Answers a question about users and roles for the caller, whose name `ask` gets.
-    async fn ask_users<T>(
+    /// Answers a question about users and roles for the caller, whose name `query` gets.
+    async fn query_auth<T>(
         &self,
         caller: &Caller,
-        ask: impl FnOnce(&Auth, &str) -> Result<T, auth::Refusal>,
+        query: impl FnOnce(&Auth, &str) -> Result<T, auth::AuthRefusal>,
     ) -> Result<T, Status> {
         let identity = self.shared.identify(caller).await?;
         self.shared.linearize().await?;
-        let answer = ask(&self.shared.handle.published().auth, identity.user());
-        answer.map_err(|refusal| error::of_refusal(refusal.into()))
+        let result = query(&self.shared.handle.published().auth, identity.user());
+        result.map_err(|refusal| error::of_refusal(refusal.into()))
     }
 
     /// The hash of a password, as base64. Members exchange it in this form, as in etcd.
-    async fn hashed(&self, caller: &Caller, password: &mut String) -> Result<String, Status> {
+    async fn hash_password(
+        &self,
+        caller: &Caller,
+        password: &mut String,
+    ) -> Result<String, Status> {
         let password = Password::new(mem::take(password));
-        let _turn = self.shared.login_permit(caller).await?;
-        let hash = self.shared.logins.passwords.hash(&password).await.map_err(identify::failed)?;
+        let _permit = self.shared.login_permit(caller).await?;
+        let hash = self
+            .shared
+            .logins
+            .passwords
+            .hash(&password)
+            .await
+            .map_err(identify::credential_error)?;
         Ok(STANDARD.encode(hash))
     }
 }

@@ -1,7 +1,7 @@
 //! `etcdserverpb.Watch`: streams of changes.
 
 mod encode;
-pub(crate) mod places;
+pub(crate) mod reservations;
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use proto::spliced::WatchResponse;
-use scheduler::fair::Flow;
+use scheduler::fair::ClientFlow;
 use services::{Caller, Messages, PayloadKind, Unsent, WatchPiece};
 use state::Published;
 use state::auth::Access;
@@ -24,22 +24,22 @@ use tonic::Status;
 use units::{Revision, planted};
 use watch::{Create, Filters, PendingResponse, StreamItem, WatchId};
 
-use self::encode::{Encoding, Limits};
-use self::places::Places;
+use self::encode::{EncodeLimits, WatchEncoder};
+use self::reservations::WatcherReservations;
 use crate::error;
-use crate::service::woken::WhenWoken;
-use crate::shared::Shared;
-use crate::shared::identify::Identity;
-use crate::telemetry::activity::{Watchers, received};
-use crate::telemetry::attributes::Described;
-use crate::telemetry::monitor::{Sent, note_broken};
+use crate::service::poll_on_wake::PollOnWake;
+use crate::shared::ApiContext;
+use crate::shared::identify::UserIdentity;
+use crate::telemetry::activity::{StreamWatchers, received};
+use crate::telemetry::api_metrics::{WatchResponseKind, count_stream_failure};
+use crate::telemetry::attributes::SpanAttributes;
 
 /// Up to this many previous values are read on the connection's thread. Each is one access.
 const READS_INLINE_MAX: usize = 32;
 
 /// The size of the pieces in which a long message is encoded. A stream whose client does not read
 /// keeps one. Nearly all responses for watchers that catch up fit into a single one.
-const PIECE_BYTES: usize = 2 << 20;
+const CHUNK_BYTES: usize = 2 << 20;
 
 /// A stream asks the hub for a receipt after so many requests.
 const REQUESTS_PER_RECEIPT: usize = 32;
@@ -51,27 +51,27 @@ const UNCONFIRMED_MAX: usize = 2 * REQUESTS_PER_RECEIPT;
 
 /// After so many bytes, a stream lets the other tasks of its thread run. Encoding and sending them
 /// takes some tenths of a millisecond.
-const TURN_BYTES: usize = 256 << 10;
+const YIELD_AFTER_BYTES: usize = 256 << 10;
 
 /// It also does so after this much encoding, because previous values may come from the disk.
-const TURN_TIME: Duration = Duration::from_millis(2);
+const YIELD_AFTER_TIME: Duration = Duration::from_millis(2);
 
 /// How long the end of a stream waits for its resume point. A stalled disk can block the hub.
 const RESUME_POINT_WAIT: Duration = Duration::from_millis(500);
 
 /// The handlers of the calls.
-pub(crate) struct Watch {
-    pub(crate) shared: Shared,
+pub(crate) struct WatchService {
+    pub(crate) shared: ApiContext,
 }
 
-impl Watch {
+impl WatchService {
     pub(crate) async fn watch(
         &self,
         caller: &Caller,
         requests: Messages<WatchRequest>,
     ) -> Result<Messages<WatchPiece>, Status> {
-        let mut end = self.shared.terminator.of(caller);
-        let diverted = self.shared.diversion.end_of(Method::WatchWatch, caller);
+        let mut end = self.shared.terminator.signal_for(caller);
+        let diverted = self.shared.diversion.divert_stream(Method::WatchWatch, caller);
         let stop_delay = self.shared.terminator.stop_delay;
         let end = async move {
             let status = tokio::select! {
@@ -85,49 +85,49 @@ impl Watch {
             }
             status
         };
-        let watching = Watching {
-            service: self.shared.clone(),
+        let session = WatchSession {
+            shared: self.shared.clone(),
             caller: caller.clone(),
             flow: self.shared.queues.flow(caller, ""),
-            end: WhenWoken::new(end.boxed()),
-            requests: Some(WhenWoken::new(requests)),
+            end: PollOnWake::new(end.boxed()),
+            requests: Some(PollOnWake::new(requests)),
             changes: self.shared.handle.watch().map_err(error::of_host)?,
-            watchers: Watchers::new(&self.shared.activity, &caller.connection),
-            places: Places::default(),
+            watchers: StreamWatchers::new(&self.shared.activity, &caller.connection),
+            reservations: WatcherReservations::default(),
             has_created: false,
             unconfirmed: 0,
-            turn_bytes: 0,
-            turn_time: Duration::ZERO,
+            bytes_since_yield: 0,
+            time_since_yield: Duration::ZERO,
             denied: None,
             encoding: None,
             unsent: None,
-            ending: None,
+            pending_status: None,
         };
         if caller.wants_resume_points {
-            watching.changes.subscribe_to_resume_points().map_err(error::of_host)?;
+            session.changes.subscribe_to_resume_points().map_err(error::of_host)?;
         }
         let fragment_bytes_max = self.shared.options.message_bytes_max();
-        let limits = Limits { fragment_bytes_max, piece_bytes: PIECE_BYTES };
+        let limits = EncodeLimits { fragment_bytes_max, chunk_bytes: CHUNK_BYTES };
         // Boxed, because each piece moves it.
-        let pieces = stream::try_unfold(Box::new(watching), move |mut watching| async move {
-            Ok(Some((watching.next(limits).await?, watching)))
+        let chunks = stream::try_unfold(Box::new(session), move |mut session| async move {
+            Ok(Some((session.next(limits).await?, session)))
         });
         // A front end polls a stream four times for each piece that it sends.
-        let mut pieces = WhenWoken::new(pieces.boxed());
-        Ok(stream::poll_fn(move |context| pieces.poll(context, StreamExt::poll_next_unpin)).boxed())
+        let mut chunks = PollOnWake::new(chunks.boxed());
+        Ok(stream::poll_fn(move |context| chunks.poll(context, StreamExt::poll_next_unpin)).boxed())
     }
 }
 
 /// Checks that the caller can read the keys that it wants to watch. As in etcd, a watcher
 /// remains when the permission is revoked later. Returns the caller's identity.
-async fn permit_watcher(
-    shared: &Shared,
+async fn authorize_watcher(
+    shared: &ApiContext,
     caller: &Caller,
     request: &WatchCreateRequest,
-) -> Result<Identity, Status> {
+) -> Result<UserIdentity, Status> {
     // Such a request is refused in any case, with another reason.
     if request.start_revision < 0 || !shared.handle.published().auth.is_enabled() {
-        return Ok(Identity::default());
+        return Ok(UserIdentity::default());
     }
     let identity = shared.identify(caller).await?;
     // An empty key stands for the lowest one.
@@ -139,66 +139,71 @@ async fn permit_watcher(
 }
 
 /// One stream of a client, with any number of watchers.
-struct Watching {
-    service: Shared,
+struct WatchSession {
+    shared: ApiContext,
     caller: Caller,
     /// The origin of its long reads. The user is known from the first watcher on.
-    flow: Flow,
+    flow: ClientFlow,
     /// `None` when the client sends no more, which does not end the stream.
-    requests: Option<WhenWoken<Messages<WatchRequest>>>,
+    requests: Option<PollOnWake<Messages<WatchRequest>>>,
     changes: WatchStream,
     /// The status with which this member ends the stream.
-    end: WhenWoken<BoxFuture<'static, Status>>,
+    end: PollOnWake<BoxFuture<'static, Status>>,
     /// That status, while the stream waits for its last resume point.
-    ending: Option<Status>,
-    watchers: Watchers,
-    places: Places,
+    pending_status: Option<Status>,
+    watchers: StreamWatchers,
+    reservations: WatcherReservations,
     /// Whether a watcher was requested. The first one has counted toward the rate with the call.
     has_created: bool,
     /// The requests that were passed to the hub, and for which no receipt has arrived.
     unconfirmed: usize,
     /// The bytes that were encoded since the task last yielded, and the time that this took.
-    turn_bytes: usize,
-    turn_time: Duration,
+    bytes_since_yield: usize,
+    time_since_yield: Duration,
     /// The refusal of a watcher, until all earlier watchers are answered. Clients match the answers
     /// to their requests by their order.
     denied: Option<WatchResponse>,
     /// The rest of the response that is being sent, with its kind and the time spent on encoding.
-    encoding: Option<(Encoding, Sent, Duration)>,
+    encoding: Option<(WatchEncoder, WatchResponseKind, Duration)>,
     /// Counts the piece that is being sent.
     unsent: Option<Unsent>,
 }
 
-impl Watching {
+impl WatchSession {
     /// The next piece, or the error that ends the stream. A stream never ends without an error,
     /// because Go's client would end all its watches; it resumes them after
     /// [`Code::Unavailable`](tonic::Code).
-    async fn next(&mut self, limits: Limits) -> Result<WatchPiece, Status> {
+    async fn next(&mut self, limits: EncodeLimits) -> Result<WatchPiece, Status> {
         // The client has room for the next piece, so it has received most of the former one.
         self.unsent = None;
-        if self.turn_bytes >= TURN_BYTES || self.turn_time >= TURN_TIME {
-            (self.turn_bytes, self.turn_time) = (0, Duration::ZERO);
+        if self.bytes_since_yield >= YIELD_AFTER_BYTES || self.time_since_yield >= YIELD_AFTER_TIME
+        {
+            (self.bytes_since_yield, self.time_since_yield) = (0, Duration::ZERO);
             tokio::task::yield_now().await;
         }
         loop {
             if self.encoding.is_none()
-                && let Some(denied) = self.denied.take_if(|_| self.watchers.creating() == 0)
+                && let Some(denied) = self.denied.take_if(|_| self.watchers.pending_count() == 0)
             {
-                self.encoding = Some((Encoding::of(denied), Sent::Control, Duration::ZERO));
+                self.encoding = Some((
+                    WatchEncoder::without_events(denied),
+                    WatchResponseKind::Control,
+                    Duration::ZERO,
+                ));
             }
             if let Some(encoding) = self.encoding.take() {
                 return self.encode(encoding, limits).await;
             }
-            let accepts = self.unconfirmed < UNCONFIRMED_MAX
+            let accepts_requests = self.unconfirmed < UNCONFIRMED_MAX
                 && self.denied.is_none()
-                && self.ending.is_none();
+                && self.pending_status.is_none();
             // `select!` drops the branches that lose. No message is lost, because each branch takes
             // its message only when it completes.
             tokio::select! {
-                request = said(&mut self.requests), if accepts => {
-                    let broken = &self.service.monitor.watches_broken;
-                    match request.map_err(|status| note_broken(status, broken))? {
-                        Some(request) => self.take(request).await?,
+                request = next_request(&mut self.requests), if accepts_requests => {
+                    let broken = &self.shared.metrics.watch_failures;
+                    match request.map_err(|status| count_stream_failure(status, broken))? {
+                        Some(request) => self.handle_request(request).await?,
                         None => self.requests = None,
                     }
                 }
@@ -207,65 +212,69 @@ impl Watching {
                     StreamItem::Receipt => self.unconfirmed -= REQUESTS_PER_RECEIPT,
                     StreamItem::ResumePoint(revision) => self.begin_resume_point(revision),
                 },
-                status = self.end.next(FutureExt::poll_unpin) => self.begin_end(status)?,
+                status = self.end.next(FutureExt::poll_unpin) => self.begin_close(status)?,
             }
         }
     }
 
     fn begin_response(&mut self, pending: PendingResponse) {
-        self.places.answered(pending.response.id, &pending.response.body);
-        self.watchers.answered(pending.response.id, &pending.response.body);
-        let sent = Sent::of(&pending);
-        if planted!(ApiDropsEvents) && matches!(sent, Sent::Events(2)) {
+        self.reservations.handle_response(pending.response.id, &pending.response.body);
+        self.watchers.handle_response(pending.response.id, &pending.response.body);
+        let kind = WatchResponseKind::of(&pending);
+        if planted!(ApiDropsEvents) && matches!(kind, WatchResponseKind::Events(2)) {
             return;
         }
-        let header = self.service.header_without_revision();
-        self.encoding = Some((Encoding::new(pending, header), sent, Duration::ZERO));
+        let header = self.shared.header_without_revision();
+        self.encoding = Some((WatchEncoder::new(pending, header), kind, Duration::ZERO));
     }
 
     fn begin_resume_point(&mut self, revision: Option<Revision>) {
         // A stream that is closing was only waiting for this resume point.
-        if let Some(status) = self.ending.clone() {
-            self.end = WhenWoken::new(ready(status).boxed());
+        if let Some(status) = self.pending_status.clone() {
+            self.end = PollOnWake::new(ready(status).boxed());
         }
         if let Some(revision) = revision {
-            let encoding = Encoding::resume_point(revision, self.service.header_without_revision());
-            self.encoding = Some((encoding, Sent::Progress, Duration::ZERO));
+            let encoding =
+                WatchEncoder::resume_point(revision, self.shared.header_without_revision());
+            self.encoding = Some((encoding, WatchResponseKind::Progress, Duration::ZERO));
         }
     }
 
     /// Returns the status that ends the stream, unless a resume point must come first.
-    fn begin_end(&mut self, status: Status) -> Result<(), Status> {
+    fn begin_close(&mut self, status: Status) -> Result<(), Status> {
         let is_wanted = self.caller.moves_streams || self.caller.wants_resume_points;
-        if !is_wanted || self.ending.is_some() || self.changes.request_resume_point().is_err() {
+        if !is_wanted
+            || self.pending_status.is_some()
+            || self.changes.request_resume_point().is_err()
+        {
             return Err(status);
         }
-        self.ending = Some(status.clone());
-        self.end = WhenWoken::new(sleep(RESUME_POINT_WAIT).map(|()| status).boxed());
+        self.pending_status = Some(status.clone());
+        self.end = PollOnWake::new(sleep(RESUME_POINT_WAIT).map(|()| status).boxed());
         Ok(())
     }
 
-    async fn take(&mut self, request: WatchRequest) -> Result<(), Status> {
+    async fn handle_request(&mut self, request: WatchRequest) -> Result<(), Status> {
         if let Some(RequestUnion::CreateRequest(request)) = &request.request_union {
             // A member that is behind waits here for the login that has made the caller's token.
             // After that wait it would deny the watcher, and Go's client would not resume it.
             let permitted = tokio::select! {
                 biased;
-                permitted = permit_watcher(&self.service, &self.caller, request) => permitted,
-                status = self.end.next(FutureExt::poll_unpin) => return self.begin_end(status),
+                permitted = authorize_watcher(&self.shared, &self.caller, request) => permitted,
+                status = self.end.next(FutureExt::poll_unpin) => return self.begin_close(status),
             };
             let admitted = permitted.and_then(|identity| self.admit(&identity, request));
             if let Some(mut record) =
-                self.service.audit(Method::WatchWatch.path(), &self.caller, request)
+                self.shared.audit(Method::WatchWatch.path(), &self.caller, request)
             {
                 record.finish(&admitted);
             }
             if let Err(status) = admitted {
-                self.denied = Some(encode::denied(&status, self.service.header()));
+                self.denied = Some(encode::denied_response(&status, self.shared.header()));
                 return Ok(());
             }
         }
-        self.pass_on(request).map_err(error::of_host)?;
+        self.forward_to_hub(request).map_err(error::of_host)?;
         self.unconfirmed += 1;
         if self.unconfirmed.is_multiple_of(REQUESTS_PER_RECEIPT) {
             self.changes.request_receipt().map_err(error::of_host)?;
@@ -274,21 +283,25 @@ impl Watching {
     }
 
     /// Takes a place for a watcher, within the limits of its user.
-    fn admit(&mut self, identity: &Identity, request: &WatchCreateRequest) -> Result<(), Status> {
-        self.flow = self.service.queues.flow(&self.caller, identity.user());
-        if std::mem::replace(&mut self.has_created, true) && self.service.has_user_limits() {
-            self.service.check_rate(identity.user())?;
+    fn admit(
+        &mut self,
+        identity: &UserIdentity,
+        request: &WatchCreateRequest,
+    ) -> Result<(), Status> {
+        self.flow = self.shared.queues.flow(&self.caller, identity.user());
+        if std::mem::replace(&mut self.has_created, true) && self.shared.has_user_limits() {
+            self.shared.check_rate(identity.user())?;
         }
-        let of_user = self.service.count_watcher(identity.user())?;
+        let slot = self.shared.acquire_watcher_slot(identity.user())?;
         let key_bytes = request.key.len() + request.range_end.len();
-        self.places.request(self.service.handle.memory(), key_bytes, of_user)
+        self.reservations.reserve(self.shared.handle.memory(), key_bytes, slot)
     }
 
-    fn pass_on(&mut self, request: WatchRequest) -> Result<(), host::Error> {
+    fn forward_to_hub(&mut self, request: WatchRequest) -> Result<(), host::Error> {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
                 let _step = self.caller.traces.step("watch", || request.attributes());
-                self.service.activity.count_key(&request.key, || received(request.encoded_len()));
+                self.shared.activity.count_key(&request.key, || received(request.encoded_len()));
                 let filtered = |kind| request.filters.contains(&i32::from(kind));
                 self.changes.create(Create {
                     id: WatchId(request.watch_id),
@@ -317,50 +330,50 @@ impl Watching {
     /// Waits until the connection has room, and then encodes the next piece of a response.
     async fn encode(
         &mut self,
-        (encoding, sent, took): (Encoding, Sent, Duration),
-        limits: Limits,
+        (encoding, kind, took): (WatchEncoder, WatchResponseKind, Duration),
+        limits: EncodeLimits,
     ) -> Result<WatchPiece, Status> {
-        let (handle, connection) = (&self.service.handle, &self.caller.connection);
+        let (handle, connection) = (&self.shared.handle, &self.caller.connection);
         connection.budget.to_send(PayloadKind::Changes).await;
-        let (began, id) = (Instant::now(), WatchId(encoding.watch_id()));
+        let (start, id) = (Instant::now(), WatchId(encoding.watch_id()));
         let is_long = encoding.reads_more_than(READS_INLINE_MAX);
-        let read = move |state: &Published| encoding.piece(limits, state);
+        let read = move |state: &Published| encoding.next_chunk(limits, state);
         let encoded = if is_long {
             // Other streams must not find the same room meanwhile.
-            let _reserved = Unsent::reserved(connection, PayloadKind::Changes, PIECE_BYTES);
+            let _reserved = Unsent::reserved(connection, PayloadKind::Changes, CHUNK_BYTES);
             // A client that stops reading must not keep a turn, so the read has its own task.
             // Dropping the set ends that task.
-            let (service, flow, mut task) = (self.service.clone(), self.flow, JoinSet::new());
+            let (shared, flow, mut task) = (self.shared.clone(), self.flow, JoinSet::new());
             task.spawn(async move {
-                service.read_piece_for(flow, move |state| read(state).map(Ok)).await
+                shared.read_chunk_for(flow, move |state| read(state).map(Ok)).await
             });
             task.join_next().await.and_then(Result::ok).ok_or_else(error::stopped)?
         } else {
             handle.glance(read).map_err(error::of_host)
         };
-        let (piece, rest) = encoded?.ok_or_else(|| {
+        let (chunk, rest) = encoded?.ok_or_else(|| {
             Status::unavailable(
                 "etcdserver: events or previous values were compacted while they were sent",
             )
         })?;
-        let elapsed = began.elapsed();
-        let (bytes, took) = (piece.fields.encoded_len(), took + elapsed);
+        let elapsed = start.elapsed();
+        let (bytes, took) = (chunk.fields.encoded_len(), took + elapsed);
         self.watchers.count_sent(id, bytes);
-        self.turn_bytes += bytes;
-        self.turn_time += elapsed;
+        self.bytes_since_yield += bytes;
+        self.time_since_yield += elapsed;
         self.unsent = Unsent::new(connection, PayloadKind::Changes, bytes);
         match rest {
-            Some(rest) => self.encoding = Some((rest, sent, took)),
-            None => self.service.monitor.watching.sent(sent, took),
+            Some(rest) => self.encoding = Some((rest, kind, took)),
+            None => self.shared.metrics.watch_sends.record(kind, took),
         }
-        Ok(piece)
+        Ok(chunk)
     }
 }
 
 /// The client's next request, or `None` if it sends no more. The caller then sets `requests` to
 /// `None`, and with that, this function waits forever.
-async fn said(
-    requests: &mut Option<WhenWoken<Messages<WatchRequest>>>,
+async fn next_request(
+    requests: &mut Option<PollOnWake<Messages<WatchRequest>>>,
 ) -> Result<Option<WatchRequest>, Status> {
     match requests {
         Some(requests) => requests.next(StreamExt::poll_next_unpin).await.transpose(),

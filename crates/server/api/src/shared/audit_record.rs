@@ -14,14 +14,14 @@ use units::{LeaseId, Revision};
 
 use crate::audit::AuditLog;
 use crate::audit::line::{JsonLine, TEXT_BYTES_MAX};
-use crate::audit::subject::{AuditClass, Audited, KeyAccess, KeyOperation, Subject};
-use crate::shared::Shared;
+use crate::audit::subject::{AuditClass, AuditSubject, Audited, KeyAccess, KeyOperation};
+use crate::shared::ApiContext;
 
 /// The size of a record up to its last key. Its other fields add at most four texts.
 const KEYS_BYTES_MAX: usize = 47 << 10;
 
 /// The same for a call that had no effect. Anyone who can connect can cause such records.
-const REFUSED_KEYS_BYTES_MAX: usize = 3 << 10;
+const REJECTED_KEYS_BYTES_MAX: usize = 3 << 10;
 
 /// Keys are cut to share a record, but not below this length. Usual keys are shorter.
 const KEY_BYTES_MIN: usize = 256;
@@ -29,11 +29,11 @@ const KEY_BYTES_MIN: usize = 256;
 /// A call in progress. It is logged when it is dropped, so a canceled write is logged too.
 pub(crate) struct AuditRecord<'a> {
     log: &'a AuditLog,
-    shared: &'a Shared,
+    shared: &'a ApiContext,
     caller: &'a Caller,
     path: &'static str,
     user: Option<Arc<str>>,
-    subject: Subject,
+    subject: AuditSubject,
     result: CallResult,
     revision: Option<i64>,
     /// The revision before a call that revokes a lease.
@@ -49,7 +49,7 @@ enum CallResult {
     Unknown,
 }
 
-impl Shared {
+impl ApiContext {
     /// Starts the record of an RPC. If auditing is off, this is one comparison.
     #[inline]
     pub(crate) fn audit<'a>(
@@ -66,10 +66,10 @@ impl Shared {
 impl<'a> AuditRecord<'a> {
     pub(crate) fn new(
         log: &'a AuditLog,
-        shared: &'a Shared,
+        shared: &'a ApiContext,
         caller: &'a Caller,
         path: &'static str,
-        subject: Subject,
+        subject: AuditSubject,
     ) -> Box<Self> {
         let user = match &subject.claimed_user {
             // An unknown name may be a password that was typed into the wrong field.
@@ -99,8 +99,8 @@ impl<'a> AuditRecord<'a> {
 
     pub(crate) fn finish<T: Any>(&mut self, result: &Result<T, Status>) {
         match result {
-            Ok(response) => self.succeed(response),
-            Err(status) => self.fail(status),
+            Ok(response) => self.record_success(response),
+            Err(status) => self.record_failure(status),
         }
     }
 
@@ -109,12 +109,12 @@ impl<'a> AuditRecord<'a> {
         match failure {
             None => self.result = CallResult::Ok,
             Some(Failure::Denied) => self.result = CallResult::Denied,
-            Some(Failure::Member(status)) => self.fail(status),
+            Some(Failure::Member(status)) => self.record_failure(status),
             Some(_) => self.result = CallResult::Failed,
         }
     }
 
-    fn succeed(&mut self, response: &dyn Any) {
+    fn record_success(&mut self, response: &dyn Any) {
         self.result = CallResult::Ok;
         let current = || self.shared.handle.peek(|state| state.snapshot.revision().0);
         self.revision = Some(header_of(response).map_or_else(current, |header| header.revision));
@@ -141,7 +141,8 @@ impl<'a> AuditRecord<'a> {
         let is_change = |it: &KeyAccess| it.operation == KeyOperation::Put || it.deleted > Some(0);
         let (has_changed, lease) = (subject.keys.iter().any(is_change), subject.revoked_lease);
         if let Some(lease) = lease {
-            self.revision = self.revision.filter(|revision| self.has_deleted(lease, *revision));
+            self.revision =
+                self.revision.filter(|revision| self.has_revocation_created(lease, *revision));
         }
         if has_changed || lease.is_some() && self.revision.is_some() {
             self.subject.details.bool("changed", true);
@@ -150,14 +151,14 @@ impl<'a> AuditRecord<'a> {
 
     /// Whether the revocation of a lease has created this revision. That of an empty lease responds
     /// with the revision of another call, or of an expiry.
-    fn has_deleted(&self, lease: i64, revision: i64) -> bool {
+    fn has_revocation_created(&self, lease: i64, revision: i64) -> bool {
         let state = self.shared.handle.published();
         // After a fault of the engine, the member stops, and the record claims nothing.
         revision > self.revision_before
             && state.deletes_leased_key(Revision(revision), LeaseId(lease)).is_ok_and(|it| it)
     }
 
-    fn fail(&mut self, status: &Status) {
+    fn record_failure(&mut self, status: &Status) {
         let reason = Reason::of(status.message());
         self.result = match (status.code(), reason) {
             (Code::PermissionDenied | Code::Unauthenticated, _)
@@ -166,7 +167,7 @@ impl<'a> AuditRecord<'a> {
             (Code::Cancelled | Code::DeadlineExceeded | Code::Unavailable, _) => {
                 CallResult::Unknown
             }
-            _ if status.message() == crate::error::answer_dropped().message() => {
+            _ if status.message() == crate::error::response_dropped().message() => {
                 CallResult::Unknown
             }
             _ => CallResult::Failed,
@@ -177,7 +178,7 @@ impl<'a> AuditRecord<'a> {
 
     /// Removes the keys that are not logged, and returns whether the call is.
     fn apply_filter(&mut self) -> bool {
-        let (filter, Subject { keys, class, .. }) = (&self.log.filter, &mut self.subject);
+        let (filter, AuditSubject { keys, class, .. }) = (&self.log.filter, &mut self.subject);
         if self.result == CallResult::Denied {
             return true;
         }
@@ -201,7 +202,7 @@ impl<'a> AuditRecord<'a> {
     }
 
     /// Whether the call has had no effect. Any client can also cancel a call before it is denied.
-    fn is_refused(&self) -> bool {
+    fn is_rejected(&self) -> bool {
         match self.result {
             CallResult::Ok => false,
             CallResult::Denied | CallResult::Failed => true,
@@ -226,27 +227,29 @@ impl<'a> AuditRecord<'a> {
     }
 
     /// The record, and whether it is that of a refused call.
-    fn line(&self) -> (Vec<u8>, bool) {
+    fn to_line(&self) -> (Vec<u8>, bool) {
         let mut line = JsonLine::start(self.path.rsplit('.').next().unwrap_or(self.path));
         let user = self.user.as_deref().unwrap_or_default();
-        line.text_within("user", user.as_bytes(), KEY_BYTES_MIN);
+        line.text_with_limit("user", user.as_bytes(), KEY_BYTES_MIN);
         match self.caller.connection.address {
             Some(address) => line.address("client", address),
-            None => line.word("client", "local"),
+            None => line.literal("client", "local"),
         }
         if let Some(name) = &self.caller.connection.certificate {
-            line.text_within("certificate", name.as_bytes(), KEY_BYTES_MIN);
+            line.text_with_limit("certificate", name.as_bytes(), KEY_BYTES_MIN);
         }
-        let is_refused = self.is_refused();
-        let (keys, limit) =
-            (&self.subject.keys, if is_refused { REFUSED_KEYS_BYTES_MAX } else { KEYS_BYTES_MAX });
+        let is_rejected = self.is_rejected();
+        let (keys, limit) = (
+            &self.subject.keys,
+            if is_rejected { REJECTED_KEYS_BYTES_MAX } else { KEYS_BYTES_MAX },
+        );
         // A key can have a range end, and the other fields need room too.
-        let share = (limit / (3 * keys.len().max(1))).clamp(KEY_BYTES_MIN, TEXT_BYTES_MAX);
+        let key_bytes_max = (limit / (3 * keys.len().max(1))).clamp(KEY_BYTES_MIN, TEXT_BYTES_MAX);
         let omitted = line.objects("keys", (keys, limit), |line, access| {
-            line.word("op", access.operation.word());
-            line.text_within("key", &access.key, share);
+            line.literal("op", access.operation.as_str());
+            line.text_with_limit("key", &access.key, key_bytes_max);
             if !access.range_end.is_empty() {
-                line.text_within("range_end", &access.range_end, share);
+                line.text_with_limit("range_end", &access.range_end, key_bytes_max);
             }
             if let Some(deleted) = access.deleted {
                 line.number("deleted", deleted);
@@ -256,10 +259,14 @@ impl<'a> AuditRecord<'a> {
             line.number("keys_omitted", omitted);
         }
         for (field, text) in self.subject.texts.iter().filter(|it| self.is_loggable(it.0, &it.1)) {
-            line.text_within(field, text, if is_refused { KEY_BYTES_MIN } else { TEXT_BYTES_MAX });
+            line.text_with_limit(
+                field,
+                text,
+                if is_rejected { KEY_BYTES_MIN } else { TEXT_BYTES_MAX },
+            );
         }
         line.append(&self.subject.details);
-        line.word(
+        line.literal(
             "result",
             match self.result {
                 CallResult::Ok => "ok",
@@ -271,7 +278,7 @@ impl<'a> AuditRecord<'a> {
         if let Some(revision) = self.revision {
             line.number("revision", revision);
         }
-        (line.end(), is_refused)
+        (line.end(), is_rejected)
     }
 }
 
@@ -289,8 +296,10 @@ impl Drop for AuditRecord<'_> {
             if self.user.is_none() && self.caller.token.is_some() {
                 self.user = self.shared.known_user(self.caller);
             }
-            match self.line() {
-                (line, true) => self.log.push_refusal(self.verified_user(), &line, Instant::now()),
+            match self.to_line() {
+                (line, true) => {
+                    self.log.push_rejection(self.verified_user(), &line, Instant::now())
+                }
                 (line, false) => self.log.push(&line),
             }
         }

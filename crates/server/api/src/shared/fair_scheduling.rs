@@ -13,47 +13,47 @@ use budget::{Exhausted, Grant, Purpose};
 use futures_util::FutureExt;
 use futures_util::future::Either;
 use prost::Message;
-use scheduler::fair::Flow;
+use scheduler::fair::ClientFlow;
 use services::Caller;
-use state::read::Allowance;
-use state::{ANSWER_BYTES_MAX, Command, Fault, Published, Refusal, Verdict};
+use state::read::ReadBudget;
+use state::{Command, Fault, Published, RESPONSE_BYTES_MAX, Refusal, Verdict};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use crate::admission::queues::{PROPOSAL_BYTES, QueuePermit};
+use crate::admission::queues::{PROPOSAL_OVERHEAD_BYTES, QueuePermit};
 use crate::error;
-use crate::shared::Shared;
+use crate::shared::ApiContext;
 
 /// The most keys of a short read. This many take about a millisecond.
-const SHORT_KEYS: u64 = 4_096;
+const SHORT_READ_KEYS_MAX: u64 = 4_096;
 
 /// The most bytes of a short read. A page of 500 objects of Kubernetes usually has fewer.
-const SHORT_BYTES: usize = 4 << 20;
+const SHORT_READ_BYTES_MAX: usize = 4 << 20;
 
 /// The bytes of a short read if memory is scarce. Twice as many are still a small grant, for which
 /// the budget has a reserve.
-pub(crate) const SMALL_BYTES: usize = budget::SMALL_BYTES_MAX / 2;
+pub(crate) const SMALL_READ_BYTES: usize = budget::SMALL_BYTES_MAX / 2;
 
 /// A request assumes that it needs at most this fraction of the largest grant, until it knows more.
-pub(crate) const MODEST_FRACTION: usize = 64;
+pub(crate) const INITIAL_GRANT_DIVISOR: usize = 64;
 
 /// The bytes with which a long read begins. The rest of a range in the order of keys is read while
 /// it is sent, and its heads are read twice. A connection may have as many unsent bytes.
-const LONG_BYTES: usize = 32 << 20;
+const LONG_READ_BYTES: usize = 32 << 20;
 
 /// Each further attempt of a long read gets this many times the memory. So all failed attempts
 /// together take about as long as the last one, at most.
-const GROWTH: usize = 4;
+const GROWTH_FACTOR: usize = 4;
 
 /// A read does not ask for this fraction of the largest grant, because other work always has some.
-const SPARED_FRACTION: usize = 8;
+const HEADROOM_DIVISOR: usize = 8;
 
 /// A little more than the time for which the allocator keeps freed memory.
-const FREED_KEPT_FOR: Duration = Duration::from_millis(1_100);
+const ALLOCATOR_PURGE_DELAY: Duration = Duration::from_millis(1_100);
 
 /// What a read collects.
 #[derive(Clone, Copy)]
-pub(crate) struct Collected {
+pub(crate) struct ReadMemoryProfile {
     purpose: Purpose,
     /// How often the records are in memory at once.
     copies: usize,
@@ -61,25 +61,25 @@ pub(crate) struct Collected {
     bytes_max: usize,
 }
 
-impl Collected {
+impl ReadMemoryProfile {
     /// Records in the order of keys. They are sent as they are.
     pub(crate) const RANGE: Self =
         Self { purpose: Purpose::Answer, copies: 1, bytes_max: usize::MAX };
     pub(crate) const SORTED: Self = Self { purpose: Purpose::Sorting, copies: 2, ..Self::RANGE };
     pub(crate) const TRANSACTION: Self =
-        Self { purpose: Purpose::Transaction, copies: 2, bytes_max: ANSWER_BYTES_MAX };
+        Self { purpose: Purpose::Transaction, copies: 2, bytes_max: RESPONSE_BYTES_MAX };
     /// Nodes of the v2 store, and their JSON.
     pub(crate) const LISTING: Self = Self { copies: 2, ..Self::RANGE };
 }
 
 /// The turn and the memory of one attempt to read.
-struct Admitted {
-    turn: QueuePermit,
+struct ReadAdmission {
+    permit: QueuePermit,
     grant: Grant,
-    allowance: Allowance,
+    allowance: ReadBudget,
 }
 
-impl Shared {
+impl ApiContext {
     /// Like [`propose`](Self::propose), in the caller's turn.
     pub(crate) fn propose_for(
         &self,
@@ -90,39 +90,39 @@ impl Shared {
             Ok(0) | Err(_) => command.encoded_len(),
             Ok(stored) => stored,
         };
-        let weight = PROPOSAL_BYTES + bytes;
-        if let Some(turn) = self.queues.proposals.try_enter(weight) {
-            return Either::Left(self.propose_in(turn, command));
+        let weight = PROPOSAL_OVERHEAD_BYTES + bytes;
+        if let Some(permit) = self.queues.proposals.try_acquire(weight) {
+            return Either::Left(self.propose_with_permit(permit, command));
         }
         let user = command.header.as_ref().map_or("", |header| header.username.as_str());
         let flow = self.queues.flow(caller, user);
         // Boxed, because its future contains the command.
-        Either::Right(Box::pin(self.propose_later(flow, weight, command)))
+        Either::Right(Box::pin(self.propose_queued(flow, weight, command)))
     }
 
     /// Like [`read`](Self::read), in the flow's turn among the long reads.
     pub(crate) async fn read_for<T: Send + 'static>(
         &self,
-        flow: Flow,
+        flow: ClientFlow,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
     ) -> Result<T, Status> {
-        let turn = self.long_read_permit(flow).await?;
+        let permit = self.long_read_permit(flow).await?;
         self.read(move |state| {
-            let _turn = turn;
+            let _permit = permit;
             read(state)
         })
         .await
     }
 
     /// Like [`read_for`](Self::read_for), for a read that is short and has its memory already.
-    pub(crate) async fn read_piece_for<T: Send + 'static>(
+    pub(crate) async fn read_chunk_for<T: Send + 'static>(
         &self,
-        flow: Flow,
+        flow: ClientFlow,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
     ) -> Result<T, Status> {
-        let turn = self.short_turn(flow).await?;
+        let permit = self.short_read_permit(flow).await?;
         self.read(move |state| {
-            let _turn = turn;
+            let _permit = permit;
             read(state)
         })
         .await
@@ -132,166 +132,182 @@ impl Shared {
     /// until the connection counts the answer.
     pub(crate) async fn collect<T, F>(
         &self,
-        flow: Flow,
-        collected: Collected,
+        flow: ClientFlow,
+        profile: ReadMemoryProfile,
         read: F,
     ) -> Result<(T, Grant), Status>
     where
         T: Send + 'static,
-        F: Fn(&Published, Allowance) -> Result<Result<Option<T>, Refusal>, Fault>,
+        F: Fn(&Published, ReadBudget) -> Result<Result<Option<T>, Refusal>, Fault>,
         F: Send + Sync + 'static,
     {
         let read = Arc::new(read);
-        let mut admitted = self.admit_short(flow, collected).await?;
+        let mut admission = self.admit_short(flow, profile).await?;
         loop {
-            let (read, tried) = (Arc::clone(&read), admitted.allowance);
-            let attempt = self.read_admitted(admitted, move |state| read(state, tried));
-            if let (Some(answer), grant) = attempt.await? {
-                return Ok((answer, grant));
+            let (read, tried) = (Arc::clone(&read), admission.allowance);
+            let attempt = self.read_admitted(admission, move |state| read(state, tried));
+            if let (Some(result), grant) = attempt.await? {
+                return Ok((result, grant));
             }
-            admitted = self.admit_long(flow, collected, tried).await?;
+            admission = self.admit_long(flow, profile, tried).await?;
         }
     }
 
     /// Runs a read that is short by itself if it collects no more than the given number of bytes.
     pub(crate) async fn read_short<T: Send + 'static>(
         &self,
-        flow: Flow,
+        flow: ClientFlow,
         read: impl FnOnce(&Published, usize) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
     ) -> Result<(T, Grant), Status> {
-        let admitted = self.admit_short(flow, Collected::RANGE).await?;
-        let bytes = admitted.allowance.bytes;
-        self.read_admitted(admitted, move |state| read(state, bytes)).await
+        let admission = self.admit_short(flow, ReadMemoryProfile::RANGE).await?;
+        let bytes = admission.allowance.bytes;
+        self.read_admitted(admission, move |state| read(state, bytes)).await
     }
 
     /// Adds memory to a turn among the long reads. While it waits for memory, others have the turn.
     pub(crate) async fn with_memory(
         &self,
-        flow: Flow,
-        turn: QueuePermit,
+        flow: ClientFlow,
+        permit: QueuePermit,
         purpose: Purpose,
         bytes: usize,
     ) -> Result<(QueuePermit, Grant), Status> {
         if let Ok(grant) = self.handle.memory().try_take(purpose, bytes) {
-            return Ok((turn, grant));
+            return Ok((permit, grant));
         }
-        drop(turn);
-        let grant = self.take(purpose, bytes).await?;
+        drop(permit);
+        let grant = self.reserve_memory(purpose, bytes).await?;
         Ok((self.long_read_permit(flow).await?, grant))
     }
 
     /// Waits for a turn among the long reads.
-    pub(crate) async fn long_read_permit(&self, flow: Flow) -> Result<QueuePermit, Status> {
-        self.queues.long_reads.enter(flow, 1).await.ok_or_else(too_many_reads)
+    pub(crate) async fn long_read_permit(&self, flow: ClientFlow) -> Result<QueuePermit, Status> {
+        self.queues.long_reads.acquire(flow, 1).await.ok_or_else(too_many_reads)
     }
 
     /// Waits for the caller's turn to hash a password. The name of a user is not proved yet, so it
     /// does not count.
     pub(crate) async fn login_permit(&self, caller: &Caller) -> Result<QueuePermit, Status> {
-        self.queues.logins.enter(self.queues.flow(caller, ""), 1).await.ok_or_else(error::busy)
+        self.queues.logins.acquire(self.queues.flow(caller, ""), 1).await.ok_or_else(error::busy)
     }
 
     /// Waits for memory.
-    pub(crate) async fn take(&self, purpose: Purpose, bytes: usize) -> Result<Grant, Status> {
+    pub(crate) async fn reserve_memory(
+        &self,
+        purpose: Purpose,
+        bytes: usize,
+    ) -> Result<Grant, Status> {
         self.handle.memory().take(purpose, bytes).await.map_err(services::exhausted)
     }
 
     #[inline]
-    fn propose_in(
+    fn propose_with_permit(
         &self,
-        turn: QueuePermit,
+        permit: QueuePermit,
         command: Command,
     ) -> impl Future<Output = Result<Verdict, Status>> + Send {
-        let began = Instant::now();
+        let start = Instant::now();
         self.propose(command).inspect(move |outcome| {
             if outcome.is_ok() {
-                turn.committed_after(began.elapsed());
+                permit.record_commit(start.elapsed());
             }
         })
     }
 
-    async fn propose_later(
+    async fn propose_queued(
         &self,
-        flow: Flow,
+        flow: ClientFlow,
         weight: usize,
         command: Command,
     ) -> Result<Verdict, Status> {
         let proposed = async {
-            let turn = self.queues.proposals.enter(flow, weight).await;
-            self.propose_in(turn.ok_or_else(error::too_many_requests)?, command).await
+            let permit = self.queues.proposals.acquire(flow, weight).await;
+            self.propose_with_permit(permit.ok_or_else(error::too_many_requests)?, command).await
         };
         timeout(self.handle.config().request_timeout, proposed).await.unwrap_or_else(|_| {
             Err(self.leader().map_or_else(error::deadline_exceeded, |_| error::timed_out()))
         })
     }
 
-    async fn short_turn(&self, flow: Flow) -> Result<QueuePermit, Status> {
-        let lane = &self.queues.short_reads;
-        match lane.try_enter(1) {
-            Some(turn) => Ok(turn),
-            None => lane.enter(flow, 1).await.ok_or_else(too_many_reads),
+    async fn short_read_permit(&self, flow: ClientFlow) -> Result<QueuePermit, Status> {
+        let limiter = &self.queues.short_reads;
+        match limiter.try_acquire(1) {
+            Some(permit) => Ok(permit),
+            None => limiter.acquire(flow, 1).await.ok_or_else(too_many_reads),
         }
     }
 
-    async fn admit_short(&self, flow: Flow, collected: Collected) -> Result<Admitted, Status> {
-        let turn = self.short_turn(flow).await?;
-        let modest = self.handle.memory().largest_grant() / MODEST_FRACTION;
-        let wanted = modest.clamp(SMALL_BYTES, SHORT_BYTES);
-        let (grant, bytes) = self.take_or_less(collected, wanted, SMALL_BYTES).await?;
-        Ok(Admitted { turn, grant, allowance: Allowance::new(Some(SHORT_KEYS), bytes) })
+    async fn admit_short(
+        &self,
+        flow: ClientFlow,
+        profile: ReadMemoryProfile,
+    ) -> Result<ReadAdmission, Status> {
+        let permit = self.short_read_permit(flow).await?;
+        let initial = self.handle.memory().largest_grant() / INITIAL_GRANT_DIVISOR;
+        let preferred = initial.clamp(SMALL_READ_BYTES, SHORT_READ_BYTES_MAX);
+        let (grant, bytes) = self.reserve_up_to(profile, preferred, SMALL_READ_BYTES).await?;
+        Ok(ReadAdmission {
+            permit,
+            grant,
+            allowance: ReadBudget::new(Some(SHORT_READ_KEYS_MAX), bytes),
+        })
     }
 
     /// Admits the attempt after one whose allowance was too small.
     async fn admit_long(
         &self,
-        flow: Flow,
-        collected: Collected,
-        tried: Allowance,
-    ) -> Result<Admitted, Status> {
-        let (memory, Collected { purpose, copies, bytes_max }) = (self.handle.memory(), collected);
-        let standing = memory.lasting_bytes() + memory.largest_grant() / SPARED_FRACTION;
-        let largest = (memory.largest_grant().saturating_sub(standing) / copies).max(SMALL_BYTES);
-        let (wanted, least) = if tried.keys.is_some() {
-            (LONG_BYTES.min(largest), SHORT_BYTES.min(largest))
+        flow: ClientFlow,
+        profile: ReadMemoryProfile,
+        tried: ReadBudget,
+    ) -> Result<ReadAdmission, Status> {
+        let (memory, ReadMemoryProfile { purpose, copies, bytes_max }) =
+            (self.handle.memory(), profile);
+        let unavailable = memory.lasting_bytes() + memory.largest_grant() / HEADROOM_DIVISOR;
+        let largest =
+            (memory.largest_grant().saturating_sub(unavailable) / copies).max(SMALL_READ_BYTES);
+        let (preferred, minimum) = if tried.keys.is_some() {
+            (LONG_READ_BYTES.min(largest), SHORT_READ_BYTES_MAX.min(largest))
         } else {
-            let more = tried.bytes.saturating_mul(GROWTH).min(bytes_max);
+            let more = tried.bytes.saturating_mul(GROWTH_FACTOR).min(bytes_max);
             // The largest size varies with the connections. A little more is not worth an attempt.
-            if more > largest && tried.bytes + tried.bytes / SPARED_FRACTION > largest {
-                return self.admit_beyond(flow, collected, tried, largest).await;
+            if more > largest && tried.bytes + tried.bytes / HEADROOM_DIVISOR > largest {
+                return self.admit_oversized(flow, profile, tried, largest).await;
             }
             (more.min(largest), more.min(largest))
         };
-        let turn = self.long_read_permit(flow).await?;
-        let ((turn, grant), bytes) = match memory.try_take(purpose, wanted * copies) {
-            Ok(grant) => ((turn, grant), wanted),
-            Err(_) => (self.with_memory(flow, turn, purpose, least * copies).await?, least),
+        let permit = self.long_read_permit(flow).await?;
+        let ((permit, grant), bytes) = match memory.try_take(purpose, preferred * copies) {
+            Ok(grant) => ((permit, grant), preferred),
+            Err(_) => (self.with_memory(flow, permit, purpose, minimum * copies).await?, minimum),
         };
-        Ok(Admitted { turn, grant, allowance: Allowance::new(None, bytes) })
+        Ok(ReadAdmission { permit, grant, allowance: ReadBudget::new(None, bytes) })
     }
 
     /// Admits a read that needs more than the `largest` grant has room for, if the caches leave
     /// that much unused. It takes that grant first, so that only one such read runs at a time.
-    async fn admit_beyond(
+    async fn admit_oversized(
         &self,
-        flow: Flow,
-        collected: Collected,
-        tried: Allowance,
+        flow: ClientFlow,
+        profile: ReadMemoryProfile,
+        tried: ReadBudget,
         largest: usize,
-    ) -> Result<Admitted, Status> {
-        let (memory, Collected { purpose, copies, bytes_max }) = (self.handle.memory(), collected);
+    ) -> Result<ReadAdmission, Status> {
+        let (memory, ReadMemoryProfile { purpose, copies, bytes_max }) =
+            (self.handle.memory(), profile);
         let attempt = || async move {
-            let turn = self.long_read_permit(flow).await?;
-            let (turn, mut grant) = self.with_memory(flow, turn, purpose, largest * copies).await?;
+            let permit = self.long_read_permit(flow).await?;
+            let (permit, mut grant) =
+                self.with_memory(flow, permit, purpose, largest * copies).await?;
             let unused = memory.unused_bytes();
-            let bytes = ((unused - unused / SPARED_FRACTION) / copies).min(bytes_max);
-            let helps = bytes > tried.bytes + tried.bytes / SPARED_FRACTION || bytes == bytes_max;
+            let bytes = ((unused - unused / HEADROOM_DIVISOR) / copies).min(bytes_max);
+            let helps = bytes > tried.bytes + tried.bytes / HEADROOM_DIVISOR || bytes == bytes_max;
             Ok::<_, Status>(helps.then(|| {
                 grant.resize(bytes * copies);
-                Admitted { turn, grant, allowance: Allowance::new(None, bytes) }
+                ReadAdmission { permit, grant, allowance: ReadBudget::new(None, bytes) }
             }))
         };
-        if let Some(admitted) = attempt().await? {
-            return Ok(admitted);
+        if let Some(admission) = attempt().await? {
+            return Ok(admission);
         }
         return_freed_memory().await;
         attempt().await?.ok_or_else(|| {
@@ -305,30 +321,32 @@ impl Shared {
         })
     }
 
-    /// Takes memory for `wanted` bytes of records if it is free, and otherwise waits for `least`.
-    async fn take_or_less(
+    /// Takes memory for `preferred` bytes of records if it is free, and otherwise waits for `minimum`.
+    async fn reserve_up_to(
         &self,
-        collected: Collected,
-        wanted: usize,
-        least: usize,
+        profile: ReadMemoryProfile,
+        preferred: usize,
+        minimum: usize,
     ) -> Result<(Grant, usize), Status> {
-        let Collected { purpose, copies, .. } = collected;
-        match self.handle.memory().try_take(purpose, wanted.saturating_mul(copies)) {
-            Ok(grant) => Ok((grant, wanted)),
-            Err(_) => Ok((self.take(purpose, least.saturating_mul(copies)).await?, least)),
+        let ReadMemoryProfile { purpose, copies, .. } = profile;
+        match self.handle.memory().try_take(purpose, preferred.saturating_mul(copies)) {
+            Ok(grant) => Ok((grant, preferred)),
+            Err(_) => {
+                Ok((self.reserve_memory(purpose, minimum.saturating_mul(copies)).await?, minimum))
+            }
         }
     }
 
     /// The thread keeps the turn and the memory, because it continues if the call is cancelled.
     async fn read_admitted<T: Send + 'static>(
         &self,
-        admitted: Admitted,
+        admission: ReadAdmission,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
     ) -> Result<(T, Grant), Status> {
-        let Admitted { turn, grant, .. } = admitted;
+        let ReadAdmission { permit, grant, .. } = admission;
         self.read(move |state| {
-            let _turn = turn;
-            Ok(read(state)?.map(|answer| (answer, grant)))
+            let _permit = permit;
+            Ok(read(state)?.map(|result| (result, grant)))
         })
         .await
     }
@@ -337,8 +355,8 @@ impl Shared {
 /// Memory that earlier requests have freed still counts as resident. The allocator returns it to
 /// the system at its first large allocation after a delay.
 async fn return_freed_memory() {
-    sleep(FREED_KEPT_FOR).await;
-    drop(black_box(Vec::<u8>::with_capacity(SHORT_BYTES)));
+    sleep(ALLOCATOR_PURGE_DELAY).await;
+    drop(black_box(Vec::<u8>::with_capacity(SHORT_READ_BYTES_MAX)));
 }
 
 fn too_many_reads() -> Status {

@@ -11,20 +11,20 @@ use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 use tracing::warn;
 
-use crate::admission::tenants::WatcherPlace;
+use crate::admission::tenants::WatcherSlot;
 use crate::error;
-use crate::shared::Shared;
+use crate::shared::ApiContext;
 
 /// The user for whom a call is made. It has no name if authentication is disabled, or if the caller
 /// has not said who it is.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Identity {
+pub(crate) struct UserIdentity {
     user: Option<Arc<str>>,
     /// The revision of users and roles at which the user proved who it is.
     revision: u64,
 }
 
-impl Identity {
+impl UserIdentity {
     pub(crate) fn caller(&self) -> auth::Caller<'_> {
         auth::Caller { user: self.user(), revision: self.revision }
     }
@@ -34,7 +34,7 @@ impl Identity {
     /// have no such check.
     pub(crate) fn check_read(&self, state: &Published) -> Result<(), Refusal> {
         let is_ahead = self.revision > state.auth.revision();
-        if is_ahead { Err(auth::Refusal::OldRevision.into()) } else { Ok(()) }
+        if is_ahead { Err(auth::AuthRefusal::OldRevision.into()) } else { Ok(()) }
     }
 
     /// The name of the user; empty if there is none.
@@ -51,36 +51,36 @@ impl Identity {
 }
 
 /// The status for a password or a token that cannot be processed. Its text is etcd's.
-pub(crate) fn failed(error: identity::Error) -> Status {
+pub(crate) fn credential_error(error: identity::Error) -> Status {
     match error {
         identity::Error::Busy => error::busy(),
         error => Status::unknown(error.to_string()),
     }
 }
 
-impl Shared {
+impl ApiContext {
     /// Finds out for whom a call is made.
     ///
     /// # Errors
     ///
     /// When the call has an invalid token. A call without a token has no user.
-    pub(crate) async fn identify(&self, caller: &Caller) -> Result<Identity, Status> {
+    pub(crate) async fn identify(&self, caller: &Caller) -> Result<UserIdentity, Status> {
         if !self.handle.peek(|state| state.auth.is_enabled()) {
-            return Ok(Identity::default());
+            return Ok(UserIdentity::default());
         }
         // Boxed, so that the futures of all calls stay small if authentication is disabled.
-        let found = Box::pin(self.identify_user(caller)).await;
-        if let (Err(status), Some(token)) = (&found, &caller.token)
+        let result = Box::pin(self.identify_user(caller)).await;
+        if let (Err(status), Some(token)) = (&result, &caller.token)
             && status.code() == Code::Unauthenticated
         {
             warn!("token-fingerprint" = identity::fingerprint(token), "invalid auth token");
         }
-        found
+        result
     }
 
     /// Counts a call toward the rate of its user. Wrong credentials are left to the call's handler,
     /// so that errors keep etcd's order.
-    pub(crate) async fn count_call(&self, caller: &Caller) -> Result<(), Status> {
+    pub(crate) async fn check_caller_rate(&self, caller: &Caller) -> Result<(), Status> {
         if !self.handle.peek(|state| state.auth.is_enabled()) {
             return Ok(());
         }
@@ -88,26 +88,29 @@ impl Shared {
         user.map_or(Ok(()), |user| self.check_rate(&user))
     }
 
-    async fn identify_user(&self, caller: &Caller) -> Result<Identity, Status> {
+    async fn identify_user(&self, caller: &Caller) -> Result<UserIdentity, Status> {
         let user = match (&caller.token, &self.logins.tokens) {
             _ if self.acts_as_root => auth::ROOT.into(),
             (Some(token), AuthToken::Simple) => {
-                self.reach(token).await?;
-                self.user_of(token).await?
+                self.wait_for_login(token).await?;
+                self.simple_token_user(token).await?
             }
             (Some(token), AuthToken::Jwt(jwt)) => {
                 let claims = jwt.verify(token, SystemTime::now());
                 let claims = claims.ok_or_else(error::invalid_auth_token)?;
-                return Ok(Identity { user: Some(claims.user.into()), revision: claims.revision });
+                return Ok(UserIdentity {
+                    user: Some(claims.user.into()),
+                    revision: claims.revision,
+                });
             }
             (Some(_), AuthToken::Disabled) => return Err(error::invalid_auth_token()),
             (None, _) => match caller.certified_user().filter(|_| self.logins.by_certificate) {
                 Some(user) => user.into(),
-                None => return Ok(Identity::default()),
+                None => return Ok(UserIdentity::default()),
             },
         };
         let revision = self.handle.published().auth.revision();
-        Ok(Identity { user: Some(user), revision })
+        Ok(UserIdentity { user: Some(user), revision })
     }
 
     /// The authenticated user of a call, as far as this member knows without waiting.
@@ -129,9 +132,9 @@ impl Shared {
     }
 
     /// The user of a simple token.
-    async fn user_of(&self, token: &str) -> Result<Arc<str>, Status> {
+    async fn simple_token_user(&self, token: &str) -> Result<Arc<str>, Status> {
         let mut user = self.handle.user_of(token);
-        if user.is_none() && !self.policy().has_exact_tokens {
+        if user.is_none() && !self.policy().has_exact_token_index {
             self.linearize().await?;
             user = self.handle.user_of(token);
         }
@@ -140,7 +143,7 @@ impl Shared {
 
     /// Waits until this member has applied the login that created the token. The token ends with
     /// the index of that entry.
-    async fn reach(&self, token: &str) -> Result<(), Status> {
+    async fn wait_for_login(&self, token: &str) -> Result<(), Status> {
         let index = token.split_once('.').and_then(|(_, index)| index.parse().ok());
         let index: u64 = index.ok_or_else(error::invalid_auth_token)?;
         if self.handle.published().applied.index.0 >= index {
@@ -157,7 +160,7 @@ impl Shared {
     }
 
     /// Refuses a caller that has not said who it is, if authentication is enabled.
-    pub(crate) async fn require_user(&self, caller: &Caller) -> Result<Identity, Status> {
+    pub(crate) async fn require_user(&self, caller: &Caller) -> Result<UserIdentity, Status> {
         let identity = self.identify(caller).await?;
         if identity.user.is_none() && self.handle.published().auth.is_enabled() {
             return Err(error::user_empty());
@@ -201,7 +204,7 @@ impl Shared {
     }
 }
 
-impl Shared {
+impl ApiContext {
     /// Whether any user has limits that apply here. The member's own tasks are exempt.
     pub(crate) fn has_user_limits(&self) -> bool {
         !self.acts_as_root && self.handle.peek(|state| state.limits().has_user_limits())
@@ -214,9 +217,9 @@ impl Shared {
     }
 
     /// Counts a new watcher of a user, and refuses it if the user is at its limit of watchers.
-    pub(crate) fn count_watcher(&self, user: &str) -> Result<WatcherPlace, Status> {
+    pub(crate) fn acquire_watcher_slot(&self, user: &str) -> Result<WatcherSlot, Status> {
         if user.is_empty() || self.acts_as_root {
-            return Ok(WatcherPlace::default());
+            return Ok(WatcherSlot::default());
         }
         let limit = self.handle.peek(|state| state.limits().user(user)?.watchers_max);
         self.tenants.add_watcher(user, limit)

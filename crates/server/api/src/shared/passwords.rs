@@ -11,31 +11,31 @@ use tracing::info;
 
 use crate::error;
 use crate::shared::identify;
-use crate::shared::{Shared, expect_outcome};
+use crate::shared::{ApiContext, expect_outcome};
 
-impl Shared {
+impl ApiContext {
     pub(crate) async fn check_password(
         &self,
         caller: &Caller,
         name: &str,
         password: &Password,
     ) -> Result<(), Status> {
-        let _turn = self.login_permit(caller).await?;
+        let _permit = self.login_permit(caller).await?;
         let hash = self.handle.published().auth.password(name).cloned();
         let passwords = &self.logins.passwords;
         let matches = match hash {
             Ok(hash) => {
                 let matches = passwords.matches(password, &hash).await;
-                let matches = matches.map_err(identify::failed)?;
+                let matches = matches.map_err(identify::credential_error)?;
                 if !matches {
                     info!("user-name" = name, "invalid password");
                 }
                 matches
             }
-            Err(auth::Refusal::LoginFailed) => {
+            Err(auth::AuthRefusal::LoginFailed) => {
                 // An unknown user takes as long as a wrong password, so that callers cannot find
                 // out which users exist.
-                passwords.match_unknown_user(password).await.map_err(identify::failed)?;
+                passwords.match_unknown_user(password).await.map_err(identify::credential_error)?;
                 false
             }
             Err(refusal) => return Err(error::of_refusal(refusal.into())),
@@ -44,7 +44,7 @@ impl Shared {
     }
 
     /// Creates a token for a user whose password was checked at this revision.
-    pub(crate) async fn token(
+    pub(crate) async fn create_token(
         &self,
         caller: &Caller,
         name: &str,
@@ -61,7 +61,7 @@ impl Shared {
                 Ok(expect_outcome!(self.propose_for(caller, command).await?, Authenticate).token)
             }
             AuthToken::Jwt(jwt) => {
-                jwt.sign(name, revision, SystemTime::now()).map_err(identify::failed)
+                jwt.sign(name, revision, SystemTime::now()).map_err(identify::credential_error)
             }
             AuthToken::Disabled => Err(error::auth_failed()),
         }

@@ -1,6 +1,6 @@
 //! Attributes requests, bytes and watchers to prefixes and clients, for `etcdctl top`.
 //!
-//! Traffic is counted only while a [`Recording`] exists. Otherwise a request only reads a flag.
+//! Traffic is counted only while a [`TrafficRecording`] exists. Otherwise a request only reads a flag.
 //! Watchers are always listed, because most of them are older than a recording.
 
 mod ranking;
@@ -21,43 +21,43 @@ use proto::spliced::{Response, TxnResponse};
 use services::Connection;
 use tonic::Status;
 
-use self::ranking::Ranking;
-use self::watchers::Listed;
-pub(crate) use self::watchers::Watchers;
+use self::ranking::TrafficRanking;
+pub(crate) use self::watchers::StreamWatchers;
+use self::watchers::WatchedKeys;
 
 /// Recordings at the same time. Every request is counted once for each of them.
 const RECORDINGS_MAX: usize = 8;
 
 /// The recordings and the watch streams of a member.
 #[derive(Default)]
-pub(crate) struct Activity {
+pub(crate) struct ActivityTracker {
     /// Whether `periods` has an entry. It changes only under the lock of `periods`.
     is_recording: AtomicBool,
-    periods: Mutex<BTreeMap<u64, Period>>,
-    streams: Mutex<BTreeMap<u64, Arc<Listed>>>,
+    periods: Mutex<BTreeMap<u64, ReportPeriod>>,
+    streams: Mutex<BTreeMap<u64, Arc<WatchedKeys>>>,
     next_id: AtomicU64,
 }
 
 /// Which keys count as one prefix, and which connections as one client.
 #[derive(Clone, Copy)]
-pub(crate) struct Grouping {
+pub(crate) struct TrafficGrouping {
     pub(crate) separator: u8,
     pub(crate) depth: u32,
     pub(crate) by_host: bool,
 }
 
 /// Counts traffic until it is dropped.
-pub(crate) struct Recording {
-    activity: Arc<Activity>,
+pub(crate) struct TrafficRecording {
+    activity: Arc<ActivityTracker>,
     id: u64,
 }
 
 /// The traffic since the last report of a recording.
-struct Period {
-    grouping: Grouping,
-    began: Instant,
-    prefixes: Ranking,
-    clients: Ranking,
+struct ReportPeriod {
+    grouping: TrafficGrouping,
+    start: Instant,
+    prefixes: TrafficRanking,
+    clients: TrafficRanking,
 }
 
 /// The traffic of one request.
@@ -70,17 +70,20 @@ pub(crate) fn sent(bytes: usize) -> Traffic {
     Traffic { sent_bytes: bytes as u64, ..Traffic::default() }
 }
 
-impl Activity {
-    pub(crate) fn record(self: &Arc<Self>, grouping: Grouping) -> Result<Recording, Status> {
+impl ActivityTracker {
+    pub(crate) fn start_recording(
+        self: &Arc<Self>,
+        grouping: TrafficGrouping,
+    ) -> Result<TrafficRecording, Status> {
         let mut periods = self.periods.lock();
         if periods.len() == RECORDINGS_MAX {
             let message = format!("this member already serves {RECORDINGS_MAX} calls of top");
             return Err(Status::resource_exhausted(message));
         }
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        periods.insert(id, Period::new(grouping));
+        periods.insert(id, ReportPeriod::new(grouping));
         self.is_recording.store(true, Ordering::Relaxed);
-        Ok(Recording { activity: Arc::clone(self), id })
+        Ok(TrafficRecording { activity: Arc::clone(self), id })
     }
 
     /// Counts a message of any call for its client.
@@ -104,7 +107,12 @@ impl Activity {
     }
 
     /// Counts an executed operation for the prefix of its key.
-    pub(crate) fn count(&self, key: &[u8], request: &impl Message, response: &impl Message) {
+    pub(crate) fn count_operation(
+        &self,
+        key: &[u8],
+        request: &impl Message,
+        response: &impl Message,
+    ) {
         self.count_key(key, || Traffic {
             sent_bytes: response.encoded_len() as u64,
             ..received(request.encoded_len())
@@ -116,16 +124,16 @@ impl Activity {
     pub(crate) fn count_txn(&self, request: &TxnRequest, response: &TxnResponse) {
         let executed = if response.succeeded { &request.success } else { &request.failure };
         if let ([], [compare, ..]) = (&executed[..], &request.compare[..]) {
-            self.count(&compare.key, request, response);
+            self.count_operation(&compare.key, request, response);
         }
-        for (operation, answer) in executed.iter().zip(&response.responses) {
-            let count = |key: &[u8]| self.count(key, operation, answer);
-            match (&operation.request, &answer.response) {
+        for (operation, op_response) in executed.iter().zip(&response.responses) {
+            let count = |key: &[u8]| self.count_operation(key, operation, op_response);
+            match (&operation.request, &op_response.response) {
                 (Some(Request::RequestRange(range)), _) => count(&range.key),
                 (Some(Request::RequestPut(put)), _) => count(&put.key),
                 (Some(Request::RequestDeleteRange(delete)), _) => count(&delete.key),
-                (Some(Request::RequestTxn(txn)), Some(Response::ResponseTxn(answer))) => {
-                    self.count_txn(txn, answer);
+                (Some(Request::RequestTxn(txn)), Some(Response::ResponseTxn(op_response))) => {
+                    self.count_txn(txn, op_response);
                 }
                 (Some(Request::RequestTxn(_)) | None, _) => {}
             }
@@ -134,7 +142,7 @@ impl Activity {
 
     /// A copy of a request, if it has to be counted after its execution. The copy is boxed, so that
     /// the future of a call stays small.
-    pub(crate) fn keep<M: Clone>(&self, request: &M) -> Option<Box<M>> {
+    pub(crate) fn clone_if_recording<M: Clone>(&self, request: &M) -> Option<Box<M>> {
         self.is_recording().then(|| Box::new(request.clone()))
     }
 
@@ -143,15 +151,15 @@ impl Activity {
     }
 }
 
-impl Recording {
+impl TrafficRecording {
     /// The traffic since the last report, and the present watchers.
     pub(crate) fn report(&self) -> TopResponse {
-        let Period { grouping, began, mut prefixes, mut clients } = {
+        let ReportPeriod { grouping, start, mut prefixes, mut clients } = {
             let mut periods = self.activity.periods.lock();
             let period = periods.get_mut(&self.id).expect("a recording has a period");
-            mem::replace(period, Period::new(period.grouping))
+            mem::replace(period, ReportPeriod::new(period.grouping))
         };
-        let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let elapsed_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
         let streams: Vec<_> = self.activity.streams.lock().values().cloned().collect();
         let watcher = Traffic { watchers: 1, ..Traffic::default() };
         for stream in streams {
@@ -166,7 +174,7 @@ impl Recording {
     }
 }
 
-impl Drop for Recording {
+impl Drop for TrafficRecording {
     fn drop(&mut self) {
         let mut periods = self.activity.periods.lock();
         periods.remove(&self.id);
@@ -174,14 +182,14 @@ impl Drop for Recording {
     }
 }
 
-impl Period {
-    fn new(grouping: Grouping) -> Self {
+impl ReportPeriod {
+    fn new(grouping: TrafficGrouping) -> Self {
         let (prefixes, clients) = Default::default();
-        Self { grouping, began: Instant::now(), prefixes, clients }
+        Self { grouping, start: Instant::now(), prefixes, clients }
     }
 }
 
-impl Grouping {
+impl TrafficGrouping {
     /// The key up to the end of its last complete level, but at most `depth` levels. A leading
     /// separator ends no level. A key without a complete level is its own prefix.
     fn prefix(self, key: &[u8]) -> &[u8] {
@@ -209,37 +217,38 @@ impl Grouping {
 
 #[cfg(test)]
 mod tests {
-    use watch::{Body, Refusal, WatchId};
+    use watch::{Body, WatchId, WatchRejection};
 
     use super::*;
 
-    const GROUPING: Grouping = Grouping { separator: b'/', depth: 2, by_host: false };
+    const GROUPING: TrafficGrouping = TrafficGrouping { separator: b'/', depth: 2, by_host: false };
 
     #[test]
     fn recordings_are_limited_and_counting_ends_with_the_last() {
-        let activity = Arc::<Activity>::default();
-        let mut recordings: Vec<_> = (0..20).flat_map(|_| activity.record(GROUPING)).collect();
+        let activity = Arc::<ActivityTracker>::default();
+        let mut recordings: Vec<_> =
+            (0..20).flat_map(|_| activity.start_recording(GROUPING)).collect();
         assert_eq!(recordings.len(), RECORDINGS_MAX);
         recordings.truncate(1);
-        assert!(activity.keep(&()).is_some());
+        assert!(activity.clone_if_recording(&()).is_some());
         recordings.clear();
-        assert!(activity.keep(&()).is_none());
+        assert!(activity.clone_if_recording(&()).is_none());
         activity.count_key(b"a", || panic!("a message was measured"));
         activity.count_client(&Connection::default(), || panic!("a message was measured"));
     }
 
     #[test]
     fn only_existing_watchers_are_reported() {
-        let activity = Arc::<Activity>::default();
-        let mut watchers = Watchers::new(&activity, &Arc::default());
+        let activity = Arc::<ActivityTracker>::default();
+        let mut watchers = StreamWatchers::new(&activity, &Arc::default());
         for key in ["refused", "canceled", "/a/b/c/d"] {
             watchers.requested(key.into());
         }
-        watchers.answered(WatchId(-1), &Body::Refused(Refusal::EmptyRange));
-        watchers.answered(WatchId(0), &Body::Created);
-        watchers.answered(WatchId(1), &Body::Created);
-        watchers.answered(WatchId(0), &Body::Canceled);
-        let recording = activity.record(GROUPING).unwrap();
+        watchers.handle_response(WatchId(-1), &Body::Refused(WatchRejection::EmptyRange));
+        watchers.handle_response(WatchId(0), &Body::Created);
+        watchers.handle_response(WatchId(1), &Body::Created);
+        watchers.handle_response(WatchId(0), &Body::Canceled);
+        let recording = activity.start_recording(GROUPING).unwrap();
         let names: Vec<_> = recording.report().prefixes.into_iter().map(|one| one.name).collect();
         assert_eq!(names, ["/a/b/"]);
         drop(watchers);

@@ -12,11 +12,11 @@ use units::LeaseId;
 const KEY_BYTES_MAX: usize = 1 << 10;
 
 /// A request that has a step in traces.
-pub(crate) trait Described {
+pub(crate) trait SpanAttributes {
     fn attributes(&self) -> Vec<(&'static str, Attribute)>;
 }
 
-impl Described for RangeRequest {
+impl SpanAttributes for RangeRequest {
     fn attributes(&self) -> Vec<(&'static str, Attribute)> {
         vec![
             ("range_begin", key(&self.key)),
@@ -29,19 +29,19 @@ impl Described for RangeRequest {
     }
 }
 
-impl Described for PutRequest {
+impl SpanAttributes for PutRequest {
     fn attributes(&self) -> Vec<(&'static str, Attribute)> {
         vec![("key", key(&self.key))]
     }
 }
 
-impl Described for DeleteRangeRequest {
+impl SpanAttributes for DeleteRangeRequest {
     fn attributes(&self) -> Vec<(&'static str, Attribute)> {
         vec![("range_begin", key(&self.key)), ("range_end", key(&self.range_end))]
     }
 }
 
-impl Described for TxnRequest {
+impl SpanAttributes for TxnRequest {
     fn attributes(&self) -> Vec<(&'static str, Attribute)> {
         let success = self.success.iter().filter_map(|operation| operation.request.as_ref());
         let mut success = success.map(|request| match request {
@@ -67,25 +67,25 @@ impl Described for TxnRequest {
     }
 }
 
-impl Described for CompactionRequest {
+impl SpanAttributes for CompactionRequest {
     fn attributes(&self) -> Vec<(&'static str, Attribute)> {
         vec![("is_physical", Flag(self.physical)), ("rev", Number(self.revision))]
     }
 }
 
-impl Described for LeaseGrantRequest {
+impl SpanAttributes for LeaseGrantRequest {
     fn attributes(&self) -> Vec<(&'static str, Attribute)> {
         vec![("id", Number(self.id)), ("ttl", Number(self.ttl))]
     }
 }
 
-impl Described for LeaseId {
+impl SpanAttributes for LeaseId {
     fn attributes(&self) -> Vec<(&'static str, Attribute)> {
         vec![("id", Number(self.0))]
     }
 }
 
-impl Described for WatchCreateRequest {
+impl SpanAttributes for WatchCreateRequest {
     fn attributes(&self) -> Vec<(&'static str, Attribute)> {
         vec![
             ("key", key(&self.key)),

@@ -5,46 +5,50 @@ use std::time::{Duration, Instant};
 use host::Metrics;
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
 use proto::spliced::{Response, TxnResponse};
-use state::{CommandKind, RangePiece, describe};
+use state::{CommandKind, RangeFragment, describe};
 use tonic::Status;
 use tracing::warn;
 
 /// A read that has begun.
-pub(crate) struct Reading<'a> {
+pub(crate) struct ReadTimer<'a> {
     metrics: &'a Metrics,
-    begin: Instant,
+    start: Instant,
     /// Reads that take no longer are not logged.
-    expected: Duration,
+    threshold: Duration,
 }
 
-impl<'a> Reading<'a> {
-    pub(crate) fn begin(metrics: &'a Metrics, expected: Duration) -> Self {
-        Self { metrics, begin: Instant::now(), expected }
+impl<'a> ReadTimer<'a> {
+    pub(crate) fn start(metrics: &'a Metrics, threshold: Duration) -> Self {
+        Self { metrics, start: Instant::now(), threshold }
     }
 
     /// Ends the read of a range.
-    pub(crate) fn end_range(self, request: &RangeRequest, answer: &Result<RangePiece, Status>) {
-        let took = self.begin.elapsed();
-        self.metrics.requests.took(CommandKind::Range, answer.is_ok(), took);
+    pub(crate) fn finish_range(
+        self,
+        request: &RangeRequest,
+        result: &Result<RangeFragment, Status>,
+    ) {
+        let took = self.start.elapsed();
+        self.metrics.requests.took(CommandKind::Range, result.is_ok(), took);
         self.metrics.range_reads.add(1);
-        self.end(took, "read-only range ", || {
-            let answer = answer.as_ref().map(|(first, rest)| {
+        self.log_if_slow(took, "read-only range ", || {
+            let result = result.as_ref().map(|(first, rest)| {
                 let records = first.kvs.len() + rest.as_ref().map_or(0, |rest| rest.records());
                 let bytes = size(first) + rest.as_ref().map_or(0, |rest| rest.bytes());
                 format!("range_response_count:{records} size:{bytes}")
             });
-            (describe::range(request), answer)
+            (describe::range(request), result)
         });
     }
 
     /// Ends the read of a transaction that consists of ranges.
-    pub(crate) fn end_txn(self, request: &TxnRequest, answer: &Result<TxnResponse, Status>) {
-        let ranges = answer.as_ref().map_or(0, |response| response.responses.len() as u64);
+    pub(crate) fn finish_txn(self, request: &TxnRequest, result: &Result<TxnResponse, Status>) {
+        let ranges = result.as_ref().map_or(0, |response| response.responses.len() as u64);
         self.metrics.range_reads.add(ranges);
         self.metrics.txn_reads.add(u64::from(ranges > 1));
-        let took = self.begin.elapsed();
-        self.end(took, "read-only txn ", || {
-            let answer = answer.as_ref().map(|response| {
+        let took = self.start.elapsed();
+        self.log_if_slow(took, "read-only txn ", || {
+            let result = result.as_ref().map(|response| {
                 let counts = response.responses.iter().filter_map(|op| match &op.response {
                     Some(Response::ResponseRange(range)) => {
                         Some(format!("range_response_count:{}", range.kvs.len()))
@@ -54,29 +58,29 @@ impl<'a> Reading<'a> {
                 let counts = counts.collect::<Vec<String>>().join(" ");
                 format!("responses:<{counts}> size:{}", size(response))
             });
-            (describe::txn(request), answer)
+            (describe::txn(request), result)
         });
     }
 
-    fn end<'b>(
+    fn log_if_slow<'b>(
         self,
         took: Duration,
         prefix: &str,
-        words: impl FnOnce() -> (String, Result<String, &'b Status>),
+        format_fields: impl FnOnce() -> (String, Result<String, &'b Status>),
     ) {
-        if took <= self.expected {
+        if took <= self.threshold {
             return;
         }
         self.metrics.slow_applies.add(1);
         // The texts are made only here, because most reads are fast.
-        let (request, answer) = words();
+        let (request, result) = format_fields();
         warn!(
             "took" = ?took,
-            "expected-duration" = ?self.expected,
+            "expected-duration" = ?self.threshold,
             "prefix" = prefix,
             "request" = request,
-            "response" = answer.as_deref().unwrap_or_default(),
-            "error" = answer.as_ref().err().map(|status| status.message()),
+            "response" = result.as_deref().unwrap_or_default(),
+            "error" = result.as_ref().err().map(|status| status.message()),
             "apply request took too long"
         );
     }

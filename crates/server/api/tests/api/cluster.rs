@@ -11,12 +11,14 @@ use proto::health::HealthCheckRequest;
 use proto::health::health_client::HealthClient;
 use tonic::{Code, Status};
 
-use crate::world::{MEMBER, Plain, QUOTA_BYTES, World, assert_refused, put, within};
+use crate::test_member::{
+    InProcessChannel, MEMBER, QUOTA_BYTES, TestMember, assert_refused, put, within,
+};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_come_and_go() {
-    let world = World::new().await;
-    let mut cluster = world.cluster();
+async fn members_can_be_listed_added_and_removed() {
+    let server = TestMember::new().await;
+    let mut cluster = server.cluster();
     let listed = cluster.member_list(MemberListRequest { linearizable: true }).await;
     let listed = listed.expect("it is known").into_inner();
     let member = &listed.members[0];
@@ -26,27 +28,27 @@ async fn members_come_and_go() {
     assert_eq!((header.member_id, header.revision), (MEMBER.0, 0));
 
     let add = |url: &str| MemberAddRequest { peer_urls: vec![url.to_owned()], is_learner: true };
-    let words = "etcdserver: given member URLs are invalid";
-    assert_refused(cluster.member_add(add("nonsense")).await, Code::InvalidArgument, words);
-    let words = "etcdserver: given member URLs are invalid (quic://127.0.0.1:9: this cluster needs \
+    let message = "etcdserver: given member URLs are invalid";
+    assert_refused(cluster.member_add(add("nonsense")).await, Code::InvalidArgument, message);
+    let message = "etcdserver: given member URLs are invalid (quic://127.0.0.1:9: this cluster needs \
                  peer URLs with http:// or https://)";
-    let apart = "quic://127.0.0.1:9";
-    assert_refused(cluster.member_add(add(apart)).await, Code::InvalidArgument, words);
+    let quic_url = "quic://127.0.0.1:9";
+    assert_refused(cluster.member_add(add(quic_url)).await, Code::InvalidArgument, message);
     for other in ["http://127.0.0.1:9", "nonsense"] {
-        let peer_urls = vec![other.to_owned(), apart.to_owned()];
+        let peer_urls = vec![other.to_owned(), quic_url.to_owned()];
         let update = MemberUpdateRequest { id: MEMBER.0, peer_urls };
-        assert_refused(cluster.member_update(update).await, Code::InvalidArgument, words);
+        assert_refused(cluster.member_update(update).await, Code::InvalidArgument, message);
     }
-    let words = "etcdserver: Peer URLs already exists";
-    let taken = add("http://127.0.0.1:2380");
-    assert_refused(cluster.member_add(taken).await, Code::FailedPrecondition, words);
+    let message = "etcdserver: Peer URLs already exists";
+    let duplicate = add("http://127.0.0.1:2380");
+    assert_refused(cluster.member_add(duplicate).await, Code::FailedPrecondition, message);
     let added = cluster.member_add(add("http://127.0.0.1:9")).await.expect("it is added");
     let added = added.into_inner();
     let learner = added.member.expect("the answer contains it");
     assert!(learner.is_learner && added.members.len() == 2);
-    let words = "etcdserver: too many learner members in cluster";
+    let message = "etcdserver: too many learner members in cluster";
     let second = add("http://127.0.0.1:8");
-    assert_refused(cluster.member_add(second).await, Code::FailedPrecondition, words);
+    assert_refused(cluster.member_add(second).await, Code::FailedPrecondition, message);
     assert_refused(
         cluster.member_promote(MemberPromoteRequest { id: learner.id }).await,
         Code::FailedPrecondition,
@@ -55,15 +57,15 @@ async fn members_come_and_go() {
     let remove = MemberRemoveRequest { id: learner.id };
     let removed = cluster.member_remove(remove).await;
     assert_eq!(removed.expect("it is removed").into_inner().members.len(), 1);
-    let words = "etcdserver: member not found";
-    assert_refused(cluster.member_remove(remove).await, Code::NotFound, words);
+    let message = "etcdserver: member not found";
+    assert_refused(cluster.member_remove(remove).await, Code::NotFound, message);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_reports_its_status() {
-    let world = World::new().await;
-    let mut maintenance = world.maintenance();
-    let status = world.status().await;
+    let server = TestMember::new().await;
+    let mut maintenance = server.maintenance();
+    let status = server.status().await;
     assert_eq!((status.version.as_str(), status.leader), ("3.7.5", MEMBER.0));
     assert!(status.raft_index >= status.raft_applied_index && status.raft_applied_index > 0);
     assert_eq!((status.errors.len(), status.is_learner), (0, false));
@@ -80,7 +82,7 @@ async fn a_member_reports_its_status() {
         Code::FailedPrecondition,
         "etcdserver: bad leader transferee",
     );
-    let mut health = HealthClient::new(world.plain());
+    let mut health = HealthClient::new(server.channel());
     let mut check = async |service: &str| {
         health.check(HealthCheckRequest { service: service.to_owned() }).await
     };
@@ -90,7 +92,7 @@ async fn a_member_reports_its_status() {
 
 /// Waits for the first alarm. A member that finds its quota exceeded while it applies a command
 /// keeps the changes, answers with `NoSpace`, and raises the alarm afterwards.
-async fn first_alarm(maintenance: &mut MaintenanceClient<Plain>) -> AlarmMember {
+async fn first_alarm(maintenance: &mut MaintenanceClient<InProcessChannel>) -> AlarmMember {
     loop {
         let alarms = maintenance.alarm(AlarmRequest::default()).await.expect("they are known");
         if let Some(alarm) = alarms.into_inner().alarms.first() {
@@ -100,23 +102,24 @@ async fn first_alarm(maintenance: &mut MaintenanceClient<Plain>) -> AlarmMember 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_member_raises_an_alarm_and_takes_no_more() {
-    let world = World::new().await;
+async fn a_member_over_its_quota_raises_nospace_and_rejects_writes() {
+    let server = TestMember::new().await;
     let fill = async || {
         for number in 0..100 {
-            world.kv().put(put(&format!("k{number}"), &"x".repeat(50_000))).await?;
+            server.kv().put(put(&format!("k{number}"), &"x".repeat(50_000))).await?;
         }
         Ok::<(), Status>(())
     };
-    let words = "etcdserver: mvcc: database space exceeded";
-    assert_refused(fill().await, Code::ResourceExhausted, words);
-    let mut maintenance = world.maintenance();
+    let message = "etcdserver: mvcc: database space exceeded";
+    assert_refused(fill().await, Code::ResourceExhausted, message);
+    let mut maintenance = server.maintenance();
     let alarm = within("an alarm", first_alarm(&mut maintenance)).await;
     assert_eq!((alarm.member_id, alarm.alarm), (MEMBER.0, AlarmType::Nospace.into()));
-    let status = world.status().await;
+    let status = server.status().await;
     assert_eq!(status.errors, [format!("memberID:{} alarm:NOSPACE", MEMBER.0)]);
-    let unnamed = AlarmRequest { action: AlarmAction::Activate.into(), member_id: 0, alarm: 9 };
-    maintenance.alarm(unnamed).await.expect("any kind of alarm is accepted");
-    let status = world.status().await;
+    let unknown_alarm =
+        AlarmRequest { action: AlarmAction::Activate.into(), member_id: 0, alarm: 9 };
+    maintenance.alarm(unknown_alarm).await.expect("any kind of alarm is accepted");
+    let status = server.status().await;
     assert_eq!(status.errors[0], "alarm:9", "a member of 0 is left out");
 }

@@ -8,9 +8,9 @@ use proto::Method;
 use state::Level;
 use tonic::codegen::Service as _;
 
-use crate::world::{APPLYING, Clients, World, within};
+use crate::test_member::{APPLY_TIMEOUT, ClientPort, TestMember, within};
 
-/// What `every_path_is_answered` sends, and the answers that it expects.
+/// What `every_gateway_path_returns_the_expected_response` sends, and the answers that it expects.
 const EXCHANGES: &str = include_str!("gateway.txt");
 
 fn post(path: &str, text: impl Into<Body>) -> Request<Body> {
@@ -18,21 +18,21 @@ fn post(path: &str, text: impl Into<Body>) -> Request<Body> {
 }
 
 /// The answer to a request.
-struct Answer {
+struct GatewayResponse {
     code: u16,
     headers: HeaderMap,
     body: grpc::Body,
 }
 
-impl Answer {
-    async fn to(clients: &Clients, request: Request<Body>) -> Self {
+impl GatewayResponse {
+    async fn fetch(clients: &ClientPort, request: Request<Body>) -> Self {
         let response = within("an answer", clients.clone().call(request)).await;
         let (head, body) = response.expect("services do not fail").into_parts();
         Self { code: head.status.as_u16(), headers: head.headers, body }
     }
 
     /// The next part of the text: a line of a stream, or the whole text. It is empty at the end.
-    async fn part(&mut self) -> String {
+    async fn next_chunk(&mut self) -> String {
         let frame = within("the next part", self.body.frame()).await;
         let Some(frame) = frame else { return String::new() };
         let mut data = frame.expect("it arrives").into_data().expect("there are no trailers");
@@ -43,13 +43,14 @@ impl Answer {
 
 /// Sends a request, and returns the code and the first part of the text. Repeats a question about a
 /// lease that times out.
-async fn send(world: &World, path: &str, text: &str) -> (u16, String) {
+async fn send(server: &TestMember, path: &str, text: &str) -> (u16, String) {
     within(path, async {
         loop {
-            let mut answer = Answer::to(&world.clients, post(path, text.to_owned())).await;
-            let part = answer.part().await;
-            if !part.contains(APPLYING) {
-                return (answer.code, part);
+            let mut response =
+                GatewayResponse::fetch(&server.clients, post(path, text.to_owned())).await;
+            let chunk = response.next_chunk().await;
+            if !chunk.contains(APPLY_TIMEOUT) {
+                return (response.code, chunk);
             }
         }
     })
@@ -57,36 +58,40 @@ async fn send(world: &World, path: &str, text: &str) -> (u16, String) {
 }
 
 /// Waits until users can be added, because all members know such commands.
-async fn accept_users(world: &World) {
-    world.until("the newest level", |state| state.level == Level::NEWEST).await;
+async fn wait_for_newest_level(server: &TestMember) {
+    server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_path_is_answered() {
-    let world = World::new().await;
-    accept_users(&world).await;
+async fn every_gateway_path_returns_the_expected_response() {
+    let server = TestMember::new().await;
+    wait_for_newest_level(&server).await;
     let lines = EXCHANGES.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let lines: Vec<&str> = lines.collect();
     let mut untried: Vec<_> = Method::gateway_paths().map(|(path, _)| path).collect();
     for exchange in lines.chunks(2) {
         let (path, text) = exchange[0].split_once(' ').unwrap_or((exchange[0], ""));
-        let (code, part) = exchange[1].trim().split_once(' ').expect("a code and a text");
-        let (found, answer) = send(&world, path, text).await;
-        let is_expected = found.to_string() == code && answer.contains(part);
-        assert!(is_expected, "{}: expected {code} {part}, got {found} {answer}", exchange[0]);
+        let (code, expected_text) = exchange[1].trim().split_once(' ').expect("a code and a text");
+        let (found, response) = send(&server, path, text).await;
+        let is_expected = found.to_string() == code && response.contains(expected_text);
+        assert!(
+            is_expected,
+            "{}: expected {code} {expected_text}, got {found} {response}",
+            exchange[0]
+        );
         untried.retain(|untried| *untried != path);
     }
     assert_eq!(untried, [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn json_is_read_in_all_its_forms() {
-    let world = World::new().await;
+async fn all_protobuf_json_spellings_are_accepted() {
+    let server = TestMember::new().await;
     for put in [
         r#"{"key":"_-8=","value":"MQ==","ignoreLease":false}"#,
         r#" {"value":"MQ","unknown":[{"a":null}],"key":"/+8","ignore_lease":null} and more"#,
     ] {
-        let (code, text) = send(&world, "/v3/kv/put", put).await;
+        let (code, text) = send(&server, "/v3/kv/put", put).await;
         assert_eq!(code, 200, "{text}");
     }
     for range in [
@@ -94,14 +99,14 @@ async fn json_is_read_in_all_its_forms() {
         r#"{"key":"/+8=","sortTarget":4,"sortOrder":"ASCEND","limit":5,"minModRevision":"1"}"#,
         r#"{"key":"/+8=","sortTarget":"NONSENSE"}"#,
     ] {
-        let (code, text) = send(&world, "/v3/kv/range", range).await;
+        let (code, text) = send(&server, "/v3/kv/range", range).await;
         assert_eq!(code, 200, "{text}");
         assert!(
             text.contains(r#""key":"/+8=","create_revision":"2","mod_revision":"3""#),
             "{text}"
         );
     }
-    for wrong in [
+    for invalid in [
         "nonsense",
         "[]",
         "null",
@@ -112,40 +117,41 @@ async fn json_is_read_in_all_its_forms() {
         r#"{"key":"YQ==","limit":1.5}"#,
         r#"{"key":"YQ==","serializable":"true"}"#,
     ] {
-        let (code, text) = send(&world, "/v3/kv/range", wrong).await;
-        assert!(code == 400 && text.starts_with(r#"{"code":3,"message":""#), "{wrong}: {text}");
+        let (code, text) = send(&server, "/v3/kv/range", invalid).await;
+        assert!(code == 400 && text.starts_with(r#"{"code":3,"message":""#), "{invalid}: {text}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn errors_have_codes_of_http() {
-    let world = World::new().await;
+async fn errors_map_to_http_status_codes() {
+    let server = TestMember::new().await;
     let not_found = (404, r#"{"code":5,"message":"Not Found"}"#.to_owned());
-    assert_eq!(send(&world, "/v3/kv/nonsense", "{}").await, not_found);
-    assert_eq!(send(&world, "/v3/", "{}").await, not_found);
+    assert_eq!(send(&server, "/v3/kv/nonsense", "{}").await, not_found);
+    assert_eq!(send(&server, "/v3/", "{}").await, not_found);
     let get = Request::get("/v3/kv/range").body(Body::empty()).expect("it is a request");
-    let mut refused = Answer::to(&world.clients, get).await;
+    let mut refused = GatewayResponse::fetch(&server.clients, get).await;
     assert_eq!(refused.code, 501);
-    assert_eq!(refused.part().await, r#"{"code":12,"message":"Method Not Allowed"}"#);
+    assert_eq!(refused.next_chunk().await, r#"{"code":12,"message":"Method Not Allowed"}"#);
     let empty = r#"{"code":3,"message":"etcdserver: key is not provided"}"#.to_owned();
-    assert_eq!(send(&world, "/v3/kv/range", "").await, (400, empty));
+    assert_eq!(send(&server, "/v3/kv/range", "").await, (400, empty));
     // A JSON text may be longer than its message, so it is the message that is checked.
     let long = format!(r#"{{"key":"YQ==","value":"{}"}}"#, "AAAA".repeat(300_000));
-    let (code, text) = send(&world, "/v3/kv/put", &long).await;
+    let (code, text) = send(&server, "/v3/kv/put", &long).await;
     assert_eq!(code, 429, "{text}");
     assert!(text.starts_with(r#"{"code":8,"message":"grpc: received message larger than max"#));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_has_a_line_for_each_message() {
-    let world = World::new().await;
-    send(&world, "/v3/lease/grant", r#"{"ID":7,"TTL":3600}"#).await;
+    let server = TestMember::new().await;
+    send(&server, "/v3/lease/grant", r#"{"ID":7,"TTL":3600}"#).await;
     let twice = r#"{"ID":7}{"ID":"8"} nonsense"#;
     let (mut renewed, lines) = within("two renewals", async {
         loop {
-            let mut renewed = Answer::to(&world.clients, post("/v3/lease/keepalive", twice)).await;
-            let lines = [renewed.part().await, renewed.part().await];
-            if !lines.concat().contains(APPLYING) {
+            let mut renewed =
+                GatewayResponse::fetch(&server.clients, post("/v3/lease/keepalive", twice)).await;
+            let lines = [renewed.next_chunk().await, renewed.next_chunk().await];
+            if !lines.concat().contains(APPLY_TIMEOUT) {
                 return (renewed, lines);
             }
         }
@@ -154,48 +160,48 @@ async fn a_stream_has_a_line_for_each_message() {
     assert_eq!(renewed.code, 200);
     assert_eq!(renewed.headers["content-type"], "application/json");
     assert_eq!(renewed.headers["grpc-metadata-content-type"], "application/grpc");
-    for (line, part) in lines.iter().zip([r#""ID":"7","TTL":"3600"}}"#, r#""ID":"8"}}"#]) {
+    for (line, suffix) in lines.iter().zip([r#""ID":"7","TTL":"3600"}}"#, r#""ID":"8"}}"#]) {
         assert!(line.starts_with(r#"{"result":{"header":{"#), "{line}");
-        assert!(line.ends_with(&format!("{part}\n")), "{line}");
+        assert!(line.ends_with(&format!("{suffix}\n")), "{line}");
     }
-    assert_eq!(renewed.part().await, "");
+    assert_eq!(renewed.next_chunk().await, "");
 
     let create = r#"{"create_request":{"key":"YQ==","range_end":"Yg=="}}"#;
-    let mut watched = Answer::to(&world.clients, post("/v3/watch", create)).await;
-    assert!(watched.part().await.ends_with(",\"created\":true}}\n"));
-    send(&world, "/v3/kv/put", r#"{"key":"YWE=","value":"MQ=="}"#).await;
-    send(&world, "/v3/kv/deleterange", r#"{"key":"YWE="}"#).await;
-    let put = watched.part().await;
+    let mut watched = GatewayResponse::fetch(&server.clients, post("/v3/watch", create)).await;
+    assert!(watched.next_chunk().await.ends_with(",\"created\":true}}\n"));
+    send(&server, "/v3/kv/put", r#"{"key":"YWE=","value":"MQ=="}"#).await;
+    send(&server, "/v3/kv/deleterange", r#"{"key":"YWE="}"#).await;
+    let put = watched.next_chunk().await;
     let events = r#""events":[{"kv":{"key":"YWE=","create_revision":"2","mod_revision":"2","#;
     assert!(put.contains(events), "{put}");
-    let deleted = watched.part().await;
+    let deleted = watched.next_chunk().await;
     assert!(deleted.contains(r#""events":[{"type":"DELETE","kv":{"key":"YWE=","#), "{deleted}");
-    world.stopping.send_replace(true);
+    server.stopping.send_replace(true);
     let end = r#"{"error":{"code":14,"message":"etcdserver: server stopped"}}"#;
-    assert_eq!(watched.part().await, format!("{end}\n"));
-    assert_eq!(watched.part().await, "");
+    assert_eq!(watched.next_chunk().await, format!("{end}\n"));
+    assert_eq!(watched.next_chunk().await, "");
 
-    let (code, text) = send(&world, "/v3/watch", "nonsense").await;
+    let (code, text) = send(&server, "/v3/watch", "nonsense").await;
     assert!(code == 400 && text.starts_with(r#"{"code":3,"#), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn users_send_their_token() {
-    let world = World::new().await;
-    accept_users(&world).await;
+async fn auth_tokens_are_accepted_in_http_headers() {
+    let server = TestMember::new().await;
+    wait_for_newest_level(&server).await;
     for (path, text) in [
         ("user/add", r#"{"name":"root","password":"p"}"#),
         ("role/add", r#"{"name":"root"}"#),
         ("user/grant", r#"{"user":"root","role":"root"}"#),
         ("enable", ""),
     ] {
-        let (code, text) = send(&world, &format!("/v3/auth/{path}"), text).await;
+        let (code, text) = send(&server, &format!("/v3/auth/{path}"), text).await;
         assert_eq!(code, 200, "{text}");
     }
     let login = r#"{"name":"root","password":"p"}"#;
-    let (_, answer) = send(&world, "/v3/auth/authenticate", login).await;
-    let answer: serde_json::Value = serde_json::from_str(&answer).expect("it is JSON");
-    let token = answer["token"].as_str().expect("it has a token");
+    let (_, response) = send(&server, "/v3/auth/authenticate", login).await;
+    let response: serde_json::Value = serde_json::from_str(&response).expect("it is JSON");
+    let token = response["token"].as_str().expect("it has a token");
     let put = r#"{"key":"YQ=="}"#;
     for (name, value, code) in [
         ("authorization", token, 200),
@@ -207,48 +213,54 @@ async fn users_send_their_token() {
     ] {
         let mut request = post("/v3/kv/put", put);
         request.headers_mut().insert(name, value.parse().expect("it is a value"));
-        let answer = Answer::to(&world.clients, request).await;
-        assert_eq!(answer.code, code, "{name}: {value}");
+        let response = GatewayResponse::fetch(&server.clients, request).await;
+        assert_eq!(response.code, code, "{name}: {value}");
     }
     // The certificate does not count, and the answer says so.
     let mut connection = services::Connection::default();
     (connection.certificate, connection.is_secure) = (Some("root".to_owned()), true);
-    let mut answer = Answer::to(&world.clients.on(connection), post("/v3/kv/put", put)).await;
-    assert_eq!(answer.code, 400);
-    assert!(answer.part().await.starts_with("CommonName of client sending a request"));
+    let mut response =
+        GatewayResponse::fetch(&server.clients.on(connection), post("/v3/kv/put", put)).await;
+    assert_eq!(response.code, 400);
+    assert!(response.next_chunk().await.starts_with("CommonName of client sending a request"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_ends_at_its_timeout() {
-    let world = World::new().await;
-    let limited = async |path: &str, text: &'static str, timeout: &str| {
+async fn the_grpc_timeout_header_limits_a_call() {
+    let server = TestMember::new().await;
+    let post_with_timeout = async |path: &str, text: &'static str, timeout: &str| {
         let mut request = post(path, text);
         request.headers_mut().insert("grpc-timeout", timeout.parse().expect("it is a value"));
-        Answer::to(&world.clients, request).await
+        GatewayResponse::fetch(&server.clients, request).await
     };
     let exceeded = r#"{"code":4,"message":"context deadline exceeded"}"#;
     for lease in [1, 2] {
-        send(&world, "/v3/lease/grant", &format!(r#"{{"ID":{lease},"TTL":1000}}"#)).await;
+        send(&server, "/v3/lease/grant", &format!(r#"{{"ID":{lease},"TTL":1000}}"#)).await;
     }
-    assert_eq!(limited("/v3/lock/lock", r#"{"name":"bA==","lease":1}"#, "1H").await.code, 200);
-    let mut waiting = limited("/v3/lock/lock", r#"{"name":"bA==","lease":2}"#, "50m").await;
-    assert_eq!((waiting.code, waiting.part().await.as_str()), (504, exceeded));
+    assert_eq!(
+        post_with_timeout("/v3/lock/lock", r#"{"name":"bA==","lease":1}"#, "1H").await.code,
+        200
+    );
+    let mut waiting =
+        post_with_timeout("/v3/lock/lock", r#"{"name":"bA==","lease":2}"#, "50m").await;
+    assert_eq!((waiting.code, waiting.next_chunk().await.as_str()), (504, exceeded));
 
-    let mut watched = limited("/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#, "200m").await;
-    let mut line = watched.part().await;
+    let mut watched =
+        post_with_timeout("/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#, "200m").await;
+    let mut line = watched.next_chunk().await;
     // On a slow machine, the timeout can expire before the watcher is created.
     if line.contains("created") {
-        line = watched.part().await;
+        line = watched.next_chunk().await;
     }
     assert!(line.contains(exceeded), "{line}");
-    assert_eq!(watched.part().await, "");
+    assert_eq!(watched.next_chunk().await, "");
 
     for (timeout, code) in
         [("-1S", 504), ("1", 400), ("S", 400), ("1s", 400), ("0S", 200), ("999999999999999H", 200)]
     {
-        let answer = limited("/v3/kv/put", r#"{"key":"Yg=="}"#, timeout).await;
-        assert_eq!(answer.code, code, "{timeout}");
+        let response = post_with_timeout("/v3/kv/put", r#"{"key":"Yg=="}"#, timeout).await;
+        assert_eq!(response.code, code, "{timeout}");
     }
-    let (_, text) = send(&world, "/v3/kv/range", r#"{"key":"Yg=="}"#).await;
+    let (_, text) = send(&server, "/v3/kv/range", r#"{"key":"Yg=="}"#).await;
     assert!(text.contains(r#""version":"2""#), "refused puts are not made: {text}");
 }

@@ -8,9 +8,9 @@ use proto::etcdserverpb::{
 };
 use tonic::{Code, Request};
 
-use crate::world::{
-    CLUSTER, COMPACTED, FUTURE, MEMBER, REQUEST_BYTES_MAX, TXN_OPS_MAX, World, assert_refused, get,
-    put,
+use crate::test_member::{
+    CLUSTER, COMPACTED_ERROR, FUTURE_REVISION_ERROR, MEMBER, REQUEST_BYTES_MAX, TXN_OPS_MAX,
+    TestMember, assert_refused, get, put,
 };
 
 fn op(op: Op) -> RequestOp {
@@ -19,16 +19,16 @@ fn op(op: Op) -> RequestOp {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_key_can_be_read() {
-    let world = World::new().await;
-    let mut kv = world.kv();
-    let answer = kv.put(put("a", "1")).await.expect("it is put").into_inner();
-    let header = answer.header.expect("every answer has one");
+    let server = TestMember::new().await;
+    let mut kv = server.kv();
+    let response = kv.put(put("a", "1")).await.expect("it is put").into_inner();
+    let header = response.header.expect("every answer has one");
     assert_eq!((header.cluster_id, header.member_id), (CLUSTER.0, MEMBER.0));
     assert_eq!(header.revision, 2);
-    assert!(header.raft_term > 0 && answer.prev_kv.is_none());
+    assert!(header.raft_term > 0 && response.prev_kv.is_none());
     let again = PutRequest { prev_kv: true, ..put("a", "2") };
-    let former = kv.put(again).await.expect("it is put").into_inner().prev_kv;
-    assert_eq!(former.expect("there was one").value, "1");
+    let previous = kv.put(again).await.expect("it is put").into_inner().prev_kv;
+    assert_eq!(previous.expect("there was one").value, "1");
     for serializable in [false, true] {
         let range = RangeRequest { serializable, ..get("a", "") };
         let found = kv.range(range).await.expect("it is read").into_inner();
@@ -42,12 +42,12 @@ async fn a_put_key_can_be_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_requests_are_refused_in_etcds_words() {
-    let world = World::new().await;
-    let mut kv = world.kv();
+async fn invalid_requests_get_etcds_errors() {
+    let server = TestMember::new().await;
+    let mut kv = server.kv();
     kv.put(put("a", "1")).await.expect("it is put");
     let invalid = Code::InvalidArgument;
-    for (request, words) in [
+    for (request, message) in [
         (put("", ""), "etcdserver: key is not provided"),
         (PutRequest { ignore_value: true, ..put("a", "x") }, "etcdserver: value is provided"),
         (
@@ -57,42 +57,42 @@ async fn bad_requests_are_refused_in_etcds_words() {
         (PutRequest { ignore_value: true, ..put("none", "") }, "etcdserver: key not found"),
         (put("a", &"x".repeat(REQUEST_BYTES_MAX)), "etcdserver: request is too large"),
     ] {
-        assert_refused(kv.put(request).await, invalid, words);
+        assert_refused(kv.put(request).await, invalid, message);
     }
     let leased = PutRequest { lease: 99, ..put("a", "") };
     assert_refused(kv.put(leased).await, Code::NotFound, "etcdserver: requested lease not found");
     let sorted = RangeRequest { sort_order: 9, ..get("a", "") };
     assert_refused(kv.range(sorted).await, invalid, "etcdserver: invalid sort option");
-    let early = RangeRequest { revision: 9, ..get("a", "") };
-    assert_refused(kv.range(early).await, Code::OutOfRange, FUTURE);
+    let future = RangeRequest { revision: 9, ..get("a", "") };
+    assert_refused(kv.range(future).await, Code::OutOfRange, FUTURE_REVISION_ERROR);
     let many = vec![op(Op::RequestRange(get("a", ""))); TXN_OPS_MAX + 1];
     let twice = vec![op(Op::RequestPut(put("a", "1"))), op(Op::RequestPut(put("a", "2")))];
-    for (success, words) in [
+    for (success, message) in [
         (many, "etcdserver: too many operations in txn request"),
         (twice, "etcdserver: duplicate key given in txn request"),
     ] {
         let txn = TxnRequest { success, ..TxnRequest::default() };
-        assert_refused(kv.txn(txn).await, invalid, words);
+        assert_refused(kv.txn(txn).await, invalid, message);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_librarys_own_refusals_have_the_words_of_etcds() {
-    let world = World::new().await;
+async fn an_oversized_message_gets_the_error_of_etcds_grpc_library() {
+    let server = TestMember::new().await;
     let large = put("a", &"x".repeat(REQUEST_BYTES_MAX + (512 << 10)));
     let (found, limit) = (large.encoded_len(), REQUEST_BYTES_MAX + (512 << 10));
     assert_refused(
-        world.kv().put(large).await,
+        server.kv().put(large).await,
         Code::ResourceExhausted,
         &format!("grpc: received message larger than max ({found} vs. {limit})"),
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_answer_is_as_any_other() {
+async fn large_range_and_txn_responses_arrive_complete() {
     const KEYS: usize = 200;
-    let world = World::new().await;
-    let mut kv = world.kv();
+    let server = TestMember::new().await;
+    let mut kv = server.kv();
     let value = "v".repeat(3000);
     for number in 0..KEYS {
         kv.put(put(&format!("k{number:03}"), &value)).await.expect("it is put");
@@ -102,14 +102,14 @@ async fn a_long_answer_is_as_any_other() {
     assert!(found.encoded_len() > 512 << 10, "{}", found.encoded_len());
     assert!(found.kvs.len() == KEYS && found.kvs.iter().all(|kv| kv.value == value));
     let txn = TxnRequest { success: vec![op(Op::RequestRange(range))], ..TxnRequest::default() };
-    let done = kv.txn(txn).await.expect("it is done").into_inner();
-    assert!(done.succeeded && done.encoded_len() > found.encoded_len());
+    let txn_response = kv.txn(txn).await.expect("it is done").into_inner();
+    assert!(txn_response.succeeded && txn_response.encoded_len() > found.encoded_len());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn chunks_of_a_range_make_the_range() {
-    let world = World::new().await;
-    let mut kv = world.kv();
+async fn range_stream_chunks_merge_into_the_whole_range() {
+    let server = TestMember::new().await;
+    let mut kv = server.kv();
     for number in 0..100 {
         kv.put(put(&format!("k{number:03}"), &"v".repeat(3000))).await.expect("it is put");
     }
@@ -129,34 +129,34 @@ async fn chunks_of_a_range_make_the_range() {
         (RangeRequest { sort_order: 2, ..get("k", "") }, "custom sort orders"),
         (RangeRequest { min_mod_revision: 2, ..get("k", "") }, "revision filters"),
     ] {
-        let words = format!("RangeStream does not support {what}");
-        assert_refused(kv.range_stream(range).await, Code::Unimplemented, &words);
+        let message = format!("RangeStream does not support {what}");
+        assert_refused(kv.range_stream(range).await, Code::Unimplemented, &message);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_physical_compaction_has_finished_when_it_is_answered() {
-    let world = World::new().await;
-    let mut kv = world.kv();
+async fn a_physical_compaction_finishes_before_its_response() {
+    let server = TestMember::new().await;
+    let mut kv = server.kv();
     for value in ["1", "2", "3"] {
         kv.put(put("a", value)).await.expect("it is put");
     }
     let compact = |revision| CompactionRequest { revision, physical: true };
     let header = kv.compact(compact(3)).await.expect("it is compacted").into_inner().header;
     assert_eq!(header.expect("every answer has one").revision, 4);
-    let finished = world.handle.published().snapshot.store().finished;
+    let finished = server.handle.published().snapshot.store().finished;
     assert_eq!(finished.0, 3);
-    assert_refused(kv.compact(compact(3)).await, Code::OutOfRange, COMPACTED);
+    assert_refused(kv.compact(compact(3)).await, Code::OutOfRange, COMPACTED_ERROR);
     let old = RangeRequest { revision: 2, ..get("a", "") };
-    assert_refused(kv.range(old).await, Code::OutOfRange, COMPACTED);
-    assert_refused(kv.compact(compact(9)).await, Code::OutOfRange, FUTURE);
+    assert_refused(kv.range(old).await, Code::OutOfRange, COMPACTED_ERROR);
+    assert_refused(kv.compact(compact(9)).await, Code::OutOfRange, FUTURE_REVISION_ERROR);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_required_is_there() {
-    let world = World::new().await;
+async fn a_call_that_requires_a_leader_succeeds_on_the_leader() {
+    let server = TestMember::new().await;
     let mut request = Request::new(put("a", "1"));
     let required = "true".parse().expect("it is a value");
     request.metadata_mut().insert("hasleader", required);
-    world.kv().put(request).await.expect("the member leads itself");
+    server.kv().put(request).await.expect("the member leads itself");
 }

@@ -7,26 +7,26 @@ use proto::etcdserverpb::{
 };
 use tonic::Code;
 
-use crate::world::{TTL, World, assert_refused, in_time};
+use crate::test_member::{TTL, TestMember, assert_refused, retry_on_apply_timeout};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_lives_and_ends() {
-    let world = World::new().await;
-    let mut lease = world.lease();
+async fn a_lease_can_be_granted_renewed_and_revoked() {
+    let server = TestMember::new().await;
+    let mut lease = server.lease();
     let granted = lease.lease_grant(LeaseGrantRequest { ttl: TTL, id: 0 }).await;
     let granted = granted.expect("it is granted").into_inner();
     assert!(granted.id > 0 && granted.ttl == TTL);
     let put = PutRequest { key: "a".into(), lease: granted.id, ..PutRequest::default() };
-    world.kv().put(put).await.expect("it is put");
-    let asked = LeaseTimeToLiveRequest { id: granted.id, keys: true };
-    let left = in_time(async || lease.lease_time_to_live(asked).await).await;
-    let left = left.expect("it is known").into_inner();
-    assert!(left.ttl > TTL / 2 && left.granted_ttl == TTL && left.keys == ["a"]);
+    server.kv().put(put).await.expect("it is put");
+    let request = LeaseTimeToLiveRequest { id: granted.id, keys: true };
+    let remaining = retry_on_apply_timeout(async || lease.lease_time_to_live(request).await).await;
+    let remaining = remaining.expect("it is known").into_inner();
+    assert!(remaining.ttl > TTL / 2 && remaining.granted_ttl == TTL && remaining.keys == ["a"]);
     // An unknown lease is answered with a TTL of 0.
-    let ttls = in_time(async || {
+    let ttls = retry_on_apply_timeout(async || {
         let requests = [granted.id, 99].map(|id| LeaseKeepAliveRequest { id });
-        let answers = lease.lease_keep_alive(stream::iter(requests)).await?.into_inner();
-        answers.map_ok(|answer| answer.ttl).try_collect::<Vec<_>>().await
+        let responses = lease.lease_keep_alive(stream::iter(requests)).await?.into_inner();
+        responses.map_ok(|response| response.ttl).try_collect::<Vec<_>>().await
     });
     assert_eq!(ttls.await.expect("the stream ends well"), [TTL, 0]);
     let all = lease.lease_leases(LeaseLeasesRequest {}).await.expect("they are known");
@@ -38,21 +38,21 @@ async fn a_lease_lives_and_ends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_lease_requests_get_etcds_errors() {
-    let world = World::new().await;
-    let mut lease = world.lease();
+    let server = TestMember::new().await;
+    let mut lease = server.lease();
     let mut grant = async |id, ttl| lease.lease_grant(LeaseGrantRequest { ttl, id }).await;
     let granted = grant(-3, 0).await.expect("ids may be negative").into_inner();
     assert_eq!((granted.id, granted.ttl), (-3, 2), "a short TTL is raised");
     grant(3, TTL).await.expect("the id is free");
-    let words = "etcdserver: lease already exists";
-    assert_refused(grant(3, 10).await, Code::FailedPrecondition, words);
-    let words = "etcdserver: too large lease TTL";
-    assert_refused(grant(4, 9_000_000_001).await, Code::OutOfRange, words);
-    let words = "etcdserver: requested lease not found";
+    let message = "etcdserver: lease already exists";
+    assert_refused(grant(3, 10).await, Code::FailedPrecondition, message);
+    let message = "etcdserver: too large lease TTL";
+    assert_refused(grant(4, 9_000_000_001).await, Code::OutOfRange, message);
+    let message = "etcdserver: requested lease not found";
     let unknown = LeaseRevokeRequest { id: 99 };
-    assert_refused(lease.lease_revoke(unknown).await, Code::NotFound, words);
-    let asked = LeaseTimeToLiveRequest { id: 99, keys: false };
-    let left = in_time(async || lease.lease_time_to_live(asked).await).await;
-    let left = left.expect("it is no error").into_inner();
-    assert_eq!((left.id, left.ttl, left.granted_ttl), (99, -1, 0));
+    assert_refused(lease.lease_revoke(unknown).await, Code::NotFound, message);
+    let request = LeaseTimeToLiveRequest { id: 99, keys: false };
+    let remaining = retry_on_apply_timeout(async || lease.lease_time_to_live(request).await).await;
+    let remaining = remaining.expect("it is no error").into_inner();
+    assert_eq!((remaining.id, remaining.ttl, remaining.granted_ttl), (99, -1, 0));
 }

@@ -7,44 +7,44 @@ use proto::limits::{LimitAction, LimitChange, LimitList, PrefixQuota};
 use state::Level;
 use tonic::{Code, Status};
 
-use crate::world::{World, assert_refused, put};
+use crate::test_member::{TestMember, assert_refused, put};
 
-async fn call(world: &World, request: DowngradeRequest) -> Result<LimitList, Status> {
-    let answer = world.maintenance().downgrade(request).await?.into_inner();
-    Ok(LimitList::from_answer(&answer.version).expect("it is a list"))
+async fn call_limits(server: &TestMember, request: DowngradeRequest) -> Result<LimitList, Status> {
+    let response = server.maintenance().downgrade(request).await?.into_inner();
+    Ok(LimitList::from_answer(&response.version).expect("it is a list"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_prefix_is_named_in_the_error_and_in_the_metrics() {
-    let world = World::new().await;
-    world.until("the newest level", |state| state.level == Level::NEWEST).await;
-    world.kv().put(put("a/1", "v")).await.expect("there is no quota");
+    let server = TestMember::new().await;
+    server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
+    server.kv().put(put("a/1", "v")).await.expect("there is no quota");
     let set = LimitChange::SetQuota(PrefixQuota::new("a/", None, Some(1)));
-    let list = call(&world, set.request()).await.expect("it is set");
+    let list = call_limits(&server, set.request()).await.expect("it is set");
     assert_eq!((list.quotas[0].keys, list.quotas[0].bytes), (1, 4));
 
-    let words = "etcdserver: quota of prefix \"a/\" exceeded: it would have 2 of 1 keys";
-    assert_refused(world.kv().put(put("a/2", "v")).await, Code::ResourceExhausted, words);
-    world.kv().put(put("b", "v")).await.expect("it has another prefix");
-    let alarms = world.maintenance().alarm(AlarmRequest::default()).await.expect("it is answered");
+    let message = "etcdserver: quota of prefix \"a/\" exceeded: it would have 2 of 1 keys";
+    assert_refused(server.kv().put(put("a/2", "v")).await, Code::ResourceExhausted, message);
+    server.kv().put(put("b", "v")).await.expect("it has another prefix");
+    let alarms = server.maintenance().alarm(AlarmRequest::default()).await.expect("it is answered");
     assert!(alarms.into_inner().alarms.is_empty());
-    assert_eq!(call(&world, LimitList::request()).await.expect("it is answered"), list);
+    assert_eq!(call_limits(&server, LimitList::request()).await.expect("it is answered"), list);
     let request = Request::get("/metrics").body(Body::empty()).expect("it is a request");
-    let (_, page) = world.page(request).await;
-    assert!(page.contains("etcdd_quota_refusals_total{prefix=\"a/\"} 1\n"), "{page}");
-    assert!(page.contains("etcdd_quota_used_bytes{prefix=\"a/\"} 4\n"), "{page}");
+    let (_, metrics) = server.http_request(request).await;
+    assert!(metrics.contains("etcdd_quota_refusals_total{prefix=\"a/\"} 1\n"), "{metrics}");
+    assert!(metrics.contains("etcdd_quota_used_bytes{prefix=\"a/\"} 4\n"), "{metrics}");
 
     let delete = LimitChange::DeleteQuota("a/".into());
-    assert!(call(&world, delete.request()).await.expect("it exists").is_empty());
-    let words = "etcdd: prefix \"a/\" has no quota";
-    assert_refused(call(&world, delete.request()).await, Code::NotFound, words);
-    world.kv().put(put("a/2", "v")).await.expect("there is no quota");
+    assert!(call_limits(&server, delete.request()).await.expect("it exists").is_empty());
+    let message = "etcdd: prefix \"a/\" has no quota";
+    assert_refused(call_limits(&server, delete.request()).await, Code::NotFound, message);
+    server.kv().put(put("a/2", "v")).await.expect("there is no quota");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_malformed_change_is_refused() {
-    let world = World::new().await;
+    let server = TestMember::new().await;
     let request = DowngradeRequest { action: LimitAction::Change.number(), version: "3.6".into() };
-    let words = "etcdd: expected an encoded change of limits";
-    assert_refused(call(&world, request).await, Code::InvalidArgument, words);
+    let message = "etcdd: expected an encoded change of limits";
+    assert_refused(call_limits(&server, request).await, Code::InvalidArgument, message);
 }

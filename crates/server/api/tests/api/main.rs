@@ -1,6 +1,7 @@
 //! Tests of the API through gRPC and HTTP, over a whole member in one process.
 
 mod cluster;
+mod endpoints;
 mod gateway;
 mod keys;
 mod leases;
@@ -9,8 +10,7 @@ mod locks;
 mod maintenance;
 mod memory;
 mod migrate;
-mod pages;
+mod test_member;
 mod users;
 mod v2;
 mod watching;
-mod world;

@@ -7,22 +7,25 @@ use proto::etcdserverpb::{
 };
 use tonic::Code;
 
-use crate::world::{COMPACTED, FUTURE, MEMBER, QUOTA_BYTES, TTL, World, assert_refused, put};
+use crate::test_member::{
+    COMPACTED_ERROR, FUTURE_REVISION_ERROR, MEMBER, QUOTA_BYTES, TTL, TestMember, assert_refused,
+    put,
+};
 
 /// The three steps that etcd's documentation describes.
 #[tokio::test(flavor = "multi_thread")]
 async fn compact_defrag_and_disarm_make_a_full_member_accept_writes() {
-    let world = World::new().await;
-    let (mut kv, mut maintenance) = (world.kv(), world.maintenance());
+    let server = TestMember::new().await;
+    let (mut kv, mut maintenance) = (server.kv(), server.maintenance());
     let mut revision = 1;
     let refused = loop {
         match kv.put(put(&format!("k{}", revision % 5), &"x".repeat(50_000))).await {
-            Ok(answer) => revision = answer.into_inner().header.expect("it has one").revision,
+            Ok(response) => revision = response.into_inner().header.expect("it has one").revision,
             Err(status) => break status,
         }
     };
     assert_eq!(refused.code(), Code::ResourceExhausted);
-    let status = world.status().await;
+    let status = server.status().await;
     assert!(status.db_size_in_use > QUOTA_BYTES.cast_signed() * 9 / 10, "{status:?}");
 
     kv.compact(CompactionRequest { revision, physical: false }).await.expect("it is compacted");
@@ -35,15 +38,15 @@ async fn compact_defrag_and_disarm_make_a_full_member_accept_writes() {
     // The alarm may have been proposed, and not yet applied, when the put was refused.
     while maintenance.alarm(disarm).await.expect("it is known").into_inner().alarms.is_empty() {}
     kv.put(put("after", "ok")).await.expect("there is room again");
-    let status = world.status().await;
+    let status = server.status().await;
     assert!(status.db_size_in_use < 300_000, "five values are left: {status:?}");
     assert!(status.db_size >= status.db_size_in_use);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_compaction_leaves_the_hash_of_its_revision_as_it_was() {
-    let world = World::new().await;
-    let (mut kv, mut maintenance) = (world.kv(), world.maintenance());
+async fn compaction_preserves_the_hash_at_the_compacted_revision() {
+    let server = TestMember::new().await;
+    let (mut kv, mut maintenance) = (server.kv(), server.maintenance());
     for number in 0..20 {
         kv.put(put("k", &format!("{number}"))).await.expect("it is put");
     }
@@ -55,28 +58,28 @@ async fn a_compaction_leaves_the_hash_of_its_revision_as_it_was() {
     kv.compact(CompactionRequest { revision: 15, physical: true }).await.expect("it is compacted");
     assert_eq!(hash(15).await.expect("it is kept"), before);
     assert_ne!(hash(16).await.expect("it is there").2, before.2);
-    assert_refused(hash(14).await, Code::OutOfRange, COMPACTED);
-    assert_refused(hash(99).await, Code::OutOfRange, FUTURE);
+    assert_refused(hash(14).await, Code::OutOfRange, COMPACTED_ERROR);
+    assert_refused(hash(99).await, Code::OutOfRange, FUTURE_REVISION_ERROR);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_hash_of_a_member_covers_more_than_keys() {
-    let world = World::new().await;
-    let (mut lease, mut maintenance) = (world.lease(), world.maintenance());
+async fn the_member_hash_covers_leases_and_compaction() {
+    let server = TestMember::new().await;
+    let (mut lease, mut maintenance) = (server.lease(), server.maintenance());
     let mut hash = async || {
         let hashed = maintenance.hash(HashRequest {}).await.expect("it is hashed");
         hashed.into_inner().hash
     };
     // The member sets the cluster's version soon after its start.
-    while world.status().await.storage_version.is_empty() {}
+    while server.status().await.storage_version.is_empty() {}
     let before = hash().await;
     assert_eq!(hash().await, before);
     lease.lease_grant(LeaseGrantRequest { ttl: TTL, id: 7 }).await.expect("it is granted");
     assert_ne!(hash().await, before);
-    let put = world.kv().put(put("a", "")).await.expect("it is put").into_inner();
+    let put = server.kv().put(put("a", "")).await.expect("it is put").into_inner();
     let before = hash().await;
     let revision = put.header.expect("there is one").revision;
     let compaction = CompactionRequest { revision, physical: true };
-    world.kv().compact(compaction).await.expect("it is compacted");
+    server.kv().compact(compaction).await.expect("it is compacted");
     assert_ne!(hash().await, before, "what was compacted counts");
 }

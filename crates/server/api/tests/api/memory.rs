@@ -8,30 +8,30 @@ use proto::etcdserverpb::{
 };
 use tonic::Code;
 
-use crate::world::{World, get, put, within};
+use crate::test_member::{TestMember, get, put, within};
 
 /// A member with 400 kB in eight keys from `k0` on, and the small key `s`.
-async fn filled() -> World {
-    let world = World::with_memory(512 << 20).await;
+async fn with_small_values() -> TestMember {
+    let server = TestMember::with_memory(512 << 20).await;
     for number in 0..8 {
-        world.kv().put(put(&format!("k{number}"), &"v".repeat(50_000))).await.expect("it is put");
+        server.kv().put(put(&format!("k{number}"), &"v".repeat(50_000))).await.expect("it is put");
     }
-    world.kv().put(put("s", "small")).await.expect("it is put");
-    world
+    server.kv().put(put("s", "small")).await.expect("it is put");
+    server
 }
 
 /// A member with the least memory, and so many values of 80 kB.
-async fn with_large_values(count: usize) -> World {
-    let world = World::with_memory(256 << 20).await;
+async fn with_large_values(count: usize) -> TestMember {
+    let server = TestMember::with_memory(256 << 20).await;
     let value = "v".repeat(80_000);
     for number in 0..count {
-        world.kv().put(put(&format!("k{number}"), &value)).await.expect("it is put");
+        server.kv().put(put(&format!("k{number}"), &value)).await.expect("it is put");
     }
-    world
+    server
 }
 
-async fn sorted_keys(world: &World) -> usize {
-    let sorted = world.kv().max_decoding_message_size(usize::MAX).range(newest_first()).await;
+async fn count_sorted_keys(server: &TestMember) -> usize {
+    let sorted = server.kv().max_decoding_message_size(usize::MAX).range(newest_first()).await;
     sorted.expect("it fits").into_inner().kvs.len()
 }
 
@@ -41,17 +41,17 @@ fn newest_first() -> RangeRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_memory_large_reads_are_refused_and_small_ones_are_answered() {
-    let world = filled().await;
-    let memory = world.handle.memory();
+async fn without_free_memory_large_reads_fail_and_small_ones_succeed() {
+    let server = with_small_values().await;
+    let memory = server.handle.memory();
     let taken = memory.charge(Purpose::Watch, memory.shares().work);
-    assert_eq!(world.kv().range(get("s", "t")).await.expect("it is small").into_inner().count, 1);
+    assert_eq!(server.kv().range(get("s", "t")).await.expect("it is small").into_inner().count, 1);
     let success = [
         Request::RequestRange(get("k", "l")),
         Request::RequestPut(PutRequest { key: "new".into(), ..PutRequest::default() }),
     ];
     let success = success.map(|request| RequestOp { request: Some(request) }).to_vec();
-    let (mut one, mut other) = (world.kv(), world.kv());
+    let (mut one, mut other) = (server.kv(), server.kv());
     let (sorted, write) = tokio::join!(
         one.range(newest_first()),
         other.txn(TxnRequest { success, ..TxnRequest::default() })
@@ -69,41 +69,41 @@ async fn without_memory_large_reads_are_refused_and_small_ones_are_answered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sorted_range_may_take_most_of_the_budget() {
-    let world = with_large_values(150).await;
-    let _connections = world.handle.memory().charge(Purpose::Connection, 1 << 20);
-    assert_eq!(sorted_keys(&world).await, 150);
+    let server = with_large_values(150).await;
+    let _connections = server.handle.memory().charge(Purpose::Connection, 1 << 20);
+    assert_eq!(count_sorted_keys(&server).await, 150);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_is_refused_while_leases_fill_their_share() {
-    let world = World::with_memory(256 << 20).await;
-    let memory = world.handle.memory();
+    let server = TestMember::with_memory(256 << 20).await;
+    let memory = server.handle.memory();
     let _others = memory.charge(Purpose::Lease, memory.lease_bytes_max() - 1);
-    let grant = async |id| world.lease().lease_grant(LeaseGrantRequest { id, ttl: 600 }).await;
+    let grant = async |id| server.lease().lease_grant(LeaseGrantRequest { id, ttl: 600 }).await;
     grant(1).await.expect("the share has room");
     let status = grant(2).await.unwrap_err();
     assert_eq!((status.code(), memory.refusals(Purpose::Lease)), (Code::ResourceExhausted, 1));
     assert!(status.message().contains("--memory-limit"), "{status}");
-    world.kv().put(PutRequest { lease: 1, ..put("k", "v") }).await.expect("it is put");
-    world.lease().lease_revoke(LeaseRevokeRequest { id: 1 }).await.expect("it exists");
+    server.kv().put(PutRequest { lease: 1, ..put("k", "v") }).await.expect("it is put");
+    server.lease().lease_revoke(LeaseRevokeRequest { id: 1 }).await.expect("it exists");
     grant(2).await.expect("the share has room again");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_put_is_served_while_leases_watchers_and_connections_fill_their_shares() {
-    let world = World::with_memory(256 << 20).await;
-    let memory = world.handle.memory();
-    let _lasting = [(Purpose::Lease, 4), (Purpose::Watcher, 2), (Purpose::Connection, 3)]
+    let server = TestMember::with_memory(256 << 20).await;
+    let memory = server.handle.memory();
+    let _long_lived = [(Purpose::Lease, 4), (Purpose::Watcher, 2), (Purpose::Connection, 3)]
         .map(|(purpose, divisor)| memory.charge(purpose, memory.shares().work / divisor));
-    world.kv().put(put("k", &"v".repeat(80_000))).await.expect("it is put");
+    server.kv().put(put("k", &"v".repeat(80_000))).await.expect("it is put");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sorted_range_asks_only_for_the_memory_that_leases_and_watchers_leave() {
-    let world = with_large_values(80).await;
-    let memory = world.handle.memory();
+    let server = with_large_values(80).await;
+    let memory = server.handle.memory();
     for purpose in [Purpose::Lease, Purpose::Watcher] {
-        let _lasting = memory.charge(purpose, memory.lease_bytes_max());
-        assert_eq!(sorted_keys(&world).await, 80, "beside {purpose:?}");
+        let _long_lived = memory.charge(purpose, memory.lease_bytes_max());
+        assert_eq!(count_sorted_keys(&server).await, 80, "beside {purpose:?}");
     }
 }

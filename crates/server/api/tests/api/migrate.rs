@@ -19,40 +19,44 @@ use tonic::codegen::Service as _;
 use tonic::{Code, Status};
 use units::NodeId;
 
-use crate::world::{MEMBER, World, assert_refused, put, within};
+use crate::test_member::{MEMBER, TestMember, assert_refused, put, within};
 
 const REMEDY: &str = "etcdctl migrate finish";
 
-async fn migrate(world: &World, action: MigrationAction, argument: &str) -> Result<String, Status> {
+async fn migrate(
+    server: &TestMember,
+    action: MigrationAction,
+    argument: &str,
+) -> Result<String, Status> {
     let request = DowngradeRequest { action: action.number(), version: argument.to_owned() };
-    Ok(world.maintenance().downgrade(request).await?.into_inner().version)
+    Ok(server.maintenance().downgrade(request).await?.into_inner().version)
 }
 
-async fn read(world: &World, action: MigrationAction, argument: &str) -> Value {
-    let answer = migrate(world, action, argument).await.expect("it is answered");
-    serde_json::from_str(&answer).expect("it is JSON")
+async fn migrate_json(server: &TestMember, action: MigrationAction, argument: &str) -> Value {
+    let response = migrate(server, action, argument).await.expect("it is answered");
+    serde_json::from_str(&response).expect("it is JSON")
 }
 
 /// A member whose cluster is open for etcd 3.5.
-async fn opened() -> World {
-    reopen(World::new().await).await
+async fn mixed_cluster() -> TestMember {
+    reopen(TestMember::new().await).await
 }
 
-async fn reopen(world: World) -> World {
-    world.until("the newest level", |state| state.level == Level::NEWEST).await;
-    assert_eq!(migrate(&world, Reopen, "3.5.33").await.expect("nothing prevents it"), "3.5");
-    world
+async fn reopen(server: TestMember) -> TestMember {
+    server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
+    assert_eq!(migrate(&server, Reopen, "3.5.33").await.expect("nothing prevents it"), "3.5");
+    server
 }
 
-async fn add_learner(world: &World) -> u64 {
+async fn add_learner(server: &TestMember) -> u64 {
     let peer_urls = vec!["http://127.0.0.1:2381".to_owned()];
-    let added = world.cluster().member_add(MemberAddRequest { peer_urls, is_learner: true }).await;
+    let added = server.cluster().member_add(MemberAddRequest { peer_urls, is_learner: true }).await;
     added.expect("it is the first learner").into_inner().member.expect("it is listed").id
 }
 
 /// Adds the user `root` with its role. Returns the request that logs it in.
-async fn add_root(world: &World) -> AuthenticateRequest {
-    let mut auth = world.auth();
+async fn add_root(server: &TestMember) -> AuthenticateRequest {
+    let mut auth = server.auth();
     let (name, password) = ("root".to_owned(), "secret".to_owned());
     let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
     let user = AuthUserAddRequest { name, password, ..AuthUserAddRequest::default() };
@@ -62,12 +66,17 @@ async fn add_root(world: &World) -> AuthenticateRequest {
     login
 }
 
-async fn peer_page(world: &World, method: Method, path: &str, token: &str) -> (u16, String) {
+async fn peer_request(
+    server: &TestMember,
+    method: Method,
+    path: &str,
+    token: &str,
+) -> (u16, String) {
     let mut request = Request::builder().method(method).uri(path);
     if !token.is_empty() {
         request = request.header("authorization", token);
     }
-    let (mut peers, request) = (world.peers.clone(), request.body(Body::empty()));
+    let (mut peers, request) = (server.peers.clone(), request.body(Body::empty()));
     let response = within("a page", peers.call(request.expect("it is a request"))).await;
     let (head, body) = response.expect("routers do not fail").into_parts();
     let body = body.collect().await.expect("it ends").to_bytes();
@@ -75,82 +84,85 @@ async fn peer_page(world: &World, method: Method, path: &str, token: &str) -> (u
 }
 
 #[track_caller]
-fn assert_prevented<T: std::fmt::Debug>(answer: Result<T, Status>, words: &str) {
-    let status = answer.expect_err(words);
+fn assert_failed_precondition<T: std::fmt::Debug>(response: Result<T, Status>, message: &str) {
+    let status = response.expect_err(message);
     assert!(
-        status.code() == Code::FailedPrecondition && status.message().contains(words),
+        status.code() == Code::FailedPrecondition && status.message().contains(message),
         "{status}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_peers_of_an_open_cluster_see_the_version_of_etcd() {
-    let world = opened().await;
+async fn a_mixed_cluster_reports_etcds_version_only_to_peers() {
+    let server = mixed_cluster().await;
     let members = json!([{ "id": MEMBER.0, "program": "etcdd" }]);
-    let status = read(&world, MigrationAction::Status, "").await;
+    let status = migrate_json(&server, MigrationAction::Status, "").await;
     assert_eq!(status, json!({ "open": "3.5", "members": members }));
-    let (_, page) = peer_page(&world, Method::GET, "/version", "").await;
-    assert!(page.starts_with("{\"etcdserver\":\"3.5.0\",\"etcdcluster\":\"3.5.0\""), "{page}");
+    let (_, body) = peer_request(&server, Method::GET, "/version", "").await;
+    assert!(body.starts_with("{\"etcdserver\":\"3.5.0\",\"etcdcluster\":\"3.5.0\""), "{body}");
     let request = Request::get("/version").body(Body::empty()).expect("it is a request");
-    assert!(world.page(request).await.1.starts_with("{\"etcdserver\":\"3.7.5\""));
+    assert!(server.http_request(request).await.1.starts_with("{\"etcdserver\":\"3.7.5\""));
 
-    migrate(&world, Finish, "").await.expect("no etcd is left");
-    assert!(read(&world, MigrationAction::Status, "").await["open"].is_null());
-    let (_, page) = peer_page(&world, Method::GET, "/version", "").await;
-    assert!(page.starts_with("{\"etcdserver\":\"3.7.5\""), "{page}");
-    let promotion = peer_page(&world, Method::POST, "/members/promote/5", "").await;
+    migrate(&server, Finish, "").await.expect("no etcd is left");
+    assert!(migrate_json(&server, MigrationAction::Status, "").await["open"].is_null());
+    let (_, body) = peer_request(&server, Method::GET, "/version", "").await;
+    assert!(body.starts_with("{\"etcdserver\":\"3.7.5\""), "{body}");
+    let promotion = peer_request(&server, Method::POST, "/members/promote/5", "").await;
     assert_eq!(promotion, (404, "404 page not found\n".to_owned()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_gives_hashes_and_refuses_bad_arguments() {
-    let world = World::new().await;
-    world.kv().put(put("k", "v")).await.expect("it is written");
-    let own = world.maintenance().hash_kv(HashKvRequest { revision: 2 }).await;
-    let hashed = read(&world, Hash, &format!("{} 2", MEMBER.0)).await;
+async fn migration_actions_return_hashes_and_reject_invalid_arguments() {
+    let server = TestMember::new().await;
+    server.kv().put(put("k", "v")).await.expect("it is written");
+    let own = server.maintenance().hash_kv(HashKvRequest { revision: 2 }).await;
+    let hashed = migrate_json(&server, Hash, &format!("{} 2", MEMBER.0)).await;
     assert_eq!(hashed["hash"], own.expect("the revision exists").into_inner().hash);
-    let unknown = migrate(&world, Hash, "5 2").await;
+    let unknown = migrate(&server, Hash, "5 2").await;
     assert_refused(unknown, Code::NotFound, "etcdserver: member not found");
     for (action, argument) in [(Hash, "5"), (Reopen, "x"), (Reopen, "3.99999")] {
-        let status = migrate(&world, action, argument).await.expect_err("it is invalid");
+        let status = migrate(&server, action, argument).await.expect_err("it is invalid");
         assert_eq!(status.code(), Code::InvalidArgument, "{argument}");
     }
-    assert_prevented(migrate(&world, Reopen, "3.3").await, "3.");
+    assert_failed_precondition(migrate(&server, Reopen, "3.3").await, "3.");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_cluster_refuses_what_etcd_would_apply_differently() {
-    let world = opened().await;
-    world.kv().put(put("k", "v")).await.expect("etcd knows puts");
+async fn a_mixed_cluster_rejects_commands_that_etcd_would_apply_differently() {
+    let server = mixed_cluster().await;
+    server.kv().put(put("k", "v")).await.expect("etcd knows puts");
     let downgrade = DowngradeRequest { action: 1, version: "3.4".to_owned() };
-    assert_prevented(world.maintenance().downgrade(downgrade).await, REMEDY);
-    let session = world.api.v2_store().log_in(&Caller::default(), None).await;
+    assert_failed_precondition(server.maintenance().downgrade(downgrade).await, REMEDY);
+    let session = server.api.v2_store().log_in(&Caller::default(), None).await;
     let write = v2::Request::new(v2::Method::Put, &v2::Path::key(b"/k"));
     let written = session.expect("no user is needed").apply(&write, v2::Suffix::Name).await;
     assert!(written.is_err_and(|failure| failure.to_string().contains(REMEDY)));
 
     let peer_urls = vec!["quic://127.0.0.1:2381".to_owned()];
-    let added = world.cluster().member_add(MemberAddRequest { peer_urls, is_learner: true }).await;
-    assert_prevented(added, REMEDY);
-    let id = add_learner(&world).await;
+    let added = server.cluster().member_add(MemberAddRequest { peer_urls, is_learner: true }).await;
+    assert_failed_precondition(added, REMEDY);
+    let id = add_learner(&server).await;
     let update = MemberUpdateRequest { id, peer_urls: vec!["http://127.0.0.1:2382".to_owned()] };
-    assert_prevented(world.cluster().member_update(update).await, REMEDY);
-    assert_prevented(world.auth().auth_enable(AuthEnableRequest {}).await, "upgrade it to 3.5.30");
-    assert_prevented(migrate(&world, Finish, "").await, "runs etcd");
+    assert_failed_precondition(server.cluster().member_update(update).await, REMEDY);
+    assert_failed_precondition(
+        server.auth().auth_enable(AuthEnableRequest {}).await,
+        "upgrade it to 3.5.30",
+    );
+    assert_failed_precondition(migrate(&server, Finish, "").await, "runs etcd");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promotion_for_etcd_needs_the_token_of_root_and_fails_in_etcds_words() {
-    let world = opened().await;
-    let (mut auth, login) = (world.auth(), add_root(&world).await);
-    let learner = add_learner(&world).await;
+async fn promotion_over_http_needs_a_root_token_and_returns_etcds_errors() {
+    let server = mixed_cluster().await;
+    let (mut auth, login) = (server.auth(), add_root(&server).await);
+    let learner = add_learner(&server).await;
     let promote = async |id: u64, token: &str| {
-        peer_page(&world, Method::POST, &format!("/members/promote/{id}"), token).await
+        peer_request(&server, Method::POST, &format!("/members/promote/{id}"), token).await
     };
     let behind = "etcdserver: can only promote a learner member which is in sync with leader\n";
     assert_eq!(promote(learner, "").await, (412, behind.to_owned()));
     let removal = MemberRemoveRequest { id: learner };
-    world.cluster().member_remove(removal).await.expect("it has no vote");
+    server.cluster().member_remove(removal).await.expect("it has no vote");
 
     auth.auth_enable(AuthEnableRequest {}).await.expect("no etcd is a member");
     let token = auth.authenticate(login).await.expect("the password is right").into_inner().token;
@@ -159,63 +171,63 @@ async fn a_promotion_for_etcd_needs_the_token_of_root_and_fails_in_etcds_words()
     assert_eq!(promote(5, &token).await, (404, "membership: ID not found\n".to_owned()));
     let voter = "membership: can only promote a learner member\n";
     assert_eq!(promote(MEMBER.0, &token).await, (412, voter.to_owned()));
-    assert_eq!(peer_page(&world, Method::GET, "/members/promote/5", &token).await.0, 405);
-    assert_eq!(peer_page(&world, Method::POST, "/members/promote/x", &token).await.0, 404);
-    let status = migrate(&world, Finish, "").await.expect_err("only root can do that");
+    assert_eq!(peer_request(&server, Method::GET, "/members/promote/5", &token).await.0, 405);
+    assert_eq!(peer_request(&server, Method::POST, "/members/promote/x", &token).await.0, 404);
+    let status = migrate(&server, Finish, "").await.expect_err("only root can do that");
     assert_eq!(status.message(), "etcdserver: user name is empty");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn authentication_is_not_enabled_while_the_program_of_a_member_is_unknown() {
-    let world = reopen(World::beside(None).await).await;
-    add_root(&world).await;
-    let id = add_learner(&world).await;
-    let words = format!("member {} does not answer", NodeId(id));
-    assert_prevented(world.auth().auth_enable(AuthEnableRequest {}).await, &words);
-    assert!(!world.handle.published().auth.is_enabled());
-    world.cluster().member_remove(MemberRemoveRequest { id }).await.expect("it has no vote");
-    world.auth().auth_enable(AuthEnableRequest {}).await.expect("all members answer");
+async fn auth_cannot_be_enabled_while_a_members_version_is_unknown() {
+    let server = reopen(TestMember::with_peers_running(None).await).await;
+    add_root(&server).await;
+    let id = add_learner(&server).await;
+    let message = format!("member {} does not answer", NodeId(id));
+    assert_failed_precondition(server.auth().auth_enable(AuthEnableRequest {}).await, &message);
+    assert!(!server.handle.published().auth.is_enabled());
+    server.cluster().member_remove(MemberRemoveRequest { id }).await.expect("it has no vote");
+    server.auth().auth_enable(AuthEnableRequest {}).await.expect("all members answer");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_cluster_refuses_a_grant_whose_effect_depends_on_the_order_in_etcd() {
-    let world = opened().await;
-    world.auth().role_add(AuthRoleAddRequest { name: "r".into() }).await.expect("it is new");
+async fn a_mixed_cluster_rejects_a_grant_that_is_order_dependent_in_etcd() {
+    let server = mixed_cluster().await;
+    server.auth().role_add(AuthRoleAddRequest { name: "r".into() }).await.expect("it is new");
     let grant = async |kind: Type, key: char, range_end: &'static str| {
         let (key, range_end) = (key.to_string().into(), range_end.into());
         let perm = Some(Permission { perm_type: kind.into(), key, range_end });
         let request = AuthRoleGrantPermissionRequest { name: "r".into(), perm };
-        world.auth().role_grant_permission(request).await
+        server.auth().role_grant_permission(request).await
     };
     for key in 'a'..='l' {
         grant(Type::Readwrite, key, "").await.expect("the key is new");
     }
     grant(Type::Readwrite, 'g', "z").await.expect("the range is new");
-    assert_prevented(grant(Type::Read, 'g', "z").await, "revoke the permission");
+    assert_failed_precondition(grant(Type::Read, 'g', "z").await, "revoke the permission");
     let revoke = AuthRoleRevokePermissionRequest {
         role: "r".into(),
         key: "g".into(),
         range_end: "z".into(),
     };
-    world.auth().role_revoke_permission(revoke).await.expect("the role has it");
+    server.auth().role_revoke_permission(revoke).await.expect("the role has it");
     grant(Type::Read, 'g', "z").await.expect("the range is new again");
-    assert_prevented(grant(Type::Read, 'g', "").await, REMEDY);
-    migrate(&world, Finish, "").await.expect("no etcd is left");
+    assert_failed_precondition(grant(Type::Read, 'g', "").await, REMEDY);
+    migrate(&server, Finish, "").await.expect("no etcd is left");
     grant(Type::Read, 'g', "").await.expect("the cluster is closed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_refuses_a_downgrade_before_it_checks_the_caller() {
-    let world = World::beside(None).await;
-    world.until("the newest level", |state| state.level == Level::NEWEST).await;
-    add_root(&world).await;
-    let learner = world.joined_by(NodeId(add_learner(&world).await)).await;
-    world.auth().auth_enable(AuthEnableRequest {}).await.expect("root exists");
-    learner.until("authentication", |state| state.auth.is_enabled()).await;
-    let words = "etcdserver: rpc not supported for learner";
+    let server = TestMember::with_peers_running(None).await;
+    server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
+    add_root(&server).await;
+    let learner = server.start_peer(NodeId(add_learner(&server).await)).await;
+    server.auth().auth_enable(AuthEnableRequest {}).await.expect("root exists");
+    learner.wait_until("authentication", |state| state.auth.is_enabled()).await;
+    let message = "etcdserver: rpc not supported for learner";
     let downgrade = DowngradeRequest { action: 0, version: "3.6".to_owned() };
-    assert_prevented(learner.maintenance().downgrade(downgrade).await, words);
-    assert_prevented(migrate(&learner, Finish, "").await, words);
+    assert_failed_precondition(learner.maintenance().downgrade(downgrade).await, message);
+    assert_failed_precondition(migrate(&learner, Finish, "").await, message);
     let status = migrate(&learner, MigrationAction::Status, "").await.expect_err("it needs root");
     assert_eq!(status.message(), "etcdserver: user name is empty");
 }

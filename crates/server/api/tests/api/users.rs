@@ -17,14 +17,16 @@ use state::Level;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request};
 
-use crate::world::{TTL, World, assert_refused, get, in_time, put, within};
+use crate::test_member::{
+    TTL, TestMember, assert_refused, get, put, retry_on_apply_timeout, within,
+};
 
 const DENIED: &str = "etcdserver: permission denied";
-const UNKNOWN: &str = "etcdserver: user name is empty";
-const INVALID: &str = "etcdserver: invalid auth token";
+const NO_USER: &str = "etcdserver: user name is empty";
+const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
 
 /// A request with a token.
-fn with<M>(token: &str, message: M) -> Request<M> {
+fn with_token<M>(token: &str, message: M) -> Request<M> {
     let mut request = Request::new(message);
     let token = MetadataValue::try_from(token).expect("tokens are ASCII");
     request.metadata_mut().insert("token", token);
@@ -32,37 +34,38 @@ fn with<M>(token: &str, message: M) -> Request<M> {
 }
 
 #[track_caller]
-fn assert_denied<T: std::fmt::Debug>(answer: Result<T, tonic::Status>) {
-    assert_refused(answer, Code::PermissionDenied, DENIED);
+fn assert_denied<T: std::fmt::Debug>(response: Result<T, tonic::Status>) {
+    assert_refused(response, Code::PermissionDenied, DENIED);
 }
 
 /// Sends one keep-alive, and returns the lease's TTL.
-async fn renew(world: &World, token: &str, id: i64) -> Result<i64, Code> {
+async fn renew(server: &TestMember, token: &str, id: i64) -> Result<i64, Code> {
     let requests = futures_util::stream::iter([LeaseKeepAliveRequest { id }]);
-    let answers = world.lease().lease_keep_alive(with(token, requests)).await;
-    let answer = within("an answer", answers.expect("it is opened").into_inner().message()).await;
-    answer.map(|answer| answer.expect("there is one").ttl).map_err(|status| status.code())
+    let responses = server.lease().lease_keep_alive(with_token(token, requests)).await;
+    let response =
+        within("an answer", responses.expect("it is opened").into_inner().message()).await;
+    response.map(|response| response.expect("there is one").ttl).map_err(|status| status.code())
 }
 
 /// Revokes the permission of `ann` for the keys from `a` to `b`.
-async fn revoke_writing(world: &World, root: &str) {
+async fn revoke_writing(server: &TestMember, root: &str) {
     let (role, key, range_end) = ("some".into(), "a".into(), "b".into());
     let revoke = AuthRoleRevokePermissionRequest { role, key, range_end };
-    world.auth().role_revoke_permission(with(root, revoke)).await.expect("the role has it");
+    server.auth().role_revoke_permission(with_token(root, revoke)).await.expect("the role has it");
 }
 
-async fn log_in(world: &World, name: &str, password: &str) -> Result<String, tonic::Status> {
+async fn log_in(server: &TestMember, name: &str, password: &str) -> Result<String, tonic::Status> {
     let request = AuthenticateRequest { name: name.into(), password: password.into() };
-    Ok(world.auth().authenticate(request).await?.into_inner().token)
+    Ok(server.auth().authenticate(request).await?.into_inner().token)
 }
 
 /// A member with the users `root` and `ann`, and their tokens. The user `ann` can read and write
 /// the keys from `a` to `b`, and read those from `b` to `c`.
-async fn secured() -> (World, String, String) {
-    let world = World::new().await;
+async fn with_auth_enabled() -> (TestMember, String, String) {
+    let server = TestMember::new().await;
     // Users can be added once all members know such commands.
-    world.until("the newest level", |state| state.level == Level::NEWEST).await;
-    let mut auth = world.auth();
+    server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
+    let mut auth = server.auth();
     for name in ["root", "ann"] {
         let (name, password) = (name.to_owned(), format!("{name}-password"));
         let request = AuthUserAddRequest { name, password, ..AuthUserAddRequest::default() };
@@ -80,29 +83,38 @@ async fn secured() -> (World, String, String) {
         auth.role_grant_permission(request).await.expect("the role exists");
     }
     auth.auth_enable(AuthEnableRequest {}).await.expect("there is an administrator");
-    let root = log_in(&world, "root", "root-password").await.expect("the password is right");
-    let ann = log_in(&world, "ann", "ann-password").await.expect("the password is right");
-    (world, root, ann)
+    let root = log_in(&server, "root", "root-password").await.expect("the password is right");
+    let ann = log_in(&server, "ann", "ann-password").await.expect("the password is right");
+    (server, root, ann)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_are_read_and_written_with_permission() {
-    let (world, root, ann) = secured().await;
-    let mut kv = world.kv();
-    assert_refused(kv.put(put("a", "v")).await, Code::InvalidArgument, UNKNOWN);
-    assert_refused(kv.put(with("wrong.1", put("a", "v"))).await, Code::Unauthenticated, INVALID);
-    assert_refused(kv.put(with("wrong", put("a", "v"))).await, Code::Unauthenticated, INVALID);
-    kv.put(with(&ann, put("a", "v"))).await.expect("it is permitted");
-    assert_denied(kv.put(with(&ann, put("b", "v"))).await);
-    kv.put(with(&root, put("z", "v"))).await.expect("the administrator can write all keys");
+    let (server, root, ann) = with_auth_enabled().await;
+    let mut kv = server.kv();
+    assert_refused(kv.put(put("a", "v")).await, Code::InvalidArgument, NO_USER);
+    assert_refused(
+        kv.put(with_token("wrong.1", put("a", "v"))).await,
+        Code::Unauthenticated,
+        INVALID_TOKEN,
+    );
+    assert_refused(
+        kv.put(with_token("wrong", put("a", "v"))).await,
+        Code::Unauthenticated,
+        INVALID_TOKEN,
+    );
+    kv.put(with_token(&ann, put("a", "v"))).await.expect("it is permitted");
+    assert_denied(kv.put(with_token(&ann, put("b", "v"))).await);
+    kv.put(with_token(&root, put("z", "v"))).await.expect("the administrator can write all keys");
 
-    let found = kv.range(with(&ann, get("a", "c"))).await.expect("adjacent ranges are joined");
+    let found =
+        kv.range(with_token(&ann, get("a", "c"))).await.expect("adjacent ranges are joined");
     assert_eq!(found.into_inner().count, 1);
-    assert_denied(kv.range(with(&ann, get("a", "d"))).await);
-    assert_refused(kv.range(get("a", "")).await, Code::InvalidArgument, UNKNOWN);
+    assert_denied(kv.range(with_token(&ann, get("a", "d"))).await);
+    assert_refused(kv.range(get("a", "")).await, Code::InvalidArgument, NO_USER);
     // The shape of a request is checked first.
-    let words = "etcdserver: key is not provided";
-    assert_refused(kv.range(get("", "")).await, Code::InvalidArgument, words);
+    let message = "etcdserver: key is not provided";
+    assert_refused(kv.range(get("", "")).await, Code::InvalidArgument, message);
 
     let op = |request| RequestOp { request: Some(request) };
     let txn = |failure| TxnRequest {
@@ -111,67 +123,80 @@ async fn keys_are_read_and_written_with_permission() {
         ..TxnRequest::default()
     };
     let reads = txn(request_op::Request::RequestRange(get("c", "")));
-    assert_denied(kv.txn(with(&ann, reads)).await);
+    assert_denied(kv.txn(with_token(&ann, reads)).await);
     let writes = txn(request_op::Request::RequestPut(put("b", "v")));
-    assert_denied(kv.txn(with(&ann, writes)).await);
-    let fine = txn(request_op::Request::RequestPut(put("ab", "v")));
-    kv.txn(with(&ann, fine)).await.expect("it is permitted");
+    assert_denied(kv.txn(with_token(&ann, writes)).await);
+    let permitted = txn(request_op::Request::RequestPut(put("ab", "v")));
+    kv.txn(with_token(&ann, permitted)).await.expect("it is permitted");
     kv.txn(TxnRequest::default()).await.expect("an empty transaction needs no user");
     let compaction = CompactionRequest { revision: 1, physical: false };
-    assert_denied(kv.compact(with(&ann, compaction)).await);
-    kv.compact(with(&root, compaction)).await.expect("the administrator can compact");
+    assert_denied(kv.compact(with_token(&ann, compaction)).await);
+    kv.compact(with_token(&root, compaction)).await.expect("the administrator can compact");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leases_belong_to_those_who_can_write_their_keys() {
-    let (world, root, ann) = secured().await;
-    let mut lease = world.lease();
+async fn lease_calls_need_permission_for_the_attached_keys() {
+    let (server, root, ann) = with_auth_enabled().await;
+    let mut lease = server.lease();
     let grant = LeaseGrantRequest { ttl: TTL, id: 7 };
-    assert_refused(lease.lease_grant(grant).await, Code::InvalidArgument, UNKNOWN);
-    lease.lease_grant(with(&ann, grant)).await.expect("each user can have leases");
+    assert_refused(lease.lease_grant(grant).await, Code::InvalidArgument, NO_USER);
+    lease.lease_grant(with_token(&ann, grant)).await.expect("each user can have leases");
     let attached = PutRequest { lease: 7, ..put("z", "v") };
-    world.kv().put(with(&root, attached)).await.expect("the administrator can write it");
+    server.kv().put(with_token(&root, attached)).await.expect("the administrator can write it");
 
     let attached = PutRequest { lease: 7, ..put("a", "v") };
-    assert_denied(world.kv().put(with(&ann, attached)).await);
+    assert_denied(server.kv().put(with_token(&ann, attached)).await);
     let revoke = LeaseRevokeRequest { id: 7 };
-    assert_denied(lease.lease_revoke(with(&ann, revoke)).await);
-    assert_refused(lease.lease_revoke(revoke).await, Code::InvalidArgument, UNKNOWN);
-    let asked = LeaseTimeToLiveRequest { id: 7, keys: true };
-    assert_denied(in_time(async || lease.lease_time_to_live(with(&ann, asked)).await).await);
-    let asked = LeaseTimeToLiveRequest { id: 7, keys: false };
-    let left = in_time(async || lease.lease_time_to_live(with(&ann, asked)).await).await;
+    assert_denied(lease.lease_revoke(with_token(&ann, revoke)).await);
+    assert_refused(lease.lease_revoke(revoke).await, Code::InvalidArgument, NO_USER);
+    let request = LeaseTimeToLiveRequest { id: 7, keys: true };
+    assert_denied(
+        retry_on_apply_timeout(async || lease.lease_time_to_live(with_token(&ann, request)).await)
+            .await,
+    );
+    let request = LeaseTimeToLiveRequest { id: 7, keys: false };
+    let left =
+        retry_on_apply_timeout(async || lease.lease_time_to_live(with_token(&ann, request)).await)
+            .await;
     left.expect("the keys are not shown");
-    assert_denied(lease.lease_leases(with(&ann, LeaseLeasesRequest {})).await);
-    assert_eq!(renew(&world, &ann, 7).await, Err(Code::PermissionDenied));
-    assert_eq!(renew(&world, &root, 7).await, Ok(TTL));
-    lease.lease_revoke(with(&root, revoke)).await.expect("the administrator can revoke it");
+    assert_denied(lease.lease_leases(with_token(&ann, LeaseLeasesRequest {})).await);
+    assert_eq!(renew(&server, &ann, 7).await, Err(Code::PermissionDenied));
+    assert_eq!(renew(&server, &root, 7).await, Ok(TTL));
+    lease.lease_revoke(with_token(&root, revoke)).await.expect("the administrator can revoke it");
 }
 
 /// Keep-alives are not checked again as long as nothing changes. Each change must be noticed.
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_are_renewed_as_long_as_their_keys_can_be_written() {
-    let (world, root, ann) = secured().await;
-    let renewed = || renew(&world, &ann, 8);
+    let (server, root, ann) = with_auth_enabled().await;
+    let renewed = || renew(&server, &ann, 8);
     let denied = Err(Code::PermissionDenied);
     let grant = LeaseGrantRequest { ttl: TTL, id: 8 };
-    world.lease().lease_grant(with(&ann, grant)).await.expect("each user can have leases");
+    server.lease().lease_grant(with_token(&ann, grant)).await.expect("each user can have leases");
     let attached = |key| PutRequest { lease: 8, ..put(key, "v") };
-    world.kv().put(with(&ann, attached("a"))).await.expect("it is permitted");
+    server.kv().put(with_token(&ann, attached("a"))).await.expect("it is permitted");
     assert_eq!([renewed().await, renewed().await], [Ok(TTL), Ok(TTL)]);
 
-    world.kv().put(with(&root, attached("z"))).await.expect("the administrator can write it");
+    server
+        .kv()
+        .put(with_token(&root, attached("z")))
+        .await
+        .expect("the administrator can write it");
     assert_eq!([renewed().await, renewed().await], [denied, denied]);
-    world.kv().put(with(&root, put("z", "v"))).await.expect("the administrator can write it");
+    server
+        .kv()
+        .put(with_token(&root, put("z", "v")))
+        .await
+        .expect("the administrator can write it");
     assert_eq!([renewed().await, renewed().await], [Ok(TTL), Ok(TTL)]);
 
-    revoke_writing(&world, &root).await;
+    revoke_writing(&server, &root).await;
     assert_eq!(renewed().await, denied);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn watchers_are_refused_in_their_stream() {
-    let (world, _, ann) = secured().await;
+async fn denied_watchers_are_canceled_in_request_order() {
+    let (server, _, ann) = with_auth_enabled().await;
     let create = |key: &'static str| WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(WatchCreateRequest {
             key: key.into(),
@@ -179,69 +204,82 @@ async fn watchers_are_refused_in_their_stream() {
         })),
     };
     let requests = futures_util::stream::iter(["z", "a"].repeat(20).into_iter().map(create));
-    let answers = world.watch().watch(with(&ann, requests)).await.expect("it is opened");
-    let mut answers = answers.into_inner();
-    let refused = within("an answer", answers.message()).await.expect("the stream goes on");
+    let responses = server.watch().watch(with_token(&ann, requests)).await.expect("it is opened");
+    let mut responses = responses.into_inner();
+    let refused = within("an answer", responses.message()).await.expect("the stream goes on");
     let refused = refused.expect("the stream goes on");
     assert!(refused.created && refused.canceled && refused.watch_id == -1);
     let reason = format!("rpc error: code = PermissionDenied desc = {DENIED}");
     assert_eq!(refused.cancel_reason, reason);
-    let created = within("an answer", answers.message()).await.expect("the stream goes on");
+    let created = within("an answer", responses.message()).await.expect("the stream goes on");
     assert!(created.is_some_and(|created| created.created && !created.canceled));
     for is_denied in [true, false].repeat(19) {
-        let answer = within("an answer", answers.message()).await.expect("the stream goes on");
-        assert_eq!(answer.map(|answer| answer.canceled), Some(is_denied), "in their order");
+        let response = within("an answer", responses.message()).await.expect("the stream goes on");
+        assert_eq!(response.map(|response| response.canceled), Some(is_denied), "in their order");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delayed_call_needs_the_permission_when_it_runs() {
-    let (world, root, ann) = secured().await;
-    let chunks = world.kv().range_stream(with(&ann, get("a", "b"))).await.expect("it is permitted");
-    revoke_writing(&world, &root).await;
-    world.kv().put(with(&root, put("a", "secret"))).await.expect("the administrator can write it");
+async fn a_delayed_call_is_authorized_when_it_runs() {
+    let (server, root, ann) = with_auth_enabled().await;
+    let chunks =
+        server.kv().range_stream(with_token(&ann, get("a", "b"))).await.expect("it is permitted");
+    revoke_writing(&server, &root).await;
+    server
+        .kv()
+        .put(with_token(&root, put("a", "secret")))
+        .await
+        .expect("the administrator can write it");
     let chunk = chunks.into_inner().message().await.expect("it was read before the revocation");
     assert_eq!(chunk.and_then(|chunk| chunk.range_response).map(|range| range.kvs), Some(vec![]));
 
     for method in ["Snapshot", "Hash"] {
-        let root = log_in(&world, "root", "root-password").await.expect("the password is right");
-        world.auth().auth_disable(with(&root, AuthDisableRequest {})).await.expect("root may");
-        let mut auth = world.auth();
+        let root = log_in(&server, "root", "root-password").await.expect("the password is right");
+        server
+            .auth()
+            .auth_disable(with_token(&root, AuthDisableRequest {}))
+            .await
+            .expect("root may");
+        let mut auth = server.auth();
         let message = futures_util::stream::once(async move {
             auth.auth_enable(AuthEnableRequest {}).await.map(|_| vec![0_u8; 5])
         });
         let request = axum::http::Request::post(format!("/etcdserverpb.Maintenance/{method}"))
             .header("content-type", "application/grpc")
             .body(axum::body::Body::from_stream(message));
-        let (answer, _) = world.page(request.expect("it is valid")).await;
-        let status = tonic::Status::from_header_map(answer.headers()).expect("it is refused");
-        assert_eq!(status.message(), UNKNOWN);
+        let (response, _) = server.http_request(request.expect("it is valid")).await;
+        let status = tonic::Status::from_header_map(response.headers()).expect("it is refused");
+        assert_eq!(status.message(), NO_USER);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn users_log_in_with_their_password() {
-    let (world, root, ann) = secured().await;
-    let words = "etcdserver: authentication failed, invalid user ID or password";
-    assert_refused(log_in(&world, "ann", "wrong").await, Code::InvalidArgument, words);
-    assert_refused(log_in(&world, "bob", "wrong").await, Code::InvalidArgument, words);
-    let mut auth = world.auth();
+    let (server, root, ann) = with_auth_enabled().await;
+    let message = "etcdserver: authentication failed, invalid user ID or password";
+    assert_refused(log_in(&server, "ann", "wrong").await, Code::InvalidArgument, message);
+    assert_refused(log_in(&server, "bob", "wrong").await, Code::InvalidArgument, message);
+    let mut auth = server.auth();
     let certified = AuthUserAddRequest {
         name: "certified".into(),
         options: Some(UserAddOptions { no_password: true }),
         ..AuthUserAddRequest::default()
     };
-    assert_denied(auth.user_add(with(&ann, certified.clone())).await);
-    auth.user_add(with(&root, certified)).await.expect("the name is free");
-    let words = "auth: authentication failed, password was given for no password user";
-    assert_refused(log_in(&world, "certified", "").await, Code::Unknown, words);
+    assert_denied(auth.user_add(with_token(&ann, certified.clone())).await);
+    auth.user_add(with_token(&root, certified)).await.expect("the name is free");
+    let message = "auth: authentication failed, password was given for no password user";
+    assert_refused(log_in(&server, "certified", "").await, Code::Unknown, message);
 
-    let mut itself = AuthUserGetRequest { name: "ann".into() };
-    let roles = auth.user_get(with(&ann, itself.clone())).await.expect("users know their roles");
+    let mut user_request = AuthUserGetRequest { name: "ann".into() };
+    let roles = auth
+        .user_get(with_token(&ann, user_request.clone()))
+        .await
+        .expect("users know their roles");
     assert_eq!(roles.into_inner().roles, ["some"]);
-    itself.name = "root".into();
-    assert_denied(auth.user_get(with(&ann, itself)).await);
-    let users = auth.user_list(with(&root, AuthUserListRequest {})).await.expect("it is permitted");
+    user_request.name = "root".into();
+    assert_denied(auth.user_get(with_token(&ann, user_request)).await);
+    let users =
+        auth.user_list(with_token(&root, AuthUserListRequest {})).await.expect("it is permitted");
     assert_eq!(users.into_inner().users, ["ann", "certified", "root"]);
 
     // A new password ends the tokens of the old one.
@@ -250,31 +288,31 @@ async fn users_log_in_with_their_password() {
         password: "new".into(),
         ..AuthUserChangePasswordRequest::default()
     };
-    auth.user_change_password(with(&root, change)).await.expect("the user exists");
-    let refused = world.kv().range(with(&ann, get("a", ""))).await;
-    assert_refused(refused, Code::Unauthenticated, INVALID);
-    log_in(&world, "ann", "new").await.expect("the password is right");
+    auth.user_change_password(with_token(&root, change)).await.expect("the user exists");
+    let refused = server.kv().range(with_token(&ann, get("a", ""))).await;
+    assert_refused(refused, Code::Unauthenticated, INVALID_TOKEN);
+    log_in(&server, "ann", "new").await.expect("the password is right");
 
-    auth.auth_disable(with(&root, AuthDisableRequest {})).await.expect("it is permitted");
-    world.kv().range(with("wrong", get("a", ""))).await.expect("tokens are ignored");
+    auth.auth_disable(with_token(&root, AuthDisableRequest {})).await.expect("it is permitted");
+    server.kv().range(with_token("wrong", get("a", ""))).await.expect("tokens are ignored");
     let status = auth.auth_status(AuthStatusRequest {}).await.expect("it is always permitted");
     let status = status.into_inner();
     // Nine changes before authentication was enabled, then three more.
     assert_eq!((status.enabled, status.auth_revision), (false, 11));
-    let words = "etcdserver: authentication is not enabled";
-    assert_refused(log_in(&world, "ann", "new").await, Code::FailedPrecondition, words);
+    let message = "etcdserver: authentication is not enabled";
+    assert_refused(log_in(&server, "ann", "new").await, Code::FailedPrecondition, message);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn upkeep_is_for_administrators() {
-    let (world, root, ann) = secured().await;
-    let mut maintenance = world.maintenance();
-    assert_refused(maintenance.status(StatusRequest {}).await, Code::InvalidArgument, UNKNOWN);
-    maintenance.status(with(&ann, StatusRequest {})).await.expect("each user can ask");
+async fn status_needs_a_user_and_changing_alarms_needs_root() {
+    let (server, root, ann) = with_auth_enabled().await;
+    let mut maintenance = server.maintenance();
+    assert_refused(maintenance.status(StatusRequest {}).await, Code::InvalidArgument, NO_USER);
+    maintenance.status(with_token(&ann, StatusRequest {})).await.expect("each user can ask");
     let alarm =
         |action: AlarmAction| AlarmRequest { action: action.into(), ..AlarmRequest::default() };
-    maintenance.alarm(with(&ann, alarm(AlarmAction::Get))).await.expect("each user can ask");
-    assert_denied(maintenance.alarm(with(&ann, alarm(AlarmAction::Deactivate))).await);
-    let disarmed = maintenance.alarm(with(&root, alarm(AlarmAction::Deactivate))).await;
+    maintenance.alarm(with_token(&ann, alarm(AlarmAction::Get))).await.expect("each user can ask");
+    assert_denied(maintenance.alarm(with_token(&ann, alarm(AlarmAction::Deactivate))).await);
+    let disarmed = maintenance.alarm(with_token(&root, alarm(AlarmAction::Deactivate))).await;
     disarmed.expect("the administrator can disarm");
 }

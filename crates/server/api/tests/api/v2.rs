@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use services::Caller;
 use services::v2::{Method, Path, Query, Request, Suffix};
 
-use crate::world::{World, within};
+use crate::test_member::{TestMember, within};
 
 /// More than the long reads that a member lets wait.
 const WATCHES: usize = 4_200;
@@ -15,8 +15,8 @@ const BURST: usize = 20;
 
 #[tokio::test]
 async fn many_watches_that_are_far_behind_all_get_their_event() {
-    let world = World::new().await;
-    let session = world.api.v2_store().log_in(&Caller::default(), None).await.unwrap();
+    let server = TestMember::new().await;
+    let session = server.api.v2_store().log_in(&Caller::default(), None).await.unwrap();
     let (other, query) = (Path::key(b"/other"), Query::new(Path::key(b"/watched")));
     let mut indexes = Vec::new();
     for path in [&other; BURST].into_iter().chain([&query.path]) {

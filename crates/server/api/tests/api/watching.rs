@@ -9,41 +9,41 @@ use proto::etcdserverpb::{
 use tokio::sync::mpsc;
 use tonic::{Code, Streaming};
 
-use crate::world::{COMPACTED, World, assert_refused, put, within};
+use crate::test_member::{COMPACTED_ERROR, TestMember, assert_refused, put, within};
 
 /// A client's stream.
-struct Stream {
-    say: mpsc::UnboundedSender<WatchRequest>,
-    hear: Streaming<WatchResponse>,
+struct WatchClientStream {
+    send: mpsc::UnboundedSender<WatchRequest>,
+    recv: Streaming<WatchResponse>,
 }
 
-impl Stream {
-    async fn open(world: &World) -> Self {
-        let (say, said) = mpsc::unbounded_channel();
-        let said = stream::unfold(said, |mut said| async {
-            said.recv().await.map(|request| (request, said))
+impl WatchClientStream {
+    async fn open(server: &TestMember) -> Self {
+        let (send, outgoing) = mpsc::unbounded_channel();
+        let outgoing = stream::unfold(outgoing, |mut outgoing| async {
+            outgoing.recv().await.map(|request| (request, outgoing))
         });
-        let hear = world.watch().watch(said.boxed()).await.expect("it is opened").into_inner();
-        Self { say, hear }
+        let recv = server.watch().watch(outgoing.boxed()).await.expect("it is opened").into_inner();
+        Self { send, recv }
     }
 
-    fn say(&self, request: RequestUnion) {
+    fn send(&self, request: RequestUnion) {
         let request = WatchRequest { request_union: Some(request) };
-        self.say.send(request).expect("the stream is open");
+        self.send.send(request).expect("the stream is open");
     }
 
     fn create(&self, create: WatchCreateRequest) {
-        self.say(RequestUnion::CreateRequest(create));
+        self.send(RequestUnion::CreateRequest(create));
     }
 
-    async fn hear(&mut self) -> WatchResponse {
-        let heard = within("a response", self.hear.message()).await;
-        heard.expect("it goes on").expect("it does not end")
+    async fn recv(&mut self) -> WatchResponse {
+        let response = within("a response", self.recv.message()).await;
+        response.expect("it goes on").expect("it does not end")
     }
 }
 
-async fn write(world: &World, key: &str, value: &str) {
-    world.kv().put(put(key, value)).await.expect("it is put");
+async fn write(server: &TestMember, key: &str, value: &str) {
+    server.kv().put(put(key, value)).await.expect("it is put");
 }
 
 fn key(key: &str) -> WatchCreateRequest {
@@ -52,91 +52,91 @@ fn key(key: &str) -> WatchCreateRequest {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watcher_receives_past_and_future_changes() {
-    let world = World::new().await;
-    write(&world, "a", "1").await;
-    let mut stream = Stream::open(&world).await;
+    let server = TestMember::new().await;
+    write(&server, "a", "1").await;
+    let mut stream = WatchClientStream::open(&server).await;
     stream.create(WatchCreateRequest { start_revision: 2, prev_kv: true, ..key("a") });
-    let created = stream.hear().await;
+    let created = stream.recv().await;
     assert!(created.created && created.watch_id == 0);
     assert_eq!(created.header.as_ref().map(|header| header.revision), Some(2));
-    assert_eq!(stream.hear().await.events[0].kv.as_ref().map(|kv| kv.mod_revision), Some(2));
-    write(&world, "other", "1").await;
-    write(&world, "a", "2").await;
-    let heard = stream.hear().await;
-    assert_eq!(heard.header.as_ref().map(|header| header.revision), Some(4));
-    let event = &heard.events[0];
+    assert_eq!(stream.recv().await.events[0].kv.as_ref().map(|kv| kv.mod_revision), Some(2));
+    write(&server, "other", "1").await;
+    write(&server, "a", "2").await;
+    let response = stream.recv().await;
+    assert_eq!(response.header.as_ref().map(|header| header.revision), Some(4));
+    let event = &response.events[0];
     assert_eq!(event.prev_kv.as_ref().map(|kv| &kv.value[..]), Some(&b"1"[..]));
-    stream.say(RequestUnion::ProgressRequest(WatchProgressRequest {}));
-    let progress = stream.hear().await;
+    stream.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+    let progress = stream.recv().await;
     assert_eq!((progress.watch_id, progress.events.len()), (-1, 0));
     // An empty request is ignored. A watcher is cancelled only once.
-    stream.say.send(WatchRequest::default()).expect("the stream is open");
+    stream.send.send(WatchRequest::default()).expect("the stream is open");
     for _ in 0..2 {
-        stream.say(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 0 }));
+        stream.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 0 }));
     }
-    assert!(stream.hear().await.canceled);
+    assert!(stream.recv().await.canceled);
     stream.create(key("b"));
-    assert!(stream.hear().await.created, "the second cancellation was answered");
+    assert!(stream.recv().await.created, "the second cancellation was answered");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_watcher_is_refused_on_its_stream() {
-    let world = World::new().await;
-    let mut stream = Stream::open(&world).await;
+    let server = TestMember::new().await;
+    let mut stream = WatchClientStream::open(&server).await;
     let range_end = Bytes::from_static(b"a");
-    for (create, words) in [
-        (WatchCreateRequest { start_revision: -1, ..key("b") }, COMPACTED),
+    for (create, message) in [
+        (WatchCreateRequest { start_revision: -1, ..key("b") }, COMPACTED_ERROR),
         (WatchCreateRequest { range_end, ..key("b") }, "mvcc: watcher range is empty"),
     ] {
         stream.create(create);
-        let refused = stream.hear().await;
+        let refused = stream.recv().await;
         assert!(refused.created && refused.canceled && refused.watch_id == -1);
-        assert_eq!(refused.cancel_reason, words);
+        assert_eq!(refused.cancel_reason, message);
     }
     stream.create(WatchCreateRequest { watch_id: 7, ..key("b") });
     stream.create(WatchCreateRequest { watch_id: 7, ..key("b") });
-    assert_eq!(stream.hear().await.watch_id, 7);
-    let words = "mvcc: duplicate watch ID provided on the WatchStream";
-    assert_eq!(stream.hear().await.cancel_reason, words);
+    assert_eq!(stream.recv().await.watch_id, 7);
+    let message = "mvcc: duplicate watch ID provided on the WatchStream";
+    assert_eq!(stream.recv().await.cancel_reason, message);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_continues_after_the_last_request_and_ends_with_the_member() {
-    let world = World::new().await;
-    let mut stream = Stream::open(&world).await;
+    let server = TestMember::new().await;
+    let mut stream = WatchClientStream::open(&server).await;
     stream.create(key("a"));
-    assert!(stream.hear().await.created);
-    let Stream { say, mut hear } = stream;
-    drop(say);
-    write(&world, "a", "1").await;
-    let heard = within("an event", hear.message()).await.expect("it goes on");
-    assert_eq!(heard.expect("it does not end").events.len(), 1);
-    world.stopping.send_replace(true);
-    let end = within("the end", hear.message()).await;
+    assert!(stream.recv().await.created);
+    let WatchClientStream { send, mut recv } = stream;
+    drop(send);
+    write(&server, "a", "1").await;
+    let response = within("an event", recv.message()).await.expect("it goes on");
+    assert_eq!(response.expect("it does not end").events.len(), 1);
+    server.stopping.send_replace(true);
+    let end = within("the end", recv.message()).await;
     assert_refused(end, Code::Unavailable, "etcdserver: server stopped");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_ends_with_an_error_when_the_member_stops() {
-    let world = World::new().await;
-    let mut stream = Stream::open(&world).await;
+    let server = TestMember::new().await;
+    let mut stream = WatchClientStream::open(&server).await;
     stream.create(key("a"));
-    assert!(stream.hear().await.created);
+    assert!(stream.recv().await.created);
     // The API does not know of the stop in advance, as when the member fails.
-    world.handle.stop().await;
-    let end = within("the end", stream.hear.message()).await;
+    server.handle.stop().await;
+    let end = within("the end", stream.recv.message()).await;
     assert_refused(end, Code::Unavailable, "etcdserver: server stopped");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_may_ask_for_all_its_watchers_at_once() {
+async fn a_client_can_create_many_watchers_without_waiting_for_responses() {
     const WATCHERS: usize = 20_000;
-    let world = World::new().await;
-    let mut stream = Stream::open(&world).await;
+    let server = TestMember::new().await;
+    let mut stream = WatchClientStream::open(&server).await;
     for _ in 0..WATCHERS {
         stream.create(key("a"));
     }
     for _ in 0..WATCHERS {
-        assert!(stream.hear().await.created);
+        assert!(stream.recv().await.created);
     }
 }

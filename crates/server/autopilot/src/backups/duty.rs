@@ -23,7 +23,7 @@ pub(super) async fn is_in_charge(pilot: &Pilot) -> bool {
         _ => None,
     };
     let question = Question::Candidacy(());
-    if pilot.handle.ask(leader, question).await.as_ref().and_then(saves) != Some(false) {
+    if pilot.handle.query_member(leader, question).await.as_ref().and_then(saves) != Some(false) {
         return false;
     }
     let (answers, (_, members)) = (pilot.ask_all(question).await, pilot.cluster());

@@ -36,7 +36,9 @@ pub(super) fn log(pilot: &Pilot, problem: &BackupProblem) {
     let remedy = format!("{condition}, run `{}`", command(&problem.arguments));
     let evidence = problem.evidence.join("; ");
     warn!("reason" = evidence, "remedy" = remedy, "{what}");
-    pilot.handle.note(&Incident::Backup(what.to_owned()), &format!("{evidence}; {remedy}"));
+    pilot
+        .handle
+        .record_incident(&Incident::Backup(what.to_owned()), &format!("{evidence}; {remedy}"));
 }
 
 pub(super) fn show(pilot: &Pilot, page: &mut Page) {

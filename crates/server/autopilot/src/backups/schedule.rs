@@ -98,7 +98,7 @@ impl Schedule {
                     };
                     warn!("error" = %error, "{what}");
                     let text = format!("member {} {what}", handle.identity().node);
-                    handle.note(&Incident::Backup(text), &error.to_string());
+                    handle.record_incident(&Incident::Backup(text), &error.to_string());
                     retry
                 }
             };
@@ -118,7 +118,7 @@ impl Schedule {
             let why = "the target hangs, or a backup takes longer than --backup-interval";
             warn!("reason" = why, "still waiting for --backup-target");
             let text = format!("member {} waits for the target", handle.identity().node);
-            handle.note(&Incident::Backup(text), why);
+            handle.record_incident(&Incident::Backup(text), why);
 
             let config = self.config.clone();
             let running = probe.get_or_insert_with(|| {
@@ -268,7 +268,7 @@ impl Schedule {
             (&saved.backup, saved.backup.describe_kind());
         info!("number" = number, "revision" = revision, "kind" = %kind, "saved a backup");
         let text = format!("backup {number} was saved, up to revision {revision}");
-        self.pilot.handle.note(&Incident::Backup(text), &kind);
+        self.pilot.handle.record_incident(&Incident::Backup(text), &kind);
         if let Some(name) = saved.leaked_recipient {
             warn!("recipient" = name, "saved a backup without the CAs, because a key has leaked");
         }
@@ -326,7 +326,7 @@ impl Schedule {
         let what = "the backup chain is broken, so a full backup replaces it";
         self.target.lock().broken_at = Some(self.began.elapsed());
         warn!("reason" = why, "{what}");
-        self.pilot.handle.note(&Incident::Backup(what.to_owned()), why);
+        self.pilot.handle.record_incident(&Incident::Backup(what.to_owned()), why);
     }
 }
 

@@ -7,15 +7,15 @@ use super::*;
 const MIB: usize = 1 << 20;
 
 /// A budget without room for large grants, and the grant that fills it.
-fn full() -> (Memory, Grant) {
+fn full_budget() -> (Memory, Grant) {
     let memory = Memory::new(512 << 20);
     let all = memory.try_take(Purpose::Sorting, memory.largest_grant()).expect("it is unused");
     (memory, all)
 }
 
 #[test]
-fn large_grants_and_charges_leave_the_reserves() {
-    let (memory, all) = full();
+fn large_grants_and_charges_do_not_use_the_reserves() {
+    let (memory, all) = full_budget();
     let charged = memory.charge(Purpose::Answer, 500 * MIB);
     assert!(memory.is_tight());
     assert!(memory.try_take(Purpose::Answer, SMALL_BYTES_MAX + 1).is_err());
@@ -35,7 +35,11 @@ fn grants_return_all_their_bytes() {
     grant.merge(memory.try_take(Purpose::Answer, 100).unwrap());
     grant.merge(memory.charge(Purpose::View, MIB));
     assert_eq!((memory.used(Purpose::Answer), memory.used(Purpose::View)), (MIB + 100, 0));
-    assert_eq!(memory.0.pools[Pool::Small as usize].load(Relaxed), 0, "it has left the reserve");
+    assert_eq!(
+        memory.0.pools[GrantPool::Small as usize].load(Relaxed),
+        0,
+        "it has left the reserve"
+    );
     grant.shrink_to(2 * MIB);
     grant.shrink_to(7);
     assert_eq!((grant.bytes(), memory.used(Purpose::Answer)), (7, 7));
@@ -44,8 +48,8 @@ fn grants_return_all_their_bytes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_smallest_waiter_is_served_first_and_the_others_are_refused_in_the_end() {
-    let (memory, mut all) = full();
+async fn the_smallest_waiter_is_served_first_and_the_others_time_out() {
+    let (memory, mut all) = full_budget();
     let mut large = Box::pin(memory.take(Purpose::Sorting, 50 * MIB));
     let mut smaller = Box::pin(memory.take(Purpose::Request, MIB));
     assert!((&mut large).now_or_never().is_none() && (&mut smaller).now_or_never().is_none());
@@ -58,8 +62,8 @@ async fn the_smallest_waiter_is_served_first_and_the_others_are_refused_in_the_e
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cancelled_waiter_keeps_nothing() {
-    let (memory, all) = full();
+async fn a_canceled_waiter_leaks_no_memory() {
+    let (memory, all) = full_budget();
     assert!(memory.take(Purpose::Request, MIB).now_or_never().is_none());
     assert_eq!(memory.waiting(), 0);
     let mut served = Box::pin(memory.take(Purpose::Request, MIB));
@@ -76,7 +80,7 @@ fn a_grant_that_can_never_fit_is_refused_at_once() {
 }
 
 #[test]
-fn clients_that_have_much_leave_half_to_the_others() {
+fn unreserved_grants_are_capped_at_half_of_the_largest_grant() {
     let memory = Memory::new(512 << 20);
     let greedy = std::iter::from_fn(|| memory.try_take_unreserved(Purpose::Request, MIB).ok());
     let greedy: Vec<_> = greedy.collect();
@@ -86,7 +90,7 @@ fn clients_that_have_much_leave_half_to_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_for_the_own_share_does_not_make_memory_tight() {
+async fn waiting_for_the_unreserved_cap_does_not_make_memory_tight() {
     let memory = Memory::new(512 << 20);
     let _share = memory.try_take_unreserved(Purpose::Request, memory.largest_grant() / 2).unwrap();
     let mut capped = Box::pin(memory.take_unreserved(Purpose::Request, MIB));
@@ -103,7 +107,7 @@ async fn waiting_for_the_own_share_does_not_make_memory_tight() {
 fn connections_watchers_and_leases_leave_an_eighth_for_large_grants() {
     let memory = Memory::new(256 << 20);
     let (work, eighth) = (memory.shares().work, memory.shares().work / 8);
-    let _lasting = LASTING.map(|purpose| memory.charge(purpose, work / 3));
+    let _long_lived = LONG_LIVED.map(|purpose| memory.charge(purpose, work / 3));
     assert!(memory.is_tight());
     assert!(memory.try_take_unreserved(Purpose::Request, eighth).is_ok());
     let _request = memory.try_take(Purpose::Request, eighth).expect("it has room");

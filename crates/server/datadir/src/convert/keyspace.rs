@@ -5,7 +5,7 @@ use std::sync::Arc;
 use backend::{Backend, Records, Table};
 use bytes::Bytes;
 use state::read::hash_kv;
-use state::{Export, Fault, Published};
+use state::{Fault, Published, StateExport};
 use units::Revision;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -64,7 +64,7 @@ impl Keyspace {
 
 /// An iterator over all records that also counts and digests them.
 struct Digested<'a> {
-    export: Export,
+    export: StateExport,
     digest: Box<Xxh3>,
     records: u64,
     step: Step,
@@ -74,7 +74,7 @@ struct Digested<'a> {
 
 impl<'a> Digested<'a> {
     fn new(published: &Published, (step, total): (Step, Option<u64>), tell: Tell<'a>) -> Self {
-        let (export, digest) = (Export::new(published), Box::new(Xxh3::new()));
+        let (export, digest) = (StateExport::new(published), Box::new(Xxh3::new()));
         Self { export, digest, records: 0, step, total, tell }
     }
 }

@@ -14,7 +14,7 @@
 use std::path::Path;
 
 use raftlog::Marker;
-use state::database::OpenState;
+use state::database::MixedClusterState;
 use state::open::V2Content;
 use state::{Machine, Published, Version};
 use units::{EntryKind, Index, Time};
@@ -91,7 +91,7 @@ impl OpenImport<'_> {
 
     /// The state that the database is loaded with. It has the cluster's version at `stored`, and
     /// gets the v2 store later.
-    fn state(&self) -> Result<OpenState, Error> {
+    fn state(&self) -> Result<MixedClusterState, Error> {
         let EtcdFiles { opened, database, stored, position, members, v2_store, .. } = &self.files;
         let mut version = v2_store.version.or(database.file().cluster_version()?);
         let mut newest = version;
@@ -107,7 +107,13 @@ impl OpenImport<'_> {
         match newest {
             Some(open_version) if (OLDEST..=NEWEST).contains(&open_version) => {
                 let (members, applied) = (members.clone(), *position);
-                Ok(OpenState { members, applied, version, open_version, v2: V2Content::default() })
+                Ok(MixedClusterState {
+                    members,
+                    applied,
+                    version,
+                    open_version,
+                    v2: V2Content::default(),
+                })
             }
             Some(version) if version > release(0) => Err(self.refusal(&format!(
                 "the cluster's version is {version}; it must be from {OLDEST} to {NEWEST}"
@@ -178,7 +184,7 @@ impl OpenImport<'_> {
             if entry.index <= opened.hard_state.commit {
                 let applied = machine.apply(Time::default(), std::slice::from_ref(&entry))?;
                 // Older patches of etcd apply such an entry, and newer ones refuse it.
-                if !applied.doubts.is_empty() {
+                if !applied.divergence_risks.is_empty() {
                     return Err(entries::failed(&entry, log, NOT_STORED));
                 }
             }

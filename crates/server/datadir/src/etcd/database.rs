@@ -12,7 +12,8 @@ use backend::{Backend, Fault};
 use bolt::{Reader, Writer};
 use bytes::Bytes;
 use state::database::{
-    self, Bucket, Item, KEY, LIMITS, META, OpenState, REGISTRY, STORAGE_VERSION, TIMELINE, V2,
+    self, BucketRecords, DumpItem, KEY, LIMITS, META, MixedClusterState, REGISTRY, STORAGE_VERSION,
+    TIMELINE, V2,
 };
 use state::{CommonVersion, Level, Published, Version};
 
@@ -37,10 +38,11 @@ const SCRATCH_CACHE_BYTES: usize = 8 << 20;
 const SCRATCH_MEMTABLES_BYTES: usize = 128 << 20;
 
 /// Fills the second engine from a file. The first engine is for temporary data.
-type Fill<'a> = &'a dyn Fn(&database::File<'_>, &dyn Backend, &dyn Backend) -> Result<(), Fault>;
+type Fill<'a> =
+    &'a dyn Fn(&database::DatabaseFile<'_>, &dyn Backend, &dyn Backend) -> Result<(), Fault>;
 
 /// Receives the buckets and the records of a state.
-type Visit<'a> = &'a mut dyn FnMut(Item<'_>) -> io::Result<()>;
+type Visit<'a> = &'a mut dyn FnMut(DumpItem<'_>) -> io::Result<()>;
 
 /// An open database or snapshot file.
 pub(crate) struct Database {
@@ -91,7 +93,7 @@ impl Database {
     /// A version that is stored as text. A level may follow it, if this program knows that.
     pub(super) fn version(&self, bucket: &str, key: &[u8]) -> Result<Option<Version>, Error> {
         let parse = |text: &[u8]| CommonVersion::read(str::from_utf8(text).ok()?);
-        let common = self.file().value(bucket, key, parse)?;
+        let common = self.file().read_value(bucket, key, parse)?;
         if let Some(common) = common.filter(|common| common.level > Level::NEWEST) {
             return Err(Error::DataDir(format!(
                 "{} has the version {common}, which needs a newer version of etcdd",
@@ -102,15 +104,15 @@ impl Database {
     }
 
     /// The buckets, for the crate `state`.
-    pub(crate) fn file(&self) -> database::File<'_> {
+    pub(crate) fn file(&self) -> database::DatabaseFile<'_> {
         self.observed(&|| {})
     }
 
     /// The same, with a function that is called for each version of a key.
-    fn observed<'a>(&'a self, observe: &'a dyn Fn()) -> database::File<'a> {
+    fn observed<'a>(&'a self, observe: &'a dyn Fn()) -> database::DatabaseFile<'a> {
         let failed = |error: String| Fault::Io { doing: "reading the database".to_owned(), error };
         let fault = move |error: bolt::Error| failed(error.to_string());
-        let bucket = move |name: &str| -> Result<Bucket<'a>, Fault> {
+        let bucket = move |name: &str| -> Result<BucketRecords<'a>, Fault> {
             if let Some(records) = self.v2.as_ref().filter(|_| name == V2) {
                 return Ok(Box::new(records.iter().cloned().map(Ok::<_, Fault>)));
             }
@@ -131,7 +133,7 @@ impl Database {
                 Box::new(records)
             })
         };
-        database::File { name: self.path.display().to_string(), bucket: Box::new(bucket) }
+        database::DatabaseFile { name: self.path.display().to_string(), bucket: Box::new(bucket) }
     }
 
     /// Runs a step that reads all versions, and reports its progress. Returns their number.
@@ -139,7 +141,7 @@ impl Database {
         &self,
         (step, total): (Step, Option<u64>),
         tell: Tell<'_>,
-        read: impl FnOnce(&database::File<'_>) -> Result<T, Fault>,
+        read: impl FnOnce(&database::DatabaseFile<'_>) -> Result<T, Fault>,
     ) -> Result<u64, Error> {
         let (count, tell) = (Cell::new(0_u64), RefCell::new(tell));
         read(&self.observed(&|| {
@@ -177,13 +179,13 @@ impl Database {
     /// Like [`load`](Self::load), for a member of an open cluster.
     pub(crate) fn load_open(
         &self,
-        state: &OpenState,
+        state: &MixedClusterState,
         chosen: &ChosenStores,
         target: &Target,
         tell: Tell<'_>,
     ) -> Result<Arc<dyn Backend>, Error> {
         self.load_with(chosen, target, tell, &|file, scratch, into| {
-            database::stream_open(file, scratch, state, &mut |records| into.replace(records))
+            database::stream_from_etcd(file, scratch, state, &mut |records| into.replace(records))
         })
     }
 
@@ -240,7 +242,7 @@ pub(super) fn dump(path: &Path, published: &Published, tell: Tell<'_>) -> Result
 
 /// Like [`dump`], for an etcd that takes this member's place in an open cluster.
 pub(super) fn dump_open(path: &Path, published: &Published, tell: Tell<'_>) -> Result<u64, Error> {
-    let records = write_items(path, tell, |visit| database::dump_open(published, visit))?;
+    let records = write_items(path, tell, |visit| database::dump_for_etcd(published, visit))?;
     // etcd gets the v2 store in the `.snap` file.
     let written = Database { v2: Some(v2_records(published)?), ..Database::open(path)? };
     written.compare(published, None, tell)?;
@@ -253,12 +255,12 @@ fn v2_records(published: &Published) -> Result<Vec<(Bytes, Bytes)>, Fault> {
     // The visitor ends the dump after that bucket, because the large ones follow.
     let _ended = database::dump(published, &mut |item| {
         match item {
-            Item::Bucket(name) if name > V2 => return Err(()),
-            Item::Bucket(name) => bucket = name,
-            Item::Record(key, value) if bucket == V2 => {
+            DumpItem::BucketRecords(name) if name > V2 => return Err(()),
+            DumpItem::BucketRecords(name) => bucket = name,
+            DumpItem::Record(key, value) if bucket == V2 => {
                 records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
             }
-            Item::Record(..) => {}
+            DumpItem::Record(..) => {}
         }
         Ok(())
     })?;
@@ -273,9 +275,9 @@ fn write_items(
 ) -> Result<u64, Error> {
     let mut done = 0_u64;
     write(path, |writer| {
-        let dumped = list(&mut |item: Item<'_>| match item {
-            Item::Bucket(name) => writer.bucket(name.as_bytes()),
-            Item::Record(key, value) => {
+        let dumped = list(&mut |item: DumpItem<'_>| match item {
+            DumpItem::BucketRecords(name) => writer.bucket(name.as_bytes()),
+            DumpItem::Record(key, value) => {
                 if done.is_multiple_of(TOLD_EVERY) {
                     tell(Progress { step: Step::Move, done, total: None });
                 }

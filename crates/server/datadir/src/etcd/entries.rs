@@ -10,9 +10,9 @@ use prost::Message;
 use proto::etcdserverpb::RequestOp;
 use proto::etcdserverpb::request_op::Request;
 use state::auth::ROOT;
-use state::open::{ClusterTransition, Undecoded, V2Request};
+use state::open::{ClusterTransition, UndecodableCommand, V2Request};
 use state::{
-    Auth, Command, Level, Members, MembersDigest, Operation, Published, UserChange, Version,
+    Auth, Command, CommandOp, Level, Members, MembersDigest, Published, UserChange, Version,
 };
 use units::{Entry, EntryKind, Index};
 
@@ -33,16 +33,16 @@ fn command(entry: &Entry, log: &Path) -> Result<Command, Error> {
     if entry.kind != EntryKind::Normal || V2Request::of(entry).is_some() {
         return Ok(Command::default());
     }
-    state::decode(entry.data.clone()).or_else(|error| match Undecoded::read(&entry.data) {
-        Some(Undecoded::Harmless) => Ok(Command::default()),
-        Some(Undecoded::Like(command)) => Ok(*command),
+    state::decode(entry.data.clone()).or_else(|error| match UndecodableCommand::read(&entry.data) {
+        Some(UndecodableCommand::NoEffect) => Ok(Command::default()),
+        Some(UndecodableCommand::Equivalent(command)) => Ok(*command),
         _ => Err(failed(entry, log, &error.to_string())),
     })
 }
 
 /// Whether etcd may have applied the entry, although this program cannot decode it.
 fn is_only_for_etcd(entry: &Entry, log: &Path) -> bool {
-    command(entry, log).is_err() && Undecoded::read(&entry.data).is_some()
+    command(entry, log).is_err() && UndecodableCommand::read(&entry.data).is_some()
 }
 
 /// Translates an entry of etcd. Up to the index `stored`, the database has the effects of all
@@ -62,7 +62,7 @@ pub(super) fn of_etcd(
         None => command(&entry, log)?,
     };
     let is_stored =
-        entry.index <= stored && !matches!(Operation::of(&command), Operation::SetAttributes(_));
+        entry.index <= stored && !matches!(CommandOp::of(&command), CommandOp::SetAttributes(_));
     if is_stored || is_about_the_program(&command) {
         return Ok(Entry { data: Bytes::new(), ..entry });
     }
@@ -109,7 +109,7 @@ pub(super) fn transition(entry: &Entry) -> Option<Command> {
 /// Whether the entry closes an open cluster that has these members.
 pub(super) fn closes_cluster(entry: &Entry, members: &Members) -> bool {
     transition(entry).is_some_and(|command| {
-        matches!(Operation::of(&command), Operation::Transition(ClusterTransition::Finish, digest)
+        matches!(CommandOp::of(&command), CommandOp::Transition(ClusterTransition::Finish, digest)
             if digest == MembersDigest::of(members.current.keys()))
     })
 }
@@ -123,11 +123,11 @@ pub(super) fn for_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, E
     // etcd 3.4 does not know this command, and members of etcd publish their names at each start.
     // A request of the v2 API has nothing to remove, because the conversion needs an empty store.
     if matches!(
-        Operation::of(&command),
-        Operation::RecordBackup(_)
-            | Operation::SetAttributes(_)
-            | Operation::SetRegistry(_)
-            | Operation::V2(_)
+        CommandOp::of(&command),
+        CommandOp::RecordBackup(_)
+            | CommandOp::SetAttributes(_)
+            | CommandOp::SetRegistry(_)
+            | CommandOp::V2(_)
     ) || is_about_the_program(&command)
     {
         return Ok(Entry { data: Bytes::new(), ..entry });
@@ -138,7 +138,7 @@ pub(super) fn for_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, E
         return Err(failed(&entry, log, NOT_SETTLED));
     }
     // The expiry of a lease has no revision of users and roles, which etcd 3.5 would refuse.
-    let is_revocation = matches!(Operation::of(&command), Operation::Revoke(_));
+    let is_revocation = matches!(CommandOp::of(&command), CommandOp::Revoke(_));
     let expiry = command.header.as_mut().filter(|_| is_revocation);
     if let Some(header) =
         expiry.filter(|header| header.username == ROOT && header.auth_revision == 0)
@@ -167,8 +167,8 @@ fn of_v2(request: &V2Request) -> Result<Command, &'static str> {
 
 /// Whether the command is about versions or tokens, which do not outlast a change of the program.
 fn is_about_the_program(command: &Command) -> bool {
-    use Operation::{LogIn, SetDowngrade, SetVersion, TestDowngrade};
-    matches!(Operation::of(command), LogIn(_) | SetDowngrade(_) | SetVersion(_) | TestDowngrade(_))
+    use CommandOp::{LogIn, SetDowngrade, SetVersion, TestDowngrade};
+    matches!(CommandOp::of(command), LogIn(_) | SetDowngrade(_) | SetVersion(_) | TestDowngrade(_))
 }
 
 /// Whether one member may have permitted the command, and another one would refuse it after the
@@ -178,7 +178,7 @@ fn depends_on_version(command: &Command, auth: &Auth) -> bool {
         Some(Request::RequestPut(put)) => put.prev_kv || put.lease != 0,
         request => matches!(request, Some(Request::RequestTxn(_))),
     };
-    let Operation::Txn(txn) = Operation::of(command) else { return false };
+    let CommandOp::Txn(txn) = CommandOp::of(command) else { return false };
     auth.is_enabled()
         && command.header.as_ref().is_none_or(|header| header.username != ROOT)
         && txn.success.iter().chain(&txn.failure).any(is_unchecked)
@@ -186,7 +186,7 @@ fn depends_on_version(command: &Command, auth: &Auth) -> bool {
 
 /// The password and the hash in a command, also those of a user that is to have none.
 fn password(command: &Command) -> Option<(&str, &str)> {
-    let Operation::ChangeUsers(change) = Operation::of(command) else { return None };
+    let CommandOp::ChangeUsers(change) = CommandOp::of(command) else { return None };
     match change {
         UserChange::AddUser(user) => Some((&user.password, &user.hashed_password)),
         other => other.password(),

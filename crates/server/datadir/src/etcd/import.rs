@@ -259,7 +259,7 @@ fn open_database(folder: &Path, log: &Opened, scratch: &Path) -> Result<(Databas
     let open = |path: &Path| -> Result<_, Error> {
         let database = Database::open(path)?.without_own_buckets();
         let parse = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
-        let index = database.file().value(META, CONSISTENT_INDEX, parse)?;
+        let index = database.file().read_value(META, CONSISTENT_INDEX, parse)?;
         Ok((database, Index(index.unwrap_or(0))))
     };
     let (first, last) = (log.marker.position.index, log.last.index);

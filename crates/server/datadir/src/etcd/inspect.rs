@@ -7,7 +7,7 @@ use bolt::digest::{self, DigestCheck};
 use crc32c::{crc32c, crc32c_append};
 use state::Version;
 use state::database::{
-    CLUSTER, CLUSTER_VERSION, Compactions, File, KEY, META, STORAGE_VERSION, Stored,
+    CLUSTER, CLUSTER_VERSION, CompactionRevisions, DatabaseFile, KEY, META, STORAGE_VERSION, Stored,
 };
 use units::Revision;
 use xxhash_rust::xxh3::xxh3_128;
@@ -65,7 +65,7 @@ fn describe(database: &Database) -> Result<Status, Error> {
             let (key, value) = record?;
             hash = crc32c_append(crc32c_append(hash, &key), &value);
             if bucket == KEY {
-                let stored = file.stored(&key, value)?;
+                let stored = file.parse_version(&key, value)?;
                 census.count(&stored);
                 revision = stored.at.main.0;
             }
@@ -113,7 +113,7 @@ pub fn hash_kv(path: &Path, asked: i64) -> Result<HashKv, Error> {
     let compactions = file.compactions()?;
     let compacted = compactions.scheduled;
     let newest = match database.reader.last(KEY.as_bytes())? {
-        Some((key, value)) => file.stored(&key, value)?.at.main,
+        Some((key, value)) => file.parse_version(&key, value)?.at.main,
         None => Revision(1),
     };
     let revision = match Revision(asked) {
@@ -162,13 +162,13 @@ pub fn hash_kv(path: &Path, asked: i64) -> Result<HashKv, Error> {
 
 /// Passes the versions up to a revision to the visitor, with their keys and values in the file.
 fn each_version(
-    file: &File<'_>,
+    file: &DatabaseFile<'_>,
     last: Revision,
     mut visit: impl FnMut(&Stored, (&[u8], &[u8])),
 ) -> Result<(), Error> {
     for record in (file.bucket)(KEY)? {
         let (key, value) = record?;
-        let stored = file.stored(&key, value.clone())?;
+        let stored = file.parse_version(&key, value.clone())?;
         if stored.at.main > last {
             break;
         }
@@ -179,7 +179,7 @@ fn each_version(
 
 /// Counts the living keys in a history. It remembers keys only if a compaction is unfinished.
 struct Census {
-    compactions: Compactions,
+    compactions: CompactionRevisions,
     /// The living keys in the part of the history that is being compacted. Any of their versions
     /// may be missing there.
     uncertain: BTreeSet<u128>,
@@ -188,12 +188,12 @@ struct Census {
 }
 
 impl Census {
-    fn new(compactions: Compactions) -> Self {
+    fn new(compactions: CompactionRevisions) -> Self {
         Self { compactions, uncertain: BTreeSet::new(), balance: 0 }
     }
 
     fn count(&mut self, stored: &Stored) {
-        let Compactions { scheduled, finished } = self.compactions;
+        let CompactionRevisions { scheduled, finished } = self.compactions;
         if stored.at.main > scheduled {
             self.balance += i64::from(creates(stored)) - i64::from(stored.tombstone);
         } else if scheduled == finished {

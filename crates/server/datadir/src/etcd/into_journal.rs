@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use hosting::checkpoint::{self, StoreError};
 use journal::{Checkpoint, CheckpointId, Journal};
-use state::{Export, Members, Published};
+use state::{Members, Published, StateExport};
 use units::ClusterId;
 
 use super::restore::{SnapshotFile, found};
@@ -88,7 +88,7 @@ fn check_missing(journal: &mut dyn Journal) -> Result<(), Error> {
 }
 
 fn store(journal: &mut dyn Journal, published: &Published) -> Result<Checkpoint, Error> {
-    let (id, records) = (CheckpointId(random_id()), Box::new(Export::new(published)));
+    let (id, records) = (CheckpointId(random_id()), Box::new(StateExport::new(published)));
     checkpoint::store(journal, id, &machine::marker(published), records).map_err(
         |error| match error {
             StoreError::Engine(fault) => Error::Engine(fault),

@@ -286,7 +286,8 @@ fn check_no_limits(opened: &Opened, published: &Published, root: &Path) -> Resul
     let mut has_limits = !published.limits().is_empty();
     log::each_entry(opened, published.applied.index, &mut |entry| {
         has_limits |= entry.kind == EntryKind::Normal
-            && state::decode(entry.data).is_ok_and(|it| state::needed_by(&it) == Level::LIMITS);
+            && state::decode(entry.data)
+                .is_ok_and(|it| state::required_level(&it) == Level::LIMITS);
         Ok(())
     })?;
     if !has_limits {

@@ -281,7 +281,7 @@ pub(super) fn found(
     let index = Index(applied.index.0 - u64::from(level.is_some()));
     database::set_members(&**backend, members, Position { index, ..applied })?;
     database::fork_timeline(&**backend, bump)?;
-    if bump > 0 && database::bump(&**backend, bump)?.is_none() {
+    if bump > 0 && database::bump_revision(&**backend, bump)?.is_none() {
         let text = format!("--bump-revision={bump}: the revision would be too large");
         return Err(Error::DataDir(text));
     }

@@ -115,7 +115,7 @@ impl Fixture {
         let mut applied = entries[..stored].to_vec();
         for entry in &mut applied {
             // The database does not contain the keys of the v2 API, and etcd closes no cluster.
-            if V2Request::of(entry).is_some_and(|request| request.for_store().is_some())
+            if V2Request::of(entry).is_some_and(|request| request.to_store_request().is_some())
                 || super::entries::transition(entry).is_some()
             {
                 entry.data = Bytes::new();

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use backend::Backend;
 use mvcc::Overlay;
-use state::open::{V2Content, V2Request, is_refused_by_version, v2_changes};
-use state::{Command, MemberChange, Members, Operation, Published, Version};
+use state::open::{V2Content, V2Request, is_refused_by_version, v2_index_increment};
+use state::{Command, CommandOp, MemberChange, Members, Published, Version};
 use units::{Entry, EntryKind, NodeId};
 use v2store::{Code, NoRecords, Node, Store};
 
@@ -73,7 +73,8 @@ impl V2Log {
         state: &Published,
         log: &Path,
     ) -> Result<Option<Command>, Error> {
-        let Some(mut request) = V2Request::of(entry).and_then(|request| request.for_store()) else {
+        let Some(mut request) = V2Request::of(entry).and_then(|request| request.to_store_request())
+        else {
             let changes = self.changes_of_cluster(entry, state);
             self.index += changes;
             return Ok(None);
@@ -101,10 +102,11 @@ impl V2Log {
     fn changes_of_cluster(&mut self, entry: &Entry, state: &Published) -> u64 {
         if let Some(change) = MemberChange::of_entry(entry) {
             let before = Arc::clone(&self.members);
-            self.members = state::foresee(state, Arc::clone(&before), entry, self.learners_max);
+            self.members =
+                state::predict_members(state, Arc::clone(&before), entry, self.learners_max);
             // Members are copied if the change is admitted, even if it leaves them equal.
             let is_admitted = !Arc::ptr_eq(&before, &self.members);
-            return if is_admitted { v2_changes(&change) } else { 0 };
+            return if is_admitted { v2_index_increment(&change) } else { 0 };
         }
         let (version, member) = published_by(entry);
         self.version = version.or(self.version);
@@ -124,9 +126,9 @@ pub(super) fn published_by(entry: &Entry) -> (Option<Version>, Option<u64>) {
     // The translation of the entry reports a malformed command.
     let data = (entry.kind == EntryKind::Normal).then(|| entry.data.clone());
     let command = data.and_then(|data| state::decode(data).ok()).unwrap_or_default();
-    match Operation::of(&command) {
-        Operation::SetVersion(set) => (set.ver.parse().ok(), None),
-        Operation::SetAttributes(set) => (None, Some(set.member_id)),
+    match CommandOp::of(&command) {
+        CommandOp::SetVersion(set) => (set.ver.parse().ok(), None),
+        CommandOp::SetAttributes(set) => (None, Some(set.member_id)),
         _ => (None, None),
     }
 }

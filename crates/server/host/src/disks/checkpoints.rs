@@ -19,41 +19,41 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::detached::{DetachedJournal, OpenJournal};
+use super::detached_journal::{DetachedJournal, OpenJournal};
 use super::pace::Pace;
 use super::space::FreeSpace;
-use crate::latest::{JournalAccess, JournalHealth, Latest};
+use crate::latest::{JournalAccess, JournalHealth, LatestState};
 use crate::monitoring::Metrics;
-use crate::queues::Queues;
+use crate::queues::WorkQueues;
 use crate::shutdown::Shutdown;
 
 /// Stores and fetches checkpoints.
-pub(crate) struct Checkpoints {
+pub(crate) struct CheckpointTransfers {
     pub(crate) open: OpenJournal,
     /// The size of the journal's entries up to which no checkpoint is stored.
     pub(crate) bytes_min: u64,
     pub(crate) election_timeout: Duration,
     pub(crate) health: Arc<JournalHealth>,
     pub(crate) free_space: Arc<FreeSpace>,
-    pub(crate) latest: Arc<Latest>,
+    pub(crate) latest: Arc<LatestState>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) pace: Arc<Pace>,
-    pub(crate) queues: Arc<Queues>,
+    pub(crate) queues: Arc<WorkQueues>,
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) spool: Arc<Spool>,
     pub(crate) runtime: Runtime,
-    pub(crate) to_store: Wanted<Fence>,
-    pub(crate) to_fetch: Wanted<Checkpoint>,
+    pub(crate) to_store: LatestRequest<Fence>,
+    pub(crate) to_fetch: LatestRequest<Checkpoint>,
 }
 
 /// The newest request for some work.
-pub(crate) struct Wanted<T> {
+pub(crate) struct LatestRequest<T> {
     request: Mutex<Option<T>>,
     arrived: Notify,
 }
 
-impl<T> Wanted<T> {
-    pub(crate) fn nothing() -> Self {
+impl<T> LatestRequest<T> {
+    pub(crate) fn empty() -> Self {
         Self { request: Mutex::new(None), arrived: Notify::new() }
     }
 
@@ -82,7 +82,7 @@ enum CheckpointFetchError {
     Spool(#[from] transport::UnreadableSnapshot),
 }
 
-impl Checkpoints {
+impl CheckpointTransfers {
     /// Requests a checkpoint if the head after an append of this member shows that one is due.
     pub(crate) fn note_append(&self, fence: Fence, head: &Head) {
         let is_due =
@@ -93,17 +93,19 @@ impl Checkpoints {
     }
 
     /// Fetches checkpoints until the member stops. No file is in use afterwards.
-    pub(crate) async fn fetch_wanted(self: Arc<Self>) {
-        let mut logged = None;
-        while let Some(wanted) = self.shutdown.unless_stopped(self.to_fetch.next()).await {
-            let Some(fetched) = self.blocking(move |this| this.fetch(wanted)).await else { break };
+    pub(crate) async fn run_fetcher(self: Arc<Self>) {
+        let mut last_error = None;
+        while let Some(checkpoint) = self.shutdown.unless_stopped(self.to_fetch.next()).await {
+            let Some(fetched) = self.run_blocking(move |this| this.fetch(checkpoint)).await else {
+                break;
+            };
             if let Err(error) = &fetched {
-                if logged.as_ref() != Some(error) {
+                if last_error.as_ref() != Some(error) {
                     warn!("error" = %error, "failed to fetch a checkpoint; retrying");
                 }
                 self.shutdown.unless_stopped(sleep(self.election_timeout)).await;
             }
-            logged = fetched.err();
+            last_error = fetched.err();
             self.queues.orderer.post(OrderWork::Journal(JournalEvent::Fetched));
         }
     }
@@ -114,29 +116,30 @@ impl Checkpoints {
         fence: Fence,
         call: impl FnOnce(&mut dyn Journal) -> Result<Head, Error> + Send + 'static,
     ) -> Option<Result<Head, Error>> {
-        let written = self.blocking(move |this| this.as_leader(fence, call)).await?;
+        let written = self.run_blocking(move |this| this.as_leader(fence, call)).await?;
         Some(written.inspect(|head| self.health.note_head(*head)))
     }
 
     /// Stores the published state as pieces; `None` if the member has stopped meanwhile.
     pub(crate) async fn store(self: &Arc<Self>, fence: Fence) -> Option<Result<Checkpoint, Error>> {
-        self.blocking(move |this| this.as_leader(fence, |journal| this.store_pieces(journal))).await
+        self.run_blocking(move |this| this.as_leader(fence, |journal| this.store_chunks(journal)))
+            .await
     }
 
     /// Counts and logs a checkpoint that has replaced the entries.
-    pub(crate) fn report(&self, checkpoint: &Checkpoint, took: Duration) {
+    pub(crate) fn record_stored(&self, checkpoint: &Checkpoint, took: Duration) {
         self.metrics.journal.checkpoints.add(1);
-        log(checkpoint, took, "stored a checkpoint, and trimmed the journal");
+        log_checkpoint(checkpoint, took, "stored a checkpoint, and trimmed the journal");
     }
 
     /// Runs work on a thread for blocking calls; `None` if the member has stopped meanwhile.
-    async fn blocking<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Option<T> {
         let this = Arc::clone(self);
         let done = self.runtime.spawn_blocking(move || work(&this)).await;
-        let done = done.map_err(|panic| self.shutdown.unfinished(panic)).ok();
+        let done = done.map_err(|panic| self.shutdown.on_join_error(panic)).ok();
         done.filter(|_| !self.shutdown.has_stopped())
     }
 
@@ -146,17 +149,17 @@ impl Checkpoints {
         fence: Fence,
         calls: impl FnOnce(&mut dyn Journal) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let leads = || {
-            let leadership = self.latest.leading().leadership;
+        let is_leader = || {
+            let leadership = self.latest.leader_status().leadership;
             (leadership.term, leadership.leader) == (fence.term, Some(fence.leader))
         };
-        let result = calls(&mut self.connect(&leads));
-        result.map_err(|error| if leads() { error } else { Error::Fenced })
+        let result = calls(&mut self.connect(&is_leader));
+        result.map_err(|error| if is_leader() { error } else { Error::Fenced })
     }
 
-    fn store_pieces(&self, journal: &mut dyn Journal) -> Result<Checkpoint, Error> {
+    fn store_chunks(&self, journal: &mut dyn Journal) -> Result<Checkpoint, Error> {
         let state = self.latest.published();
-        let records = self.pace.awaited_records(Box::new(state::Export::new(&state)));
+        let records = self.pace.awaited_records(Box::new(state::StateExport::new(&state)));
         let (id, marker) = (CheckpointId(entropy()), machine_etcd::marker(&state));
         checkpoint::store(journal, id, &marker, records).map_err(|error| match error {
             StoreError::Journal(fault) => fault.into(),
@@ -168,23 +171,23 @@ impl Checkpoints {
     }
 
     /// Reads a checkpoint into the spool, and offers it to the node.
-    fn fetch(&self, wanted: Checkpoint) -> Result<(), CheckpointFetchError> {
+    fn fetch(&self, checkpoint: Checkpoint) -> Result<(), CheckpointFetchError> {
         let (began, always) = (Instant::now(), || true);
         let mut journal = self.connect(&always);
-        let (marker, mut pieces) = match checkpoint::read(&mut journal, wanted) {
+        let (marker, mut chunks) = match checkpoint::read(&mut journal, checkpoint) {
             Ok(read) => read,
-            Err(fault) => return self.unreadable(&mut journal, wanted, &fault),
+            Err(fault) => return self.report_read_fault(&mut journal, checkpoint, &fault),
         };
-        let spool = match self.spool.receive(&mut pieces, &|| self.free_space.spare()) {
+        let spool = match self.spool.receive(&mut chunks, &|| self.free_space.spare_bytes()) {
             Ok(spool) => spool,
             Err(error) => {
-                let Some(fault) = pieces.fault().cloned() else { return Err(error.into()) };
-                return self.unreadable(&mut journal, wanted, &fault);
+                let Some(fault) = chunks.fault().cloned() else { return Err(error.into()) };
+                return self.report_read_fault(&mut journal, checkpoint, &fault);
             }
         };
-        self.health.works(JournalAccess::Data);
-        self.metrics.spooled.took(began.elapsed());
-        log(&wanted, began.elapsed(), "fetched a checkpoint");
+        self.health.note_success(JournalAccess::Data);
+        self.metrics.snapshot_saves.took(began.elapsed());
+        log_checkpoint(&checkpoint, began.elapsed(), "fetched a checkpoint");
         let from = self.latest.identity.node;
         let header = checkpoint_header(from, &marker);
         self.queues.post(Event::SnapshotReceived { from, header, spool });
@@ -192,28 +195,29 @@ impl Checkpoints {
     }
 
     /// Reports a fault, unless pieces are missing because the leader has stored a newer checkpoint.
-    fn unreadable(
+    fn report_read_fault(
         &self,
         journal: &mut dyn Journal,
-        wanted: Checkpoint,
+        checkpoint: Checkpoint,
         fault: &Fault,
     ) -> Result<(), CheckpointFetchError> {
-        let is_other = |head: Option<Head>| head.is_none_or(|head| head.checkpoint != Some(wanted));
+        let is_other =
+            |head: Option<Head>| head.is_none_or(|head| head.checkpoint != Some(checkpoint));
         let is_replaced = fault.kind == FaultKind::Damaged && journal.head().is_ok_and(is_other);
         if is_replaced || self.shutdown.has_stopped() {
             return Ok(());
         }
-        self.health.failed(fault, JournalAccess::Data);
+        self.health.note_failure(fault, JournalAccess::Data);
         Err(fault.clone().into())
     }
 
-    fn connect<'a>(&'a self, is_wanted: &'a (dyn Fn() -> bool + Sync)) -> DetachedJournal<'a> {
+    fn connect<'a>(&'a self, is_needed: &'a (dyn Fn() -> bool + Sync)) -> DetachedJournal<'a> {
         let open = Arc::clone(&self.open);
-        DetachedJournal::new(open, &self.metrics, &self.shutdown, &self.runtime, is_wanted)
+        DetachedJournal::new(open, &self.metrics, &self.shutdown, &self.runtime, is_needed)
     }
 }
 
-fn log(checkpoint: &Checkpoint, took: Duration, message: &str) {
+fn log_checkpoint(checkpoint: &Checkpoint, took: Duration, message: &str) {
     info!(
         "index" = checkpoint.position.index.0,
         "size" = format_size(checkpoint.bytes),

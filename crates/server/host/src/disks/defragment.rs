@@ -6,9 +6,9 @@ use backend::Fault;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::Mutex;
 
-use super::{CompactionHashes, Stores};
+use super::{CompactionHashes, SharedStores};
 use crate::error::Error;
-use crate::latest::Latest;
+use crate::latest::LatestState;
 use crate::shutdown::Shutdown;
 
 /// How a defragmentation ended.
@@ -22,13 +22,13 @@ pub enum Defragmented {
 
 /// Defragments the engine.
 pub(crate) struct Defragmenter {
-    pub(crate) latest: Arc<Latest>,
+    pub(crate) latest: Arc<LatestState>,
     pub(crate) hashes: Arc<CompactionHashes>,
-    pub(crate) stores: Arc<Stores>,
+    pub(crate) stores: Arc<SharedStores>,
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) runtime: Runtime,
     /// Held while the engine is defragmented.
-    pub(crate) turn: Arc<Mutex<()>>,
+    pub(crate) lock: Arc<Mutex<()>>,
 }
 
 impl Defragmenter {
@@ -36,8 +36,8 @@ impl Defragmenter {
     /// their space. Calls run one after the other, so that they never occupy more than one thread.
     pub(crate) async fn defragment(&self) -> Result<Defragmented, Error> {
         let mut published = self.latest.watch_published();
-        let turn = Arc::clone(&self.turn).lock_owned().await;
-        self.hashes.hurry();
+        let guard = Arc::clone(&self.lock).lock_owned().await;
+        self.hashes.raise_priority();
         let awaited = self.stores.pace.await_compaction();
         let compacted = async { published.wait_for(|state| !state.is_compacting()).await.is_ok() };
         if self.shutdown.unless_stopped(compacted).await != Some(true) {
@@ -45,12 +45,12 @@ impl Defragmenter {
         }
         drop(awaited);
         // The hash of the compaction reads the former files, so the engine could not remove them.
-        self.hashes.idle().await;
+        self.hashes.wait_until_idle().await;
         let stores = Arc::clone(&self.stores);
         let defragmenting = self.runtime.spawn_blocking(move || {
             // The defragmentation continues if the caller gives up. The next call waits for its
             // end.
-            let _turn = turn;
+            let _guard = guard;
             stores.with(|open| open.backend.defragment())
         });
         match defragmenting.await {
@@ -58,7 +58,7 @@ impl Defragmenter {
             Ok(Some(Err(Fault::Full { .. }))) => Ok(Defragmented::DiskFull),
             Ok(Some(Err(fault))) => Err(self.shutdown.fail(fault)),
             Ok(None) => Err(Error::Stopped),
-            Err(ended) => Err(self.shutdown.unfinished(ended)),
+            Err(error) => Err(self.shutdown.on_join_error(error)),
         }
     }
 }

@@ -20,10 +20,10 @@ use state::RoutineWrite;
 use tracing::info;
 use units::{Entry, Index};
 
-use super::Stores;
+use super::SharedStores;
 use crate::error::StopReason;
-use crate::latest::Latest;
-use crate::queues::Queues;
+use crate::latest::LatestState;
+use crate::queues::WorkQueues;
 use crate::shutdown::Shutdown;
 
 /// The longest time for which a quiet member puts off a sync of its engine. etcd's alert rule for
@@ -32,26 +32,26 @@ pub const SYNC_GAP_MAX: Duration = Duration::from_secs(240);
 
 /// The least time between two syncs that are due because much was applied. More frequent syncs
 /// would make many small files on a busy member, which the engine would merge again and again.
-const GAP_MIN: Duration = Duration::from_secs(1);
+const EARLY_SYNC_GAP_MIN: Duration = Duration::from_secs(1);
 
 /// How soon entries other than routine writes are synced, however long the interval is. Routine
 /// writes reach the high-water mark as soon.
-const CHECK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A sync is put off for at most so many intervals, which are [`SYNC_GAP_MAX`] with the usual one.
-const PUT_OFF_MAX: u32 = 48;
+const DEFERRED_INTERVALS_MAX: u32 = 48;
 
 /// A sync is put off only below these bytes of entries. A start applies them in milliseconds.
-const PUT_OFF_BYTES_MAX: u64 = 256 << 10;
+const DEFERRED_BYTES_MAX: u64 = 256 << 10;
 
 /// Syncs the engine regularly, and early if the log could be trimmed by a step afterwards.
 pub(crate) struct EngineSync {
     pub(crate) catch_up_bytes_max: u64,
     pub(crate) high_water_mark: Option<HighWaterMark>,
-    pub(crate) latest: Arc<Latest>,
-    pub(crate) queues: Arc<Queues>,
+    pub(crate) latest: Arc<LatestState>,
+    pub(crate) queues: Arc<WorkQueues>,
     pub(crate) shutdown: Arc<Shutdown>,
-    pub(crate) stores: Arc<Stores>,
+    pub(crate) stores: Arc<SharedStores>,
     pub(crate) trim: TrimPolicy,
     /// The applied index that was last reported as durable.
     pub(crate) durable_index: AtomicU64,
@@ -61,7 +61,7 @@ pub(crate) struct EngineSync {
     pub(crate) unsynced_bytes: AtomicU64,
     /// The index of the newest applied entry that is no [`RoutineWrite`]. Such an entry can change
     /// what a member reads before it applies its log.
-    pub(crate) notable_index: AtomicU64,
+    pub(crate) non_routine_index: AtomicU64,
 }
 
 impl EngineSync {
@@ -70,33 +70,34 @@ impl EngineSync {
         // A former process may have written data without syncing it, so nothing is known to be
         // durable yet.
         let mut durable = None;
-        let mut has_room = self.sync(&mut durable)?;
-        let (pause, gap) = (&self.shutdown.sync_pause, GAP_MIN.min(every));
+        let mut has_space = self.sync(&mut durable)?;
+        let (pause, gap) = (&self.shutdown.sync_pause, EARLY_SYNC_GAP_MIN.min(every));
         let is_due = || self.is_due(self.latest.peek(|state| state.applied.index));
-        let (step, mut waited) = (every.min(CHECK_EVERY), Duration::ZERO);
-        let put_off = every.saturating_mul(PUT_OFF_MAX).min(SYNC_GAP_MAX).max(every);
+        let (step, mut waited) = (every.min(CHECK_INTERVAL), Duration::ZERO);
+        let deferred = every.saturating_mul(DEFERRED_INTERVALS_MAX).min(SYNC_GAP_MAX).max(every);
         // The applied index of the last incremental sync, and `waited` at that time.
-        let (mut copied, mut copied_at) = (Index(0), Duration::ZERO);
+        let (mut incremental_index, mut incremental_at) = (Index(0), Duration::ZERO);
         // If the disk was full, only the time counts.
-        while pause.wait(if has_room { gap } else { step })
-            && (!has_room || pause.wait_until(step - gap, is_due))
+        while pause.wait(if has_space { gap } else { step })
+            && (!has_space || pause.wait_until(step - gap, is_due))
         {
             waited += step;
-            let interval = if self.can_wait() { put_off } else { every };
-            if !has_room || waited >= interval || is_due() || self.lacks_notable_entry() {
-                (has_room, waited) = (self.sync(&mut durable)?, Duration::ZERO);
-                copied_at = waited;
-            } else if waited - copied_at >= every {
-                (has_room, copied_at) = (self.sync_if_alone(&mut copied)?, waited);
+            let interval = if self.can_defer() { deferred } else { every };
+            if !has_space || waited >= interval || is_due() || self.has_unsynced_non_routine() {
+                (has_space, waited) = (self.sync(&mut durable)?, Duration::ZERO);
+                incremental_at = waited;
+            } else if waited - incremental_at >= every {
+                (has_space, incremental_at) =
+                    (self.sync_if_only_voter(&mut incremental_index)?, waited);
             }
             // Applied entries are committed, and synced in this member's log.
             let applied = self.latest.peek(|state| state.applied.index);
-            let is_covered = has_room && waited.is_zero() || Some(applied) <= durable;
+            let is_covered = has_space && waited.is_zero() || Some(applied) <= durable;
             if let Some(mark) = self.high_water_mark.as_ref().filter(|_| !is_covered) {
-                raise_mark(mark, applied)?;
+                raise_high_water_mark(mark, applied)?;
             }
         }
-        if self.syncs_at_end() {
+        if self.should_sync_on_stop() {
             self.sync(&mut durable)?;
         }
         Ok(())
@@ -104,7 +105,7 @@ impl EngineSync {
 
     /// If the member has failed, its engine is not used any more. An expiry and a loss are no
     /// faults of the engine, and after a loss it may have the only copy of acknowledged writes.
-    fn syncs_at_end(&self) -> bool {
+    fn should_sync_on_stop(&self) -> bool {
         let reason = self.shutdown.watch_reason().borrow().clone();
         reason.is_none_or(|reason| {
             let is_intact =
@@ -117,8 +118,8 @@ impl EngineSync {
     pub(crate) fn note_applied(&self, entries: &[Entry]) {
         let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
         self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed);
-        if let Some(notable) = entries.iter().rfind(|entry| RoutineWrite::of(entry).is_none()) {
-            self.notable_index.store(notable.index.0, Ordering::Relaxed);
+        if let Some(non_routine) = entries.iter().rfind(|entry| RoutineWrite::of(entry).is_none()) {
+            self.non_routine_index.store(non_routine.index.0, Ordering::Relaxed);
         }
     }
 
@@ -129,16 +130,16 @@ impl EngineSync {
         }
     }
 
-    fn can_wait(&self) -> bool {
+    fn can_defer(&self) -> bool {
         self.latest.policy.restarts_from_log
-            && self.unsynced_bytes.load(Ordering::Relaxed) < PUT_OFF_BYTES_MAX
+            && self.unsynced_bytes.load(Ordering::Relaxed) < DEFERRED_BYTES_MAX
     }
 
     /// Whether a start would find an entry that is no routine write only in the log.
-    fn lacks_notable_entry(&self) -> bool {
+    fn has_unsynced_non_routine(&self) -> bool {
         let read = |number: &AtomicU64| number.load(Ordering::Relaxed);
         self.latest.policy.restarts_from_log
-            && read(&self.notable_index) > read(&self.durable_index)
+            && read(&self.non_routine_index) > read(&self.durable_index)
     }
 
     fn is_due(&self, applied: Index) -> bool {
@@ -152,12 +153,14 @@ impl EngineSync {
     }
 
     /// Syncs the only voter's engine incrementally. Returns whether the disk had room.
-    fn sync_if_alone(&self, copied: &mut Index) -> Result<bool, StopReason> {
+    fn sync_if_only_voter(&self, incremental_index: &mut Index) -> Result<bool, StopReason> {
         let (index, voters) =
             self.latest.peek(|state| (state.applied.index, state.conf_state.voters.len()));
-        if voters <= 1 && index.0 > copied.0.max(self.durable_index.load(Ordering::Relaxed)) {
+        if voters <= 1
+            && index.0 > incremental_index.0.max(self.durable_index.load(Ordering::Relaxed))
+        {
             match self.stores.sync_incrementally() {
-                Ok(()) => *copied = index,
+                Ok(()) => *incremental_index = index,
                 Err(Fault::Full { .. }) => return Ok(false),
                 Err(fault) => return Err(fault.into()),
             }
@@ -201,7 +204,7 @@ impl EngineSync {
 }
 
 /// Raises the mark if the disk has room. A mark that is too low never refuses a start.
-pub(crate) fn raise_mark(mark: &HighWaterMark, index: Index) -> Result<(), StopReason> {
+pub(crate) fn raise_high_water_mark(mark: &HighWaterMark, index: Index) -> Result<(), StopReason> {
     match mark.raise(index.0).map_err(Fault::from) {
         Ok(()) | Err(Fault::Full { .. }) => Ok(()),
         Err(fault) => Err(fault.into()),

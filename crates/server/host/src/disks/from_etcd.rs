@@ -23,16 +23,17 @@ use node::{Intake, Marker, SpoolTicket};
 use prost::Message;
 use proto::raftpb;
 use state::database::{
-    Bucket, CONSISTENT_INDEX, File, KEY, META, OpenState, stream_open, stream_out_of_service,
+    BucketRecords, CONSISTENT_INDEX, DatabaseFile, KEY, META, MixedClusterState, stream_from_etcd,
+    stream_out_of_service,
 };
-use state::open::{StoreJson, V2Content, read_store, read_store_without_data};
+use state::open::{V2Content, V2StoreSnapshot, read_store, read_store_without_data};
 use state::{Members, Version};
 use transport::{ETCD_SNAPSHOT, Source};
 use units::{ConfState, Index, NodeId};
 
 use super::Scratch;
 use super::space::FreeSpace;
-use crate::latest::Latest;
+use crate::latest::LatestState;
 use crate::shutdown::Shutdown;
 
 /// The first byte of a frame that contains a `raftpb.Message`.
@@ -57,7 +58,7 @@ pub(crate) enum EtcdSnapshotError {
     #[error("{0}")]
     Fault(#[from] Fault),
     #[error("its header is invalid: {0}")]
-    Header(#[from] FrameError),
+    EtcdSnapshotHeader(#[from] FrameError),
     #[error("it cannot be stored: {0}")]
     Io(#[from] io::Error),
     #[error("its members give the raft configuration {members:?}, but its message has {message:?}")]
@@ -73,9 +74,9 @@ pub(crate) enum EtcdSnapshotError {
 }
 
 /// Receives the snapshots of members that run etcd.
-pub(crate) struct EtcdSnapshots {
+pub(crate) struct EtcdSnapshotReceiver {
     pub(crate) free_space: Arc<FreeSpace>,
-    pub(crate) latest: Arc<Latest>,
+    pub(crate) latest: Arc<LatestState>,
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) spool: Arc<Spool>,
     pub(crate) scratch: Option<Scratch>,
@@ -84,16 +85,16 @@ pub(crate) struct EtcdSnapshots {
 }
 
 /// What the message of a snapshot says.
-struct Header {
+struct EtcdSnapshotHeader {
     /// The message without the v2 store, for the node.
     frame: Bytes,
     marker: Marker,
-    store: StoreJson,
+    store: V2StoreSnapshot,
     /// Whether `store` lacks the data of the v2 API, because that cannot be parsed.
-    lacks_v2: bool,
+    is_v2_data_missing: bool,
 }
 
-impl EtcdSnapshots {
+impl EtcdSnapshotReceiver {
     /// Stores a snapshot as records, on a thread that may block. Returns its header for the node.
     pub(crate) fn receive(
         &self,
@@ -104,95 +105,111 @@ impl EtcdSnapshots {
         let open_version = self.latest.cluster_policy().admitted_etcd;
         let open_version = open_version.ok_or(EtcdSnapshotError::Closed)?;
         let scratch = self.scratch.as_ref().ok_or(EtcdSnapshotError::NoScratch)?;
-        let Header { frame, marker, store, lacks_v2 } =
+        let EtcdSnapshotHeader { frame, marker, store, is_v2_data_missing } =
             read_header(from, self.latest.identity.node, header)?;
-        let spare = || self.free_space.spare();
+        let spare = || self.free_space.spare_bytes();
         let mut conversion = self.spool.begin_conversion()?;
         let path = conversion.store_original(source, &spare)?;
         // The file and the engine are closed before their directory is removed.
         {
             let reader = open_database(&path)?;
             let file = self.buckets(&reader);
-            let state = open_state(&file, &marker, store, open_version)?;
+            let state = read_open_state(&file, &marker, store, open_version)?;
             if let Some(version) = state.version.filter(|version| *version > self.version) {
                 return Err(EtcdSnapshotError::TooNew(version));
             }
-            let engine = |name: &str| -> Result<_, EtcdSnapshotError> {
+            let create_engine = |name: &str| -> Result<_, EtcdSnapshotError> {
                 let directory = conversion.directory().join(name);
                 fs::create_dir(&directory)?;
                 Ok((scratch.open)(&directory)?)
             };
             // A fault of the file arrives as a text in the error of the spool.
             let mut failure = None;
-            let loaded = (!lacks_v2).then(|| engine("engine")).transpose()?.map(|engine| {
-                stream_open(&file, &*engine, &state, &mut |records| {
-                    let mut records = Observed { records, failure: &mut failure };
-                    conversion.store_records(&mut records, &spare).map_err(fault)
-                })
-            });
-            let why = match loaded.map(|loaded| loaded.map_err(|fault| failure.unwrap_or(fault))) {
+            let loaded = (!is_v2_data_missing).then(|| create_engine("engine")).transpose()?.map(
+                |create_engine| {
+                    stream_from_etcd(&file, &*create_engine, &state, &mut |records| {
+                        let mut records = FaultRecordingSource { records, failure: &mut failure };
+                        conversion.store_records(&mut records, &spare).map_err(conversion_fault)
+                    })
+                },
+            );
+            let reason = match loaded.map(|loaded| loaded.map_err(|fault| failure.unwrap_or(fault)))
+            {
                 None => Some("the keys of its v2 API are too deep".to_owned()),
-                Some(Err(fault)) if file.is_refused_by(&fault) => Some(fault.to_string()),
+                Some(Err(fault)) if file.is_permanent_fault(&fault) => Some(fault.to_string()),
                 Some(loaded) => loaded.map(|()| None)?,
             };
             // Without a snapshot, this member could never acknowledge an entry again.
-            if let Some(why) = why {
-                let why = format!("whose snapshot it cannot use: {why}");
-                stream_out_of_service(&*engine("members")?, &state, why, &mut |records| {
-                    conversion.store_records(records, &spare).map_err(fault)
-                })?;
+            if let Some(reason) = reason {
+                let reason = format!("whose snapshot it cannot use: {reason}");
+                stream_out_of_service(
+                    &*create_engine("members")?,
+                    &state,
+                    reason,
+                    &mut |records| {
+                        conversion.store_records(records, &spare).map_err(conversion_fault)
+                    },
+                )?;
             }
         }
         Ok((frame, conversion.finish()?))
     }
 
     /// The buckets of a file. Reading them fails once the member has stopped.
-    fn buckets<'a>(&'a self, reader: &'a Reader) -> File<'a> {
-        let bucket = move |name: &str| -> Result<Bucket<'a>, Fault> {
-            let records = reader.records(name.as_bytes()).map_err(fault)?;
+    fn buckets<'a>(&'a self, reader: &'a Reader) -> DatabaseFile<'a> {
+        let bucket = move |name: &str| -> Result<BucketRecords<'a>, Fault> {
+            let records = reader.records(name.as_bytes()).map_err(conversion_fault)?;
             Ok(Box::new(records.map(move |record| {
                 if self.shutdown.has_stopped() {
-                    return Err(fault("the member has stopped"));
+                    return Err(conversion_fault("the member has stopped"));
                 }
-                record.map_err(fault)
+                record.map_err(conversion_fault)
             })))
         };
-        File { name: FILE_NAME.to_owned(), bucket: Box::new(bucket) }
+        DatabaseFile { name: FILE_NAME.to_owned(), bucket: Box::new(bucket) }
     }
 }
 
 /// Records whose fault is kept.
-struct Observed<'a> {
+struct FaultRecordingSource<'a> {
     records: &'a mut dyn Records,
     failure: &'a mut Option<Fault>,
 }
 
-impl Records for Observed<'_> {
+impl Records for FaultRecordingSource<'_> {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         self.records.next().inspect_err(|fault| *self.failure = Some(fault.clone()))
     }
 }
 
 /// Parses a header that begins with [`ETCD_SNAPSHOT`].
-fn read_header(from: NodeId, to: NodeId, header: &[u8]) -> Result<Header, EtcdSnapshotError> {
+fn read_header(
+    from: NodeId,
+    to: NodeId,
+    header: &[u8],
+) -> Result<EtcdSnapshotHeader, EtcdSnapshotError> {
     let wire = header.strip_prefix(ETCD_SNAPSHOT).ok_or(FrameError::Malformed)?;
     let whole = Bytes::from([&[FRAME_VERSION][..], wire].concat());
     // This comes first, because it limits the memory that decoding takes.
     let (message, _) = frame::decode(from, to, &whole)?;
     let Body::Snapshot { marker } = &message.body else {
-        return Err(FrameError::Nonsense { what: "a snapshot with another message" }.into());
+        return Err(FrameError::Invalid { what: "a snapshot with another message" }.into());
     };
     let wire = raftpb::Message::decode(whole.slice(1..)).map_err(|_| FrameError::Malformed)?;
     let json = wire.snapshot.and_then(|snapshot| snapshot.data).unwrap_or_default();
     let whole = if json.is_empty() {
-        Some(StoreJson { members: Members::default(), version: None, v2: V2Content::default() })
+        Some(V2StoreSnapshot {
+            members: Members::default(),
+            version: None,
+            v2: V2Content::default(),
+        })
     } else {
         read_store(&json)
     };
-    let lacks_v2 = whole.is_none();
+    let is_v2_data_missing = whole.is_none();
     let store = whole.or_else(|| read_store_without_data(&json)).ok_or(EtcdSnapshotError::Store)?;
     let frame = frame::encode(&message, Intake::Open);
-    Ok(Header { frame, marker: marker.clone(), store, lacks_v2 })
+    Ok(EtcdSnapshotHeader { frame, marker: marker.clone(), store, is_v2_data_missing })
 }
 
 /// Opens a file. Without the check of its buckets, any bbolt file would pass as an empty keyspace.
@@ -206,17 +223,19 @@ fn open_database(path: &Path) -> Result<Reader, EtcdSnapshotError> {
 }
 
 /// Finds the members and the versions of the state, and checks that they fit the message.
-fn open_state(
-    file: &File<'_>,
+fn read_open_state(
+    file: &DatabaseFile<'_>,
     marker: &Marker,
-    store: StoreJson,
+    store: V2StoreSnapshot,
     open_version: Version,
-) -> Result<OpenState, EtcdSnapshotError> {
+) -> Result<MixedClusterState, EtcdSnapshotError> {
     // A leader that has just restarted replays entries that its database contains. etcd would skip
     // them, but this member would apply them twice. The leader's next snapshot is consistent.
     let parse = |bytes: &[u8]| Some(Index(u64::from_be_bytes(bytes.try_into().ok()?)));
     let message = marker.position.index;
-    if let Some(file) = file.value(META, CONSISTENT_INDEX, parse)?.filter(|file| *file > message) {
+    if let Some(file) =
+        file.read_value(META, CONSISTENT_INDEX, parse)?.filter(|file| *file > message)
+    {
         return Err(EtcdSnapshotError::AheadOfMessage { file, message });
     }
     let version = match store.version {
@@ -233,7 +252,7 @@ fn open_state(
         return Err(EtcdSnapshotError::Members { members, message });
     }
     let open_version = version.map_or(open_version, |version| version.max(open_version));
-    Ok(OpenState { members, applied: marker.position, version, open_version, v2: store.v2 })
+    Ok(MixedClusterState { members, applied: marker.position, version, open_version, v2: store.v2 })
 }
 
 /// The raft configuration of these members, sorted like that of a decoded frame.
@@ -243,6 +262,6 @@ fn conf_state(members: &Members) -> ConfState {
     ConfState { voters, learners, ..ConfState::default() }
 }
 
-fn fault(error: impl ToString) -> Fault {
+fn conversion_fault(error: impl ToString) -> Fault {
     Fault::Io { doing: format!("converting {FILE_NAME}"), error: error.to_string() }
 }

@@ -23,7 +23,7 @@ use upkeep::{COMPACTION_HASHES_MAX, Checks};
 
 use super::pace::Pace;
 use crate::error::StopReason;
-use crate::peers::Peers;
+use crate::peers::PeerNetwork;
 use crate::policy::ClusterPolicy;
 use crate::shutdown::{Shutdown, catch_panic};
 
@@ -45,7 +45,7 @@ pub struct KeyspaceHash {
 }
 
 impl KeyspaceHash {
-    pub(crate) fn of(Hashed { hash, revision, compacted, newest }: Hashed) -> Self {
+    pub(crate) fn from_response(Hashed { hash, revision, compacted, newest }: Hashed) -> Self {
         let (revision, compacted) = (Revision(revision), Revision(compacted));
         Self { hash, revision, compacted, newest: Revision(newest) }
     }
@@ -53,7 +53,7 @@ impl KeyspaceHash {
 
 /// Hashes by revision. A hash that is still being computed has an entry without a value.
 pub(crate) struct CompactionHashes {
-    kept: Mutex<BTreeMap<Revision, PendingHash>>,
+    by_revision: Mutex<BTreeMap<Revision, PendingHash>>,
     /// Held while a hash is computed. A stop waits for it.
     hashing: Arc<Semaphore>,
     /// Whether a call waits for that computation.
@@ -62,7 +62,7 @@ pub(crate) struct CompactionHashes {
     /// Is notified when a compaction needs no hash.
     pub(super) skipped: Arc<Notify>,
     checks: Checks,
-    peers: Arc<Peers>,
+    peers: Arc<PeerNetwork>,
     shutdown: Arc<Shutdown>,
     runtime: Runtime,
 }
@@ -73,44 +73,47 @@ impl CompactionHashes {
     pub(crate) fn new(
         pace: Arc<Pace>,
         checks: Checks,
-        peers: Arc<Peers>,
+        peers: Arc<PeerNetwork>,
         shutdown: Arc<Shutdown>,
         runtime: Runtime,
     ) -> Self {
         let (hashing, is_awaited) = (Arc::new(Semaphore::new(1)), Arc::default());
-        let (kept, skipped) = Default::default();
-        Self { kept, hashing, is_awaited, pace, skipped, checks, peers, shutdown, runtime }
+        let (by_revision, skipped) = Default::default();
+        Self { by_revision, hashing, is_awaited, pace, skipped, checks, peers, shutdown, runtime }
     }
 
     /// Lets the running computation come before work that nothing waits for.
-    pub(crate) fn hurry(&self) {
+    pub(crate) fn raise_priority(&self) {
         self.is_awaited.store(true, Ordering::Relaxed);
     }
 
-    fn keep(&self, at: Revision, hash: PendingHash) {
-        let mut kept = self.kept.lock();
-        kept.insert(at, hash);
-        if kept.len() > COMPACTION_HASHES_MAX {
-            kept.pop_first();
+    fn insert(&self, at: Revision, hash: PendingHash) {
+        let mut by_revision = self.by_revision.lock();
+        by_revision.insert(at, hash);
+        if by_revision.len() > COMPACTION_HASHES_MAX {
+            by_revision.pop_first();
         }
     }
 
     /// Drops all hashes, because the data that they cover was replaced.
-    pub(crate) fn forget(&self) {
-        self.kept.lock().clear();
+    pub(crate) fn clear(&self) {
+        self.by_revision.lock().clear();
     }
 
     /// The hash that the compaction to this revision has left. Waits if it is being computed.
     pub(crate) async fn find(&self, at: Revision) -> Option<Hashed> {
         if self.pending(at)?.borrow().is_none() {
-            self.hurry();
+            self.raise_priority();
         }
-        self.computed(at).await
+        self.wait_for_hash(at).await
     }
 
     /// The same hash, for a caller that is not in a hurry. The future does not keep the member
     /// alive.
-    pub(crate) fn computed(&self, at: Revision) -> impl Future<Output = Option<Hashed>> + use<> {
+    pub(crate) fn wait_for_hash(
+        &self,
+        at: Revision,
+    ) -> impl Future<Output = Option<Hashed>> + use<> {
         let pending = self.pending(at);
         async move {
             let mut pending = pending?;
@@ -121,13 +124,13 @@ impl CompactionHashes {
     }
 
     fn pending(&self, at: Revision) -> Option<PendingHash> {
-        self.kept.lock().get(&at).cloned()
+        self.by_revision.lock().get(&at).cloned()
     }
 
     /// Waits for the running computation, if there is one. It keeps files open that a
     /// defragmentation has replaced.
-    pub(crate) async fn idle(&self) {
-        self.hurry();
+    pub(crate) async fn wait_until_idle(&self) {
+        self.raise_priority();
         drop(self.hashing.acquire().await);
     }
 
@@ -135,13 +138,13 @@ impl CompactionHashes {
     /// begins.
     pub(crate) async fn close(&self) {
         debug_assert!(self.shutdown.has_stopped(), "hashing is closed while the member runs");
-        self.idle().await;
+        self.wait_until_idle().await;
         self.hashing.close();
     }
 
     /// Begins to hash the keyspace as it was before the compaction that `published` has scheduled.
-    /// The compaction before it went to `former`, and is finished. Returns whether it has begun.
-    pub(crate) fn hash_compaction(&self, published: &Published, former: Revision) -> bool {
+    /// The compaction before it went to `previous`, and is finished. Returns whether it has begun.
+    pub(crate) fn hash_compaction(&self, published: &Published, previous: Revision) -> bool {
         let Ok(permit) = Arc::clone(&self.hashing).try_acquire_owned() else {
             // The hash of the previous compaction takes longer than the time between two
             // compactions. Members then compare other revisions.
@@ -152,7 +155,7 @@ impl CompactionHashes {
         let (hash, pending) = watch::channel(None);
         // This entry exists before the compaction drops versions. A question for its revision then
         // waits for the hash, and does not read the changed keyspace.
-        self.keep(published.snapshot.compacted(), pending);
+        self.insert(published.snapshot.compacted(), pending);
         let shutdown = Arc::clone(&self.shutdown);
         let stopping = Arc::clone(&shutdown);
         let published = self.pace.paced_state(published, move || {
@@ -168,7 +171,7 @@ impl CompactionHashes {
                 return drop(published);
             }
             let hashed = catch_panic(|| {
-                read::hash_compaction(&published, former).map_err(StopReason::Engine)
+                read::hash_compaction(&published, previous).map_err(StopReason::Engine)
             });
             // The view is dropped before the permit, because `idle` waits for the permit until no
             // old files are open.
@@ -196,11 +199,11 @@ impl CompactionHashes {
     /// Whether a compaction of this state needs a hash. The leader's flags enable the check, and
     /// any voter can become the leader. A voter whose flags are unknown counts as checking.
     fn is_needed(&self, state: &Published) -> impl Future<Output = bool> + use<> {
-        let is_certain = self.checks.compactions.is_some()
+        let is_always_needed = self.checks.compactions.is_some()
             || state.size() <= ALWAYS_HASHED_BYTES
             || ClusterPolicy::of(state).admitted_etcd.is_some();
         let mut voters: Vec<NodeId> = state.conf_state.voters.clone();
-        voters.retain(|voter| !is_certain && *voter != self.peers.node);
+        voters.retain(|voter| !is_always_needed && *voter != self.peers.node);
         let peers = Arc::clone(&self.peers);
         async move {
             for voter in voters {
@@ -210,7 +213,7 @@ impl CompactionHashes {
                     return true;
                 }
             }
-            is_certain
+            is_always_needed
         }
     }
 }

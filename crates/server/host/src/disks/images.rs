@@ -19,7 +19,7 @@ use state::Published;
 use tracing::warn;
 use transport::{Source, UnreadableSnapshot};
 
-use super::Stores;
+use super::SharedStores;
 use super::space::FreeSpace;
 
 /// No frame begins with these bytes.
@@ -31,16 +31,16 @@ const CHUNKS: Table = Table { id: 0, name: "image" };
 const FALLBACK_TIME: Duration = Duration::from_secs(600);
 
 /// Sends and receives images.
-pub(crate) struct Images {
+pub(crate) struct ImageSnapshots {
     pub(crate) free_space: Arc<FreeSpace>,
     pub(crate) spool: Arc<Spool>,
-    pub(crate) stores: Arc<Stores>,
+    pub(crate) stores: Arc<SharedStores>,
     /// When an image last failed. Records leave out the unused parts of files, so they may still
     /// succeed.
     pub(crate) failed_at: Mutex<Option<Instant>>,
 }
 
-impl Images {
+impl ImageSnapshots {
     pub(crate) fn is_image(header: &[u8]) -> bool {
         header.starts_with(MAGIC)
     }
@@ -60,7 +60,7 @@ impl Images {
     ) -> Option<(Bytes, Snapshot)> {
         let format = self.format().filter(|format| *format == accepted_format)?;
         let reader = state.snapshot.view().read_image()?;
-        let header = [&prefix(format), &reader.bytes().to_le_bytes()[..], header].concat();
+        let header = [&header_prefix(format), &reader.bytes().to_le_bytes()[..], header].concat();
         Some((header.into(), Box::new(ImageChunks { reader, images: Arc::clone(self) })))
     }
 
@@ -70,7 +70,7 @@ impl Images {
         header: &Bytes,
         source: &mut dyn Source,
     ) -> Result<(Bytes, SpoolTicket), UnreadableSnapshot> {
-        let rest = self.format().and_then(|format| header.strip_prefix(&prefix(format)[..]));
+        let rest = self.format().and_then(|format| header.strip_prefix(&header_prefix(format)[..]));
         let mut rest = rest.ok_or_else(|| rejected("this engine does not accept its format"))?;
         let bytes = rest.try_get_u64_le().map_err(rejected)?;
         self.check_space(bytes)?;
@@ -85,7 +85,7 @@ impl Images {
     fn store(&self, source: &mut dyn Source) -> Result<(), UnreadableSnapshot> {
         let checked = |result: Option<Result<(), Fault>>| {
             let result = result.ok_or_else(|| rejected("the member has stopped"))?;
-            result.inspect_err(|fault| self.disable_after(fault)).map_err(rejected)
+            result.inspect_err(|fault| self.fall_back_to_records(fault)).map_err(rejected)
         };
         checked(self.stores.begin_image())?;
         let mut chunks = Import::new("the snapshot".into(), Chunks::new(source), &[CHUNKS]);
@@ -106,7 +106,7 @@ impl Images {
     }
 
     fn check_space(&self, needed: u64) -> Result<(), UnreadableSnapshot> {
-        let missing = needed.saturating_sub(self.free_space.spare());
+        let missing = needed.saturating_sub(self.free_space.spare_bytes());
         if missing == 0 {
             return Ok(());
         }
@@ -114,7 +114,7 @@ impl Images {
         Err(rejected(format!("no storage space; free at least {missing} on the receiver's disk")))
     }
 
-    fn disable_after(&self, fault: &Fault) {
+    fn fall_back_to_records(&self, fault: &Fault) {
         if !matches!(fault, Fault::Full { .. }) {
             warn!("error" = %fault, "failed to copy an engine's files; falling back to records");
             *self.failed_at.lock() = Some(Instant::now());
@@ -122,7 +122,7 @@ impl Images {
     }
 }
 
-fn prefix(format: &str) -> Vec<u8> {
+fn header_prefix(format: &str) -> Vec<u8> {
     [MAGIC, format.as_bytes(), &[0]].concat()
 }
 
@@ -132,12 +132,13 @@ fn rejected(reason: impl ToString) -> UnreadableSnapshot {
 
 struct ImageChunks {
     reader: Box<dyn ImageReader>,
-    images: Arc<Images>,
+    images: Arc<ImageSnapshots>,
 }
 
 impl Records for ImageChunks {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
-        let chunk = self.reader.next().inspect_err(|fault| self.images.disable_after(fault))?;
+        let chunk =
+            self.reader.next().inspect_err(|fault| self.images.fall_back_to_records(fault))?;
         Ok(chunk.map(|chunk| (CHUNKS, Bytes::new(), chunk)))
     }
 }

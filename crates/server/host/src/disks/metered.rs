@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use backend::{Backend, Batch, Fault, ImageWriter, Records, Stats, Table, View};
 use parking_lot::Mutex;
 use raftlog::{LogReader, Marker, RaftLog, WriteCost};
-use scheduler::{Pacer, Signal};
+use scheduler::{LatencySignal, Pacer};
 use units::{Entry, HardState};
 
 use super::pace::Pace;
@@ -15,7 +15,7 @@ use super::space::FreeSpace;
 use crate::monitoring::Metrics;
 
 /// How long cached sizes are used.
-const CACHED_FOR: Duration = Duration::from_millis(100);
+const STATS_TTL: Duration = Duration::from_millis(100);
 
 /// An engine that is measured.
 pub(crate) struct MeteredEngine {
@@ -31,8 +31,8 @@ struct CachedStats {
 }
 
 impl CachedStats {
-    fn now(stats: Stats) -> Self {
-        Self { stats, valid_until: Instant::now() + CACHED_FOR }
+    fn new(stats: Stats) -> Self {
+        Self { stats, valid_until: Instant::now() + STATS_TTL }
     }
 }
 
@@ -42,7 +42,7 @@ impl MeteredEngine {
     }
 
     /// Makes the next call of `stats` read the sizes again.
-    fn outdate(&self) {
+    fn expire_stats(&self) {
         if let Some(cached) = &mut *self.cached.lock() {
             // The old sizes stay, so that other calls can return them while one call reads the new
             // ones.
@@ -54,7 +54,7 @@ impl MeteredEngine {
         let began = Instant::now();
         let synced = sync();
         self.metrics.engine.syncs.took(began.elapsed());
-        self.outdate();
+        self.expire_stats();
         synced
     }
 }
@@ -81,7 +81,7 @@ impl Backend for MeteredEngine {
 
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
         let replaced = self.engine.replace(records);
-        self.outdate();
+        self.expire_stats();
         replaced
     }
 
@@ -100,7 +100,7 @@ impl Backend for MeteredEngine {
         metrics.defragmenting.set(0);
         metrics.defragmentations.took(began.elapsed());
         // The sizes are read here, because no call after this one may return the older ones.
-        *self.cached.lock() = Some(CachedStats::now(self.engine.stats()));
+        *self.cached.lock() = Some(CachedStats::new(self.engine.stats()));
         defragmented
     }
 
@@ -118,25 +118,25 @@ impl Backend for MeteredEngine {
 
     fn stats(&self) -> Stats {
         let mut cached = self.cached.lock();
-        let Some(former) = &mut *cached else {
+        let Some(previous) = &mut *cached else {
             // The first call holds the lock while it reads the sizes, because there are no older
             // ones that other calls could return.
-            return cached.insert(CachedStats::now(self.engine.stats())).stats;
+            return cached.insert(CachedStats::new(self.engine.stats())).stats;
         };
         let now = Instant::now();
-        if now < former.valid_until {
-            return former.stats;
+        if now < previous.valid_until {
+            return previous.stats;
         }
         // This call reads the sizes. Other calls return the older ones meanwhile.
-        let reading_until = now + CACHED_FOR;
-        former.valid_until = reading_until;
+        let reading_until = now + STATS_TTL;
+        previous.valid_until = reading_until;
         drop(cached);
         let stats = self.engine.stats();
         // If the engine has changed meanwhile, these sizes may be older than the cached ones.
         if let Some(cached) =
             self.cached.lock().as_mut().filter(|cached| cached.valid_until == reading_until)
         {
-            *cached = CachedStats::now(stats);
+            *cached = CachedStats::new(stats);
         }
         stats
     }
@@ -161,11 +161,11 @@ impl MeteredLog {
     }
 
     /// Counts the write that an operation has caused, if it has caused one.
-    fn counted(&mut self, done: Result<(), raftlog::Fault>) -> Result<(), raftlog::Fault> {
+    fn record_write(&mut self, result: Result<(), raftlog::Fault>) -> Result<(), raftlog::Fault> {
         if let Some(cost) = self.log.last_write() {
-            self.metrics.logged(cost);
+            self.metrics.note_log_write(cost);
         }
-        done
+        result
     }
 }
 
@@ -176,25 +176,25 @@ impl RaftLog for MeteredLog {
         hard_state: Option<HardState>,
     ) -> Result<(), raftlog::Fault> {
         self.free_space.count_logged(entries.iter().map(|entry| entry.data.len() as u64).sum());
-        let done = self.log.append(entries, hard_state);
-        self.counted(done)
+        let result = self.log.append(entries, hard_state);
+        self.record_write(result)
     }
 
     fn sync(&mut self) -> Result<(), raftlog::Fault> {
         let began = Instant::now();
-        let done = self.log.sync();
-        self.pace.report(Signal::Sync, began, began.elapsed());
-        self.counted(done)
+        let result = self.log.sync();
+        self.pace.report_latency(LatencySignal::Sync, began, began.elapsed());
+        self.record_write(result)
     }
 
     fn trim(&mut self, marker: &Marker) -> Result<(), raftlog::Fault> {
-        let done = self.log.trim(marker);
-        self.counted(done)
+        let result = self.log.trim(marker);
+        self.record_write(result)
     }
 
     fn install(&mut self, marker: &Marker) -> Result<(), raftlog::Fault> {
-        let done = self.log.install(marker);
-        self.counted(done)
+        let result = self.log.install(marker);
+        self.record_write(result)
     }
 
     fn reader(&self) -> Arc<dyn LogReader> {

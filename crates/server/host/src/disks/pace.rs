@@ -11,7 +11,7 @@ use backend::{Bounds, Direction, Fault, Projection, Records, Step, Table, View};
 use bytes::Bytes;
 use machine::Snapshot;
 use parking_lot::Mutex;
-use scheduler::{Pacer, Priority, Scheduler, Signal, Stretch, Turn};
+use scheduler::{LatencySignal, Pacer, Priority, Scheduler, TimeSlicer, Turn};
 use state::Published;
 use units::Time;
 
@@ -24,7 +24,7 @@ const SHORT_READS_PER_SAMPLE: u32 = 32;
 
 thread_local! {
     /// The short reads of this thread since it has timed one.
-    static SHORT_READS: Cell<u32> = const { Cell::new(0) };
+    static SHORT_READS_SINCE_SAMPLE: Cell<u32> = const { Cell::new(0) };
 }
 
 /// Decides when the background work of a member runs, so that requests are not slowed much.
@@ -33,7 +33,7 @@ pub struct Pace {
     scheduler: Mutex<Scheduler>,
     origin: Instant,
     /// For each signal, the microsecond from which the scheduler receives a delay again.
-    sample_at_us: [AtomicU64; Signal::COUNT],
+    sample_at_us: [AtomicU64; LatencySignal::COUNT],
     /// Whether a request without a measured delay was served since the last turn.
     has_requests: AtomicBool,
     /// How many callers wait for the end of a compaction.
@@ -69,7 +69,7 @@ impl Pace {
     }
 
     /// Records the delay of a request.
-    pub(crate) fn report(&self, signal: Signal, began: Instant, delay: Duration) {
+    pub(crate) fn report_latency(&self, signal: LatencySignal, began: Instant, delay: Duration) {
         let now = Time(began.saturating_duration_since(self.origin)) + delay;
         let now_us = now.0.as_secs() * 1_000_000 + u64::from(now.0.subsec_micros());
         let sample_at_us = &self.sample_at_us[signal as usize];
@@ -78,7 +78,7 @@ impl Pace {
             && let Some(mut scheduler) = self.scheduler.try_lock()
         {
             sample_at_us.store(now_us + SAMPLE_GAP_US, Ordering::Relaxed);
-            scheduler.note_delay(now, signal, delay);
+            scheduler.record_latency(now, signal, delay);
         }
     }
 
@@ -91,14 +91,14 @@ impl Pace {
     }
 
     /// Runs a short read of a client. Only a sample of them looks at the clock.
-    pub(crate) fn short_read<T>(&self, read: impl FnOnce() -> T) -> T {
+    pub(crate) fn run_short_read<T>(&self, read: impl FnOnce() -> T) -> T {
         self.note_request();
-        let count = (SHORT_READS.get() + 1) % SHORT_READS_PER_SAMPLE;
-        SHORT_READS.set(count);
+        let count = (SHORT_READS_SINCE_SAMPLE.get() + 1) % SHORT_READS_PER_SAMPLE;
+        SHORT_READS_SINCE_SAMPLE.set(count);
         let began = (count == 0).then(Instant::now);
         let result = read();
         if let Some(began) = began {
-            self.report(Signal::Range, began, began.elapsed());
+            self.report_latency(LatencySignal::Range, began, began.elapsed());
         }
         result
     }
@@ -111,7 +111,12 @@ impl Pace {
         priority: impl Fn() -> Option<Priority> + Send + Sync + 'static,
     ) -> Published {
         let (view, pace) = (Arc::clone(published.snapshot.view()), Arc::clone(self));
-        published.with_view(Arc::new(PacedView { view, pace, priority, stretch: Mutex::default() }))
+        published.with_view(Arc::new(PacedView {
+            view,
+            pace,
+            priority,
+            time_slice: Mutex::default(),
+        }))
     }
 
     /// The same state, for a long read that a client or a peer waits for. Its scans rest between
@@ -136,9 +141,9 @@ impl Pacer for Pace {
         let now = self.now();
         let mut scheduler = self.scheduler.lock();
         if self.has_requests.swap(false, Ordering::Relaxed) {
-            scheduler.note_request(now);
+            scheduler.record_activity(now);
         }
-        scheduler.turn(now, priority, worked)
+        scheduler.next_slice(now, priority, worked)
     }
 
     fn rest(&self, span: Duration) {
@@ -158,7 +163,7 @@ struct PacedView<P> {
     pace: Arc<Pace>,
     priority: P,
     /// A stretch continues in the next scan, because a read may consist of many short ones.
-    stretch: Mutex<Stretch>,
+    time_slice: Mutex<TimeSlicer>,
 }
 
 impl<P: Fn() -> Option<Priority> + Send + Sync> View for PacedView<P> {
@@ -174,18 +179,18 @@ impl<P: Fn() -> Option<Priority> + Send + Sync> View for PacedView<P> {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let mut stretch = mem::take(&mut *self.stretch.lock());
-        let mut is_wanted = true;
+        let mut time_slice = mem::take(&mut *self.time_slice.lock());
+        let mut is_needed = true;
         let scanned =
             self.view.scan_once(table, bounds, direction, projection, &mut |key, value| {
-                stretch.worked(&*self.pace, key.len() + value.len(), || {
+                time_slice.account(&*self.pace, key.len() + value.len(), || {
                     let priority = (self.priority)();
-                    is_wanted = priority.is_some();
+                    is_needed = priority.is_some();
                     priority.unwrap_or(Priority::Urgent)
                 });
-                if is_wanted { visit(key, value) } else { Step::Stop }
+                if is_needed { visit(key, value) } else { Step::Stop }
             });
-        *self.stretch.lock() = stretch;
+        *self.time_slice.lock() = time_slice;
         scanned
     }
 }
@@ -194,12 +199,12 @@ impl<P: Fn() -> Option<Priority> + Send + Sync> View for PacedView<P> {
 pub(super) struct PacedRecords<R> {
     records: R,
     pace: Arc<Pace>,
-    stretch: Stretch,
+    time_slice: TimeSlicer,
 }
 
 impl<R> PacedRecords<R> {
     pub(super) fn new(records: R, pace: Arc<Pace>) -> Self {
-        Self { records, pace, stretch: Stretch::default() }
+        Self { records, pace, time_slice: TimeSlicer::default() }
     }
 }
 
@@ -207,7 +212,7 @@ impl<R: DerefMut<Target: Records>> Records for PacedRecords<R> {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         let record = self.records.next()?;
         if let Some((_, key, value)) = &record {
-            self.stretch.worked(&*self.pace, key.len() + value.len(), || Priority::Awaited);
+            self.time_slice.account(&*self.pace, key.len() + value.len(), || Priority::Awaited);
         }
         Ok(record)
     }
@@ -230,17 +235,18 @@ mod tests {
     #[test]
     fn only_a_sample_of_short_reads_is_timed() {
         let pace = Pace::new(3);
-        let is_timed = || pace.sample_at_us[Signal::Range as usize].load(Ordering::Relaxed) > 0;
-        SHORT_READS.set(0);
+        let is_timed =
+            || pace.sample_at_us[LatencySignal::Range as usize].load(Ordering::Relaxed) > 0;
+        SHORT_READS_SINCE_SAMPLE.set(0);
         for _ in 0..SHORT_READS_PER_SAMPLE {
             assert!(!is_timed());
-            pace.short_read(|| ());
+            pace.run_short_read(|| ());
         }
         assert!(is_timed());
     }
 
     #[test]
-    fn work_rests_only_after_a_request() {
+    fn background_work_pauses_only_after_a_request() {
         let (pace, worked) = (Pace::new(3), Duration::from_millis(1));
         assert_eq!(pace.turn(Priority::Background, worked), Turn::FREE);
         pace.note_request();

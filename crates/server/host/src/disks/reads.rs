@@ -4,41 +4,41 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
-use scheduler::Signal;
+use scheduler::LatencySignal;
 use state::{Fault, Published};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{RwLock, Semaphore};
 
 use super::pace::Pace;
 use crate::error::Error;
-use crate::latest::Latest;
+use crate::latest::LatestState;
 use crate::shutdown::Shutdown;
 
 /// Long reads of clients that may run or wait for a thread. This many take some seconds.
 const WAITING_MAX: usize = 4_096;
 
 /// Runs long reads, and limits their number.
-pub(crate) struct Reads {
-    latest: Arc<Latest>,
+pub(crate) struct BlockingReads {
+    latest: Arc<LatestState>,
     shutdown: Arc<Shutdown>,
     runtime: Runtime,
     /// Permits for reads that run.
-    running: Arc<Semaphore>,
+    running_permits: Arc<Semaphore>,
     /// The permit for the read of old changes for watchers. It is separate, so that watchers and
     /// ranges do not wait for each other.
-    changes: Arc<Semaphore>,
+    watch_permit: Arc<Semaphore>,
     /// Permits for reads of clients that run or wait.
-    waiting: Semaphore,
+    client_permits: Semaphore,
     /// Shared by the tasks that keep a view between their reads.
     views: RwLock<()>,
     running_max: usize,
 }
 
-impl Reads {
+impl BlockingReads {
     /// Allows this many reads to run at once.
     pub(crate) fn new(
         running_max: usize,
-        latest: Arc<Latest>,
+        latest: Arc<LatestState>,
         shutdown: Arc<Shutdown>,
         runtime: Runtime,
     ) -> Self {
@@ -47,16 +47,16 @@ impl Reads {
             shutdown,
             runtime,
             running_max: running_max.max(1),
-            running: Arc::new(Semaphore::new(running_max.max(1))),
-            changes: Arc::new(Semaphore::new(1)),
-            waiting: Semaphore::new(WAITING_MAX),
+            running_permits: Arc::new(Semaphore::new(running_max.max(1))),
+            watch_permit: Arc::new(Semaphore::new(1)),
+            client_permits: Semaphore::new(WAITING_MAX),
             views: RwLock::default(),
         }
     }
 
     /// How many reads run.
-    pub(crate) fn running(&self) -> usize {
-        self.running_max.saturating_sub(self.running.available_permits())
+    pub(crate) fn running_permits(&self) -> usize {
+        self.running_max.saturating_sub(self.running_permits.available_permits())
     }
 
     /// Like [`read`](Self::read), for a client. It is refused if too many reads wait already.
@@ -66,13 +66,13 @@ impl Reads {
         pace: &Arc<Pace>,
         read: impl FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, Error> {
-        let _permit = self.waiting.try_acquire().map_err(|_| Error::TooManyRequests)?;
-        self.read_with(&self.running, Some(Arc::clone(pace)), read).await
+        let _permit = self.client_permits.try_acquire().map_err(|_| Error::TooManyRequests)?;
+        self.read_with(&self.running_permits, Some(Arc::clone(pace)), read).await
     }
 
     /// Runs work that keeps a view between its reads; `None` if the member stops before its end.
     pub(crate) async fn with_view<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let _kept = self.views.read().await;
+        let _guard = self.views.read().await;
         self.shutdown.unless_stopped(work).await
     }
 
@@ -82,15 +82,15 @@ impl Reads {
         T: Send + 'static,
         F: FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
     {
-        self.read_with(&self.running, None, read).await
+        self.read_with(&self.running_permits, None, read).await
     }
 
     /// Like [`read`](Self::read), for the changes that watchers need.
-    pub(crate) async fn read_changes<T: Send + 'static>(
+    pub(crate) async fn read_for_watchers<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, Error> {
-        self.read_with(&self.changes, None, read).await
+        self.read_with(&self.watch_permit, None, read).await
     }
 
     async fn read_with<T: Send + 'static>(
@@ -110,7 +110,7 @@ impl Reads {
         let timed = pace.map(|pace| (pace, Instant::now()));
         let read = self.runtime.spawn_blocking(move || {
             if let Some((pace, began)) = timed {
-                pace.report(Signal::Range, began, began.elapsed());
+                pace.report_latency(LatencySignal::Range, began, began.elapsed());
             }
             let read = read(&published);
             // A member that stops waits for all permits, and closes the engine then. The state
@@ -122,7 +122,7 @@ impl Reads {
         match read.await {
             Ok(Ok(read)) => Ok(read),
             Ok(Err(fault)) => Err(self.shutdown.fail(fault)),
-            Err(ended) => Err(self.shutdown.unfinished(ended)),
+            Err(error) => Err(self.shutdown.on_join_error(error)),
         }
     }
 
@@ -132,10 +132,10 @@ impl Reads {
         debug_assert!(self.shutdown.has_stopped(), "reads are closed while the member runs");
         let all = u32::try_from(self.running_max).unwrap_or(u32::MAX);
         // This fails if the member was stopped before, because the semaphore is closed then.
-        drop(self.running.acquire_many(all).await);
-        self.running.close();
-        drop(self.changes.acquire().await);
-        self.changes.close();
+        drop(self.running_permits.acquire_many(all).await);
+        self.running_permits.close();
+        drop(self.watch_permit.acquire().await);
+        self.watch_permit.close();
         drop(self.views.write().await);
     }
 }

@@ -10,7 +10,7 @@ use state::TABLES;
 use tokio::time::sleep;
 use tracing::info;
 
-use super::{CompactionHashes, Reads};
+use super::{BlockingReads, CompactionHashes};
 use crate::error::Error;
 
 /// A scrub reads at most this much, so its cost does not grow with the store.
@@ -20,7 +20,7 @@ const BYTES_PER_SECOND: f64 = (2 << 20) as f64;
 const STEP_BYTES: usize = 256 << 10;
 
 /// Scrubs after compactions that did not hash the store. Damage stops the member, as in any read.
-pub(crate) async fn run(hashes: Arc<CompactionHashes>, reads: Arc<Reads>) {
+pub(crate) async fn run(hashes: Arc<CompactionHashes>, reads: Arc<BlockingReads>) {
     loop {
         hashes.skipped.notified().await;
         let began = Instant::now();
@@ -32,7 +32,7 @@ pub(crate) async fn run(hashes: Arc<CompactionHashes>, reads: Arc<Reads>) {
     }
 }
 
-async fn scrub_table(reads: &Reads, table: Table) -> Result<(), Error> {
+async fn scrub_table(reads: &BlockingReads, table: Table) -> Result<(), Error> {
     let mut end = Some(Bound::Unbounded);
     while let Some(bound) = end {
         let step = reads.read(move |state| read_step(&**state.snapshot.view(), table, &bound));

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use hosting::{Chunks, Clock, Import};
 use node::Marker;
 use parking_lot::Mutex;
-use state::{Export, Machine, TABLES};
+use state::{Machine, StateExport, TABLES};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, spawn_blocking};
 use tracing::info;
@@ -17,7 +17,7 @@ use transport::{Source, UnreadableSnapshot};
 use units::{NodeId, Time};
 use upkeep::{Output, ReceivedCopy, TaskError};
 
-use super::Stores;
+use super::SharedStores;
 use super::pace::{Pace, PacedRecords};
 use crate::error::{Error, StopReason};
 
@@ -40,7 +40,7 @@ impl Scratch {
     /// Creates an empty engine.
     fn create(&self) -> Result<Arc<dyn Backend>, Fault> {
         self.remove()?;
-        fs::create_dir_all(&self.directory).map_err(|error| self.fault("creating", &error))?;
+        fs::create_dir_all(&self.directory).map_err(|error| self.io_fault("creating", &error))?;
         (self.open)(&self.directory)
     }
 
@@ -48,13 +48,13 @@ impl Scratch {
     fn remove(&self) -> Result<(), Fault> {
         match fs::remove_dir_all(&self.directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed.map_err(|error| self.fault("removing", &error)),
+            removed => removed.map_err(|error| self.io_fault("removing", &error)),
         }
     }
 
-    fn fault(&self, doing: &str, error: &io::Error) -> Fault {
-        let doing = format!("{doing} {}", self.directory.display());
-        Fault::Io { doing, error: error.to_string() }
+    fn io_fault(&self, operation: &str, error: &io::Error) -> Fault {
+        let operation = format!("{operation} {}", self.directory.display());
+        Fault::Io { doing: operation, error: error.to_string() }
     }
 }
 
@@ -67,15 +67,15 @@ impl fmt::Debug for Scratch {
 /// Holds at most one copy, from its first chunk until it is discarded.
 #[derive(Default)]
 pub(crate) struct SecondEngine {
-    arrival: Mutex<Option<Arrival>>,
+    expected: Mutex<Option<ExpectedCopy>>,
     /// Locked while a thread writes the copy.
     copy: Arc<tokio::sync::Mutex<Option<Machine>>>,
 }
 
 /// The copy that this member has asked for.
-struct Arrival {
+struct ExpectedCopy {
     /// The sender and the header of its snapshot.
-    awaited: (NodeId, Bytes),
+    origin: (NodeId, Bytes),
     scratch: Scratch,
     /// An empty chunk ends the content.
     chunks: mpsc::WeakSender<Bytes>,
@@ -86,21 +86,21 @@ impl SecondEngine {
     /// space is low.
     pub(crate) fn receive<S: Fn() -> u64 + Send + 'static>(
         &self,
-        awaited: (NodeId, Bytes),
+        origin: (NodeId, Bytes),
         scratch: Scratch,
         config: state::Config,
         pace: Arc<Pace>,
         spare: S,
     ) -> impl Future<Output = Result<Output, TaskError>> + use<S> {
-        let name = format!("the copy from member {}", awaited.0);
+        let name = format!("the copy from member {}", origin.0);
         let mut copy =
             Arc::clone(&self.copy).try_lock_owned().expect("the last copy was discarded");
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
-        *self.arrival.lock() =
-            Some(Arrival { awaited, scratch: scratch.clone(), chunks: sender.downgrade() });
-        let stored = blocking(move || {
+        *self.expected.lock() =
+            Some(ExpectedCopy { origin, scratch: scratch.clone(), chunks: sender.downgrade() });
+        let stored = run_blocking(move || {
             let engine = scratch.create()?;
-            let mut content = Content { chunks, bytes: 0, spare, is_too_large: false };
+            let mut content = CopySource { chunks, bytes: 0, spare, is_too_large: false };
             let stored = engine.replace(&mut PacedRecords::new(
                 &mut Import::new(name, Chunks::new(&mut content), &TABLES),
                 pace,
@@ -123,11 +123,11 @@ impl SecondEngine {
     /// Stores a snapshot that the transport delivers, if it is the copy that this member awaits.
     pub(crate) fn accept(
         &self,
-        arrived: &(NodeId, Bytes),
+        origin: &(NodeId, Bytes),
         source: &mut dyn Source,
     ) -> Result<(), UnreadableSnapshot> {
         let refused = |why: &str| UnreadableSnapshot(why.into());
-        let chunks = self.chunks(|arrival| arrival.awaited == *arrived);
+        let chunks = self.chunk_sender(|expected| expected.origin == *origin);
         let chunks = chunks.ok_or_else(|| refused("this member has not asked for this copy"))?;
         while let Some(chunk) = source.next()? {
             if !chunk.is_empty() && chunks.blocking_send(chunk).is_err() {
@@ -138,8 +138,8 @@ impl SecondEngine {
     }
 
     /// Carries out [`upkeep::Task::StoreChunk`].
-    pub(crate) async fn store(&self, chunk: Bytes) -> Result<(), TaskError> {
-        let chunks = self.chunks(|_| true).ok_or(TaskError::NotArrived)?;
+    pub(crate) async fn store_chunk(&self, chunk: Bytes) -> Result<(), TaskError> {
+        let chunks = self.chunk_sender(|_| true).ok_or(TaskError::NotArrived)?;
         chunks.send(chunk).await.map_err(|_| TaskError::NotArrived)
     }
 
@@ -147,11 +147,11 @@ impl SecondEngine {
     pub(crate) async fn replay(
         &self,
         clock: Clock,
-        stores: Arc<Stores>,
+        stores: Arc<SharedStores>,
         to: Marker,
     ) -> Result<(), TaskError> {
         let mut copy = Arc::clone(&self.copy).lock_owned().await;
-        blocking(move || replay(clock.now(), &mut copy, &stores, &to).map(drop)).await
+        run_blocking(move || replay(clock.now(), &mut copy, &stores, &to).map(drop)).await
     }
 
     /// Replaces the content of the member's engine with the copy. Only the owner of the state
@@ -160,7 +160,7 @@ impl SecondEngine {
     pub(crate) fn replace(
         &self,
         now: Time,
-        stores: &Stores,
+        stores: &SharedStores,
         current: &Marker,
     ) -> Result<Result<(), TaskError>, StopReason> {
         // Only a member that stops holds the lock now.
@@ -170,7 +170,7 @@ impl SecondEngine {
             Err(error) => return Ok(Err(error)),
         };
         info!("index" = current.position.index.0, "replacing the data with the verified copy");
-        match stores.replace(&mut Export::new(copy.published())) {
+        match stores.replace(&mut StateExport::new(copy.published())) {
             Err(full @ Fault::Full { .. }) => Ok(Err(full.into())),
             replaced => Ok(Ok(replaced?)),
         }
@@ -179,10 +179,12 @@ impl SecondEngine {
     /// Ends the arrival of the copy, and closes its engine. Returns where it is stored.
     pub(crate) async fn close(&self) -> Result<Option<Scratch>, TaskError> {
         // This fails if the content has ended before.
-        drop(self.store(Bytes::new()).await);
+        drop(self.store_chunk(Bytes::new()).await);
         let mut copy = Arc::clone(&self.copy).lock_owned().await;
-        let Some(Arrival { scratch, .. }) = self.arrival.lock().take() else { return Ok(None) };
-        blocking(move || {
+        let Some(ExpectedCopy { scratch, .. }) = self.expected.lock().take() else {
+            return Ok(None);
+        };
+        run_blocking(move || {
             // Closing an engine may write files.
             *copy = None;
             Ok(Some(scratch))
@@ -193,18 +195,21 @@ impl SecondEngine {
     /// Carries out [`upkeep::Task::DiscardCopy`].
     pub(crate) async fn discard(&self) -> Result<(), TaskError> {
         let Some(scratch) = self.close().await? else { return Ok(()) };
-        blocking(move || Ok(scratch.remove()?)).await
+        run_blocking(move || Ok(scratch.remove()?)).await
     }
 
-    fn chunks(&self, is_meant: impl Fn(&Arrival) -> bool) -> Option<mpsc::Sender<Bytes>> {
-        self.arrival.lock().as_ref().filter(|arrival| is_meant(arrival))?.chunks.upgrade()
+    fn chunk_sender(
+        &self,
+        is_match: impl Fn(&ExpectedCopy) -> bool,
+    ) -> Option<mpsc::Sender<Bytes>> {
+        self.expected.lock().as_ref().filter(|expected| is_match(expected))?.chunks.upgrade()
     }
 }
 
 fn replay<'a>(
     now: Time,
     copy: &'a mut Option<Machine>,
-    stores: &Stores,
+    stores: &SharedStores,
     to: &Marker,
 ) -> Result<&'a Machine, TaskError> {
     let copy = copy.as_mut().ok_or(Error::Stopped)?;
@@ -215,7 +220,7 @@ fn replay<'a>(
 }
 
 /// Starts work on a thread for blocking calls. A panic there fails only the repair.
-fn blocking<T: Send + 'static>(
+fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, TaskError> + Send + 'static,
 ) -> impl Future<Output = Result<T, TaskError>> {
     let work = spawn_blocking(work);
@@ -228,14 +233,14 @@ pub(crate) fn thread_failure(error: JoinError) -> TaskError {
 }
 
 /// The chunks of a copy, for as long as the disk has room.
-struct Content<S> {
+struct CopySource<S> {
     chunks: mpsc::Receiver<Bytes>,
     bytes: u64,
     spare: S,
     is_too_large: bool,
 }
 
-impl<S: Fn() -> u64 + Send> Source for Content<S> {
+impl<S: Fn() -> u64 + Send> Source for CopySource<S> {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
         let chunk = self.chunks.blocking_recv().unwrap_or_default();
         self.bytes += chunk.len() as u64;
@@ -255,23 +260,23 @@ mod tests {
     /// Offers the content of an empty engine to a member that awaits a copy from member 2.
     async fn receive(from: u64, spare: u64) -> Result<Output, TaskError> {
         let open: OpenEngine = Arc::new(|_| Ok(Arc::new(MemBackend::open(&MemDisk::new())?)));
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let scratch = Scratch { directory: folder.path().join("copy"), open };
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let scratch = Scratch { directory: directory.path().join("copy"), open };
         let (engine, config) = (Arc::new(SecondEngine::default()), config(NodeId(1), "".into()));
-        let empty = Machine::open((scratch.open)(folder.path())?, config.state)?;
-        let mut content = hosting::Export::new(Box::new(Export::new(empty.published())));
+        let empty = Machine::open((scratch.open)(directory.path())?, config.state)?;
+        let mut content = hosting::Export::new(Box::new(StateExport::new(empty.published())));
         let pace = Arc::new(Pace::new(0));
         let copy =
             engine.receive((NodeId(2), "a".into()), scratch, config.state, pace, move || spare);
         let offered = Arc::clone(&engine);
         _ = spawn_blocking(move || offered.accept(&(NodeId(from), "a".into()), &mut content)).await;
         engine.discard().await?;
-        assert!(!folder.path().join("copy").exists());
+        assert!(!directory.path().join("copy").exists());
         copy.await
     }
 
     #[tokio::test]
-    async fn a_copy_needs_the_awaited_sender_and_room() {
+    async fn a_copy_is_stored_only_from_the_expected_sender_and_with_enough_space() {
         assert!(matches!(receive(2, u64::MAX).await, Ok(Output::Copy(_))));
         assert!(matches!(receive(3, u64::MAX).await, Err(TaskError::Engine(_))));
         assert!(matches!(receive(2, 10).await, Err(TaskError::NoRoom)));

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use bolt::digest::Hasher;
 use bolt::{Head, Writer};
-use scheduler::{Priority, Stretch};
-use state::database::{Item, dump};
+use scheduler::{Priority, TimeSlicer};
+use state::database::{DumpItem, dump};
 use state::{Fault, Published};
 use tokio::sync::mpsc;
 use tracing::info;
@@ -44,25 +44,25 @@ pub fn send_snapshot_file(
     sender: &mpsc::Sender<SnapshotChunk>,
     pace: &Pace,
 ) -> Result<io::Result<()>, Fault> {
-    let (began, mut stretch) = (Instant::now(), Stretch::default());
-    let mut pass = |out: &mut dyn Write| -> Result<io::Result<Head>, Fault> {
+    let (began, mut time_slice) = (Instant::now(), TimeSlicer::default());
+    let mut write_pass = |out: &mut dyn Write| -> Result<io::Result<Head>, Fault> {
         let mut writer = Writer::new(out);
         let dumped = dump(published, &mut |item| match item {
             _ if sender.is_closed() => Err(io::ErrorKind::BrokenPipe.into()),
-            Item::Bucket(name) => writer.bucket(name.as_bytes()),
-            Item::Record(key, value) => {
-                stretch.worked(pace, key.len() + value.len(), || Priority::Awaited);
+            DumpItem::BucketRecords(name) => writer.bucket(name.as_bytes()),
+            DumpItem::Record(key, value) => {
+                time_slice.account(pace, key.len() + value.len(), || Priority::Awaited);
                 writer.put(key, value)
             }
         })?;
         Ok(dumped.and_then(|()| writer.finish()).map(|(_, head)| head))
     };
-    let head = match pass(&mut io::sink())? {
+    let head = match write_pass(&mut io::sink())? {
         Ok(head) => head,
         Err(error) => return Ok(Err(error)),
     };
     let version = published.cluster_version.map(|version| version.to_string()).unwrap_or_default();
-    let announce = |message: &str, took: Option<Duration>| {
+    let log_progress = |message: &str, took: Option<Duration>| {
         info!(
             "total-bytes" = head.size(),
             "size" = go::format_size(head.size()),
@@ -71,18 +71,18 @@ pub fn send_snapshot_file(
             "{message}"
         );
     };
-    announce("sending database snapshot to client", None);
-    let (blob, remaining) = (head.pages(), head.size());
-    let mut out = Chunker { sender, version: &version, blob, remaining, hasher: Hasher::new() };
-    Ok(pass(&mut out)?.and_then(|again| {
-        assert_eq!(head, again, "a view does not change");
+    log_progress("sending database snapshot to client", None);
+    let (buffer, remaining) = (head.pages(), head.size());
+    let mut out = Chunker { sender, version: &version, buffer, remaining, hasher: Hasher::new() };
+    Ok(write_pass(&mut out)?.and_then(|second_head| {
+        assert_eq!(head, second_head, "a view does not change");
         info!(
             "total-bytes" = head.size(),
             "checksum-size" = 32,
             "sending database sha256 checksum to client"
         );
         out.finish()?;
-        announce("successfully sent database snapshot to client", Some(began.elapsed()));
+        log_progress("successfully sent database snapshot to client", Some(began.elapsed()));
         Ok(())
     }))
 }
@@ -92,7 +92,7 @@ struct Chunker<'a> {
     sender: &'a mpsc::Sender<SnapshotChunk>,
     version: &'a str,
     /// The bytes of the next chunk.
-    blob: Vec<u8>,
+    buffer: Vec<u8>,
     /// The bytes of the file that are not sent yet.
     remaining: u64,
     hasher: Hasher,
@@ -105,10 +105,10 @@ impl Chunker<'_> {
         self.send(digest.to_vec())
     }
 
-    fn send(&self, blob: Vec<u8>) -> io::Result<()> {
+    fn send(&self, buffer: Vec<u8>) -> io::Result<()> {
         let chunk = SnapshotChunk {
             remaining_bytes: self.remaining,
-            bytes: blob,
+            bytes: buffer,
             version: self.version.to_owned(),
         };
         self.sender.blocking_send(chunk).map_err(|_| io::ErrorKind::BrokenPipe.into())
@@ -117,21 +117,21 @@ impl Chunker<'_> {
 
 impl Write for Chunker<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.blob.len() >= CHUNK_BYTES {
+        if self.buffer.len() >= CHUNK_BYTES {
             self.flush()?;
         }
-        let taken = bytes.len().min(CHUNK_BYTES - self.blob.len());
-        self.blob.extend_from_slice(&bytes[..taken]);
-        Ok(taken)
+        let accepted = bytes.len().min(CHUNK_BYTES - self.buffer.len());
+        self.buffer.extend_from_slice(&bytes[..accepted]);
+        Ok(accepted)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        if self.blob.is_empty() {
+        if self.buffer.is_empty() {
             return Ok(());
         }
-        let blob = mem::replace(&mut self.blob, Vec::with_capacity(CHUNK_BYTES));
-        self.hasher.update(&blob);
-        self.remaining -= blob.len() as u64;
-        self.send(blob)
+        let buffer = mem::replace(&mut self.buffer, Vec::with_capacity(CHUNK_BYTES));
+        self.hasher.update(&buffer);
+        self.remaining -= buffer.len() as u64;
+        self.send(buffer)
     }
 }

@@ -33,31 +33,31 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::Stores;
-use crate::queues::Queues;
+use super::SharedStores;
+use crate::queues::WorkQueues;
 use gauge::{ReserveAction, SpaceLevel};
 
-pub use disk::{Disk, DiskSpace, MeasureSpace};
+pub use disk::{DataDisk, DiskSpace, MeasureSpace};
 
 /// How often the disks are checked. A check costs some microseconds.
-const CHECK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Each check forgets this fraction of the recent writes, so that they cover about a second.
-const FORGOTTEN_DIVISOR: u64 = 4;
+const DECAY_DIVISOR: u64 = 4;
 
 /// The same while requests are refused. Otherwise the margin would shrink at once, and they would
 /// be accepted and refused in turns.
-const FORGOTTEN_WHILE_LOW_DIVISOR: u64 = 32;
+const LOW_SPACE_DECAY_DIVISOR: u64 = 32;
 
 /// How long to wait before the reserve is created again after a failure. The free space may not be
 /// usable, for example because of a quota.
-const RESERVE_AGAIN: Duration = Duration::from_secs(10);
+const RESERVE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// A disk that cannot report its room counts as free. Otherwise the member would refuse all writes.
-const UNKNOWN: DiskSpace = DiskSpace { free: u64::MAX, total: u64::MAX };
+const UNKNOWN_SPACE: DiskSpace = DiskSpace { free: u64::MAX, total: u64::MAX };
 
 /// The disks that a member writes to.
-pub struct Space {
+pub struct SpaceMonitor {
     /// The result of the last check.
     level: SpaceLevel,
     demand: SpaceDemand,
@@ -69,37 +69,37 @@ pub(crate) struct FreeSpace {
     disks: Mutex<Vec<WatchedDisk>>,
     level: AtomicU8,
     /// The bytes that have entered the log since the last check.
-    logged: AtomicU64,
+    logged_bytes: AtomicU64,
     is_full: watch::Sender<bool>,
     fullest: Mutex<Option<DiskSpace>>,
 }
 
 /// A disk, and the results of its checks.
 struct WatchedDisk {
-    disk: Disk,
+    disk: DataDisk,
     level: SpaceLevel,
     limits: SpaceLimits,
     /// The size of the reserve. One that cannot be created for another reason than missing space
     /// counts as complete.
     reserved: u64,
     /// When the reserve could not be created.
-    failed: Option<Instant>,
+    reserve_failed_at: Option<Instant>,
     /// The free space at the last check that succeeded.
-    room: DiskSpace,
+    space: DiskSpace,
 }
 
-impl Space {
+impl SpaceMonitor {
     /// The disks that hold these directories, which need not exist yet. Each disk's reserve is in
     /// the first directory on it. If a disk is nearly full, its reserve is removed at once, so that
     /// the log and the engine can be opened.
     #[must_use]
-    pub fn of_directories(directories: &[PathBuf]) -> Self {
-        Self::of_disks(disk::of_directories(directories))
+    pub fn for_directories(directories: &[PathBuf]) -> Self {
+        Self::for_disks(disk::for_directories(directories))
     }
 
     /// These disks.
     #[must_use]
-    pub fn of_disks(disks: Vec<Disk>) -> Self {
+    pub fn for_disks(disks: Vec<DataDisk>) -> Self {
         let mut disks = Vec::from_iter(disks.into_iter().map(WatchedDisk::new));
         disks.iter_mut().for_each(WatchedDisk::free_reserve);
         Self {
@@ -108,7 +108,7 @@ impl Space {
             free_space: Arc::new(FreeSpace {
                 level: AtomicU8::new(SpaceLevel::Ample as u8),
                 disks: Mutex::new(disks),
-                logged: AtomicU64::new(0),
+                logged_bytes: AtomicU64::new(0),
                 is_full: watch::Sender::new(false),
                 fullest: Mutex::new(None),
             }),
@@ -123,39 +123,39 @@ impl Space {
     /// Returns whether the level has changed.
     pub(crate) fn check(&mut self, engine: Stats) -> bool {
         let is_ample = self.level == SpaceLevel::Ample;
-        let divisor = if is_ample { FORGOTTEN_DIVISOR } else { FORGOTTEN_WHILE_LOW_DIVISOR };
-        let remembered = self.demand.recent_bytes - self.demand.recent_bytes.div_ceil(divisor);
-        let recent_bytes = remembered + self.free_space.logged.swap(0, Ordering::Relaxed);
+        let divisor = if is_ample { DECAY_DIVISOR } else { LOW_SPACE_DECAY_DIVISOR };
+        let decayed = self.demand.recent_bytes - self.demand.recent_bytes.div_ceil(divisor);
+        let recent_bytes = decayed + self.free_space.logged_bytes.swap(0, Ordering::Relaxed);
         self.demand = SpaceDemand { data_bytes: engine.disk_bytes, recent_bytes };
         // The engine may lack space for its own work although the disks do not count as low.
-        let least = if engine.cramped { SpaceLevel::Low } else { SpaceLevel::Ample };
+        let level_min = if engine.cramped { SpaceLevel::Low } else { SpaceLevel::Ample };
         let mut disks = self.free_space.disks.lock();
-        let level = disks.iter_mut().map(|disk| disk.check(self.demand)).fold(least, Ord::max);
+        let level = disks.iter_mut().map(|disk| disk.check(self.demand)).fold(level_min, Ord::max);
         self.free_space.level.store(level as u8, Ordering::Relaxed);
-        let rooms = disks.iter().map(|disk| disk.room).filter(|room| *room != UNKNOWN);
-        *self.free_space.fullest.lock() = rooms.min_by_key(|room| room.free);
+        let spaces = disks.iter().map(|disk| disk.space).filter(|space| *space != UNKNOWN_SPACE);
+        *self.free_space.fullest.lock() = spaces.min_by_key(|space| space.free);
         let changed = level != self.level;
         self.level = level;
         if changed {
             self.free_space.is_full.send_replace(level == SpaceLevel::Full);
-            self.report(&disks);
+            self.log_level(&disks);
         }
         changed
     }
 
     /// Bytes that entries may take, by the last check. The limit is below that of a full disk, so
     /// that a disk which they fill counts as full.
-    fn usable(&self) -> u64 {
-        let usable = |disk: &WatchedDisk| disk.room.free.saturating_sub(disk.limits.full / 2);
+    fn usable_bytes(&self) -> u64 {
+        let usable = |disk: &WatchedDisk| disk.space.free.saturating_sub(disk.limits.full / 2);
         self.free_space.disks.lock().iter().map(usable).min().unwrap_or(u64::MAX)
     }
 
-    fn report(&self, disks: &[WatchedDisk]) {
-        let free: Vec<u64> = disks.iter().map(|disk| disk.room.free).collect();
+    fn log_level(&self, disks: &[WatchedDisk]) {
+        let free: Vec<u64> = disks.iter().map(|disk| disk.space.free).collect();
         match self.level {
             SpaceLevel::Ample => info!("free-bytes" = ?free, "there is enough disk space again"),
             SpaceLevel::Low => {
-                let needed: Vec<u64> = disks.iter().map(WatchedDisk::needed).collect();
+                let needed: Vec<u64> = disks.iter().map(WatchedDisk::needed_bytes).collect();
                 warn!(
                     "free-bytes" = ?free,
                     "needed-bytes" = ?needed,
@@ -177,17 +177,17 @@ impl FreeSpace {
 
     /// Bytes that can be written before space is low. This blocks to measure the disks, because
     /// a snapshot can write more than the margin between two checks.
-    pub(crate) fn spare(&self) -> u64 {
+    pub(crate) fn spare_bytes(&self) -> u64 {
         let spare = |disk: &mut WatchedDisk| {
             disk.measure();
-            disk.room.free.saturating_sub(disk.limits.low)
+            disk.space.free.saturating_sub(disk.limits.low)
         };
         self.disks.lock().iter_mut().map(spare).min().unwrap_or(u64::MAX)
     }
 
     /// Counts bytes that enter the log.
     pub(crate) fn count_logged(&self, bytes: u64) {
-        self.logged.fetch_add(bytes, Ordering::Relaxed);
+        self.logged_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// The disk with the least free space, if any disk reports its space.
@@ -208,43 +208,43 @@ impl FreeSpace {
 }
 
 impl WatchedDisk {
-    fn new(mut disk: Disk) -> Self {
-        let room = (disk.look)().unwrap_or(UNKNOWN);
-        let limits = SpaceLimits::new(room.total, SpaceDemand::default());
+    fn new(mut disk: DataDisk) -> Self {
+        let space = (disk.measure)().unwrap_or(UNKNOWN_SPACE);
+        let limits = SpaceLimits::new(space.total, SpaceDemand::default());
         let reserved = disk.reserve_bytes(limits.reserve);
         // A restart must not raise the margin, so the member begins as one that accepts requests.
-        Self { disk, level: SpaceLevel::Ample, limits, reserved, failed: None, room }
+        Self { disk, level: SpaceLevel::Ample, limits, reserved, reserve_failed_at: None, space }
     }
 
     fn check(&mut self, demand: SpaceDemand) -> SpaceLevel {
         self.measure();
-        self.limits = SpaceLimits::new(self.room.total, demand);
+        self.limits = SpaceLimits::new(self.space.total, demand);
         self.free_reserve();
         self.restore_reserve();
-        self.level = self.level.after(self.limits, self.room.free, self.reserved);
+        self.level = self.level.next(self.limits, self.space.free, self.reserved);
         self.level
     }
 
     /// The free bytes from which a member that refuses requests accepts them again.
-    fn needed(&self) -> u64 {
+    fn needed_bytes(&self) -> u64 {
         self.limits.ample + if self.reserved == 0 { self.limits.reserve } else { 0 }
     }
 
     fn reserve_action(&self) -> ReserveAction {
-        ReserveAction::of(self.limits, self.room.free, self.reserved)
+        ReserveAction::choose(self.limits, self.space.free, self.reserved)
     }
 
     /// Removes the reserve if the disk is nearly full.
     fn free_reserve(&mut self) {
         if self.reserve_action() == ReserveAction::Remove {
-            let found = self.room.free;
+            let free_before = self.space.free;
             self.disk.remove_reserve();
             self.reserved = 0;
             self.measure();
             warn!(
                 "path" = %self.disk.reserve.display(),
-                "free-bytes" = found,
-                "free-bytes-now" = self.room.free,
+                "free-bytes" = free_before,
+                "free-bytes-now" = self.space.free,
                 "disk is nearly full; removed the reserve file to free space"
             );
         }
@@ -252,8 +252,8 @@ impl WatchedDisk {
 
     /// Creates or resizes the reserve if there is room.
     fn restore_reserve(&mut self) {
-        let rested = self.failed.is_none_or(|at| at.elapsed() >= RESERVE_AGAIN);
-        if self.reserve_action() != ReserveAction::Create || !rested {
+        let may_retry = self.reserve_failed_at.is_none_or(|at| at.elapsed() >= RESERVE_RETRY_DELAY);
+        if self.reserve_action() != ReserveAction::Create || !may_retry {
             return;
         }
         if let Err(error) = self.disk.create_reserve(self.limits.reserve) {
@@ -262,9 +262,9 @@ impl WatchedDisk {
             warn!("path" = %path, "error" = %error, "failed to reserve disk space");
             // If there is another reason than missing space, the member works without a reserve.
             self.reserved = if full { 0 } else { self.limits.reserve };
-            self.failed = Some(Instant::now());
+            self.reserve_failed_at = Some(Instant::now());
         } else {
-            (self.reserved, self.failed) = (self.limits.reserve, None);
+            (self.reserved, self.reserve_failed_at) = (self.limits.reserve, None);
         }
         self.measure();
     }
@@ -272,22 +272,27 @@ impl WatchedDisk {
     /// Reads the free space. If that fails, the former value stays: a write reports a disk that
     /// fails.
     fn measure(&mut self) {
-        self.room = (self.disk.look)().unwrap_or(self.room);
+        self.space = (self.disk.measure)().unwrap_or(self.space);
     }
 }
 
 /// The thread that checks the disks until the pause is closed. The operating system has no event
 /// for a change of the free space.
-pub(crate) fn run(mut space: Space, stores: &Stores, queues: &Queues, pause: &Pause) {
+pub(crate) fn run(
+    mut space: SpaceMonitor,
+    stores: &SharedStores,
+    queues: &WorkQueues,
+    pause: &Pause,
+) {
     loop {
         if space.check(stores.stats()) {
             queues.post(Event::Intake(space.free_space.intake()));
         }
         queues.post(Event::FreeSpace {
-            bytes: space.usable(),
-            spare_bytes: space.free_space.spare(),
+            bytes: space.usable_bytes(),
+            spare_bytes: space.free_space.spare_bytes(),
         });
-        if !pause.wait(CHECK_EVERY) {
+        if !pause.wait(CHECK_INTERVAL) {
             return;
         }
     }
@@ -302,30 +307,30 @@ mod tests {
     use super::*;
 
     /// A small disk with this much free space, and a reserve at this path.
-    fn disk(free: u64, reserve: PathBuf) -> Disk {
-        Disk { reserve, look: Box::new(move || Ok(DiskSpace { free, total: 1 << 20 })) }
+    fn disk(free: u64, reserve: PathBuf) -> DataDisk {
+        DataDisk { reserve, measure: Box::new(move || Ok(DiskSpace { free, total: 1 << 20 })) }
     }
 
     #[test]
-    fn the_worst_disk_decides() {
-        let folder = TempDir::new().expect("there is room for a folder");
-        let reserve = |name: &str| folder.path().join(name);
+    fn the_fullest_disk_determines_the_level() {
+        let directory = TempDir::new().expect("there is room for a folder");
+        let reserve = |name: &str| directory.path().join(name);
         let disks = [(1 << 20, "a"), (1 << 10, "b"), (1 << 19, "c")];
         let disks = disks.map(|(free, name)| disk(free, reserve(name)));
-        let mut space = Space::of_disks(disks.into());
+        let mut space = SpaceMonitor::for_disks(disks.into());
         assert!(space.check(Stats::default()), "the level was not known before");
         assert_eq!(space.free_space().intake(), Intake::Closed);
-        assert_eq!(space.free_space().spare(), 0);
-        assert_eq!(space.free_space().fullest().map(|room| room.free), Some(1 << 10));
+        assert_eq!(space.free_space().spare_bytes(), 0);
+        assert_eq!(space.free_space().fullest().map(|fullest| fullest.free), Some(1 << 10));
         assert!(!space.check(Stats::default()), "nothing has changed");
     }
 
     #[test]
-    fn the_margin_follows_the_data_and_the_writes() {
-        let folder = TempDir::new().expect("there is room for a folder");
-        let reserve = folder.path().join("missing").join("reserve");
-        let look = Box::new(|| Ok(DiskSpace { free: 150 << 20, total: 20 << 30 }));
-        let mut space = Space::of_disks(vec![Disk { reserve, look }]);
+    fn the_low_space_threshold_grows_with_data_size_and_recent_writes() {
+        let directory = TempDir::new().expect("there is room for a folder");
+        let reserve = directory.path().join("missing").join("reserve");
+        let measure = Box::new(|| Ok(DiskSpace { free: 150 << 20, total: 20 << 30 }));
+        let mut space = SpaceMonitor::for_disks(vec![DataDisk { reserve, measure }]);
         let free_space = space.free_space();
         let mut accepts = |disk_bytes: u64| {
             space.check(Stats { disk_bytes, ..Stats::default() });
@@ -340,22 +345,24 @@ mod tests {
 
     #[test]
     fn spare_space_is_current_between_checks() {
-        let folder = TempDir::new().expect("there is room for a folder");
+        let directory = TempDir::new().expect("there is room for a folder");
         let free = Arc::new(AtomicU64::new(1 << 30));
         let measured = Arc::clone(&free);
-        let look = move || Ok(DiskSpace { free: measured.load(Ordering::Relaxed), total: 2 << 30 });
-        let disk = Disk { reserve: folder.path().join("reserve"), look: Box::new(look) };
-        let free_space = Space::of_disks(vec![disk]).free_space();
-        let before = free_space.spare();
+        let measure =
+            move || Ok(DiskSpace { free: measured.load(Ordering::Relaxed), total: 2 << 30 });
+        let disk =
+            DataDisk { reserve: directory.path().join("reserve"), measure: Box::new(measure) };
+        let free_space = SpaceMonitor::for_disks(vec![disk]).free_space();
+        let before = free_space.spare_bytes();
         free.fetch_sub(1_000, Ordering::Relaxed);
-        assert_eq!(free_space.spare(), before - 1_000);
+        assert_eq!(free_space.spare_bytes(), before - 1_000);
     }
 
     #[test]
-    fn a_member_without_disks_has_room() {
-        let mut space = Space::of_disks(Vec::new());
+    fn a_member_without_disks_has_ample_space() {
+        let mut space = SpaceMonitor::for_disks(Vec::new());
         assert!(!space.check(Stats::default()));
-        assert!(space.free_space().is_ample() && space.free_space().spare() == u64::MAX);
+        assert!(space.free_space().is_ample() && space.free_space().spare_bytes() == u64::MAX);
         assert!(
             space.check(Stats { cramped: true, ..Stats::default() }),
             "the level can be low for other reasons"
@@ -365,9 +372,9 @@ mod tests {
 
     #[test]
     fn a_disk_that_does_not_support_a_reserve_is_judged_by_its_free_space() {
-        let folder = TempDir::new().expect("there is room for a folder");
-        let missing = folder.path().join("missing").join("reserve");
-        let mut space = Space::of_disks(vec![disk(1 << 20, missing)]);
+        let directory = TempDir::new().expect("there is room for a folder");
+        let missing = directory.path().join("missing").join("reserve");
+        let mut space = SpaceMonitor::for_disks(vec![disk(1 << 20, missing)]);
         space.check(Stats::default());
         assert!(space.free_space().is_ample());
     }

@@ -17,17 +17,17 @@ pub(crate) struct OpenStores {
 
 /// The engine and the log's reader until the member stops. Then they can be opened again, even if
 /// handles of the member are left.
-pub(crate) struct Stores {
+pub(crate) struct SharedStores {
     /// Decides when background work on them runs.
     pub(crate) pace: Arc<Pace>,
     open: RwLock<Option<OpenStores>>,
     /// Held while the engine is made durable or replaced, which exclude each other.
-    engine: Mutex<()>,
+    sync_lock: Mutex<()>,
     /// The content of the snapshot in the spool, if that is an image.
     image: Mutex<Option<Box<dyn ImageWriter>>>,
 }
 
-impl Stores {
+impl SharedStores {
     pub(crate) fn new(
         backend: Arc<dyn Backend>,
         reader: Arc<dyn LogReader>,
@@ -37,15 +37,15 @@ impl Stores {
         Self {
             pace,
             open: RwLock::new(Some(open)),
-            engine: Mutex::new(()),
+            sync_lock: Mutex::new(()),
             image: Mutex::default(),
         }
     }
 
     /// Uses engine or log unless the member has stopped. Stopping waits until this returns.
-    pub(crate) fn with<T>(&self, act: impl FnOnce(&OpenStores) -> T) -> Option<T> {
+    pub(crate) fn with<T>(&self, operation: impl FnOnce(&OpenStores) -> T) -> Option<T> {
         let open = self.open.read();
-        open.as_ref().map(act)
+        open.as_ref().map(operation)
     }
 
     /// Closes the engine and the log's reader, once nothing uses them any more.
@@ -68,7 +68,7 @@ impl Stores {
 
     /// Replaces everything in the engine by these records, durably.
     pub(crate) fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
-        let _exclusive = self.engine.lock();
+        let _exclusive = self.sync_lock.lock();
         self.with_engine(|backend| backend.replace(records))
     }
 
@@ -78,8 +78,11 @@ impl Stores {
     }
 
     /// Uses that image, unless the member has stopped.
-    pub(crate) fn with_image<T>(&self, act: impl FnOnce(&mut dyn ImageWriter) -> T) -> Option<T> {
-        self.image.lock().as_mut().map(|image| act(&mut **image))
+    pub(crate) fn with_image<T>(
+        &self,
+        operation: impl FnOnce(&mut dyn ImageWriter) -> T,
+    ) -> Option<T> {
+        self.image.lock().as_mut().map(|image| operation(&mut **image))
     }
 
     pub(crate) fn discard_image(&self) {
@@ -90,7 +93,7 @@ impl Stores {
     /// or else these records.
     pub(crate) fn install(&self, records: &mut dyn Records) -> Result<(), Fault> {
         let Some(image) = self.image.lock().take() else { return self.replace(records) };
-        let _exclusive = self.engine.lock();
+        let _exclusive = self.sync_lock.lock();
         image.install()
     }
 
@@ -101,18 +104,19 @@ impl Stores {
 
     /// Makes everything durable that was written to the engine before.
     pub(crate) fn sync(&self) -> Result<(), Fault> {
-        let _exclusive = self.engine.lock();
+        let _exclusive = self.sync_lock.lock();
         self.with_engine(|backend| backend.sync())
     }
 
     /// See [`Backend::sync_incrementally`].
     pub(crate) fn sync_incrementally(&self) -> Result<(), Fault> {
-        let _exclusive = self.engine.lock();
+        let _exclusive = self.sync_lock.lock();
         self.with_engine(|backend| backend.sync_incrementally())
     }
 
     /// For the member's own threads, which end before the engine is closed.
-    fn with_engine<T>(&self, act: impl FnOnce(&Arc<dyn Backend>) -> T) -> T {
-        self.with(|open| act(&open.backend)).expect("a member's threads end before its engine")
+    fn with_engine<T>(&self, operation: impl FnOnce(&Arc<dyn Backend>) -> T) -> T {
+        self.with(|open| operation(&open.backend))
+            .expect("a member's threads end before its engine")
     }
 }

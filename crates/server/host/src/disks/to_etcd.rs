@@ -18,7 +18,7 @@ use node::frame;
 use prost::Message;
 use proto::raftpb;
 use state::Published;
-use state::database::{Item, dump_open};
+use state::database::{DumpItem, dump_for_etcd};
 use state::open::write_store;
 use tokio::sync::watch;
 use transport::{ETCD_SNAPSHOT, Source, UnreadableSnapshot};
@@ -51,14 +51,15 @@ pub(crate) fn snapshot_for_etcd(
     let store = write_store(&state.members, state.cluster_version, &v2);
     message.snapshot.get_or_insert_default().data = Some(store.into());
     let header = [ETCD_SNAPSHOT, &message.encode_to_vec()].concat();
-    let dump = Dump { state, stopped: shutdown.watch_reason(), is_abandoned: Arc::default() };
-    Ok((header.into(), Box::new(DatabaseFile { waiting: Some(dump), running: None })))
+    let dump =
+        DatabaseDump { state, stopped: shutdown.watch_reason(), is_abandoned: Arc::default() };
+    Ok((header.into(), Box::new(DatabaseFileSource { unstarted: Some(dump), running: None })))
 }
 
 /// The chunks of the file. A thread writes them, because a dump cannot be interrupted and resumed.
-struct DatabaseFile {
+struct DatabaseFileSource {
     /// `None` once the first chunk was requested.
-    waiting: Option<Dump>,
+    unstarted: Option<DatabaseDump>,
     /// `None` before that, and after the thread has ended.
     running: Option<DumpThread>,
 }
@@ -70,15 +71,15 @@ struct DumpThread {
 }
 
 /// Writes the file of a state.
-struct Dump {
+struct DatabaseDump {
     state: Arc<Published>,
     stopped: watch::Receiver<Option<StopReason>>,
     is_abandoned: Arc<AtomicBool>,
 }
 
-impl Source for DatabaseFile {
+impl Source for DatabaseFileSource {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
-        if let Some(dump) = self.waiting.take() {
+        if let Some(dump) = self.unstarted.take() {
             self.running = Some(dump.spawn().map_err(unreadable)?);
         }
         if let Some(chunk) = self.running.as_ref().and_then(|running| running.chunks.recv().ok()) {
@@ -89,7 +90,7 @@ impl Source for DatabaseFile {
     }
 }
 
-impl Drop for DatabaseFile {
+impl Drop for DatabaseFileSource {
     fn drop(&mut self) {
         // This waits for the thread, because its view keeps the engine open. The transfer has
         // ended, so the result is not needed.
@@ -107,7 +108,7 @@ impl DumpThread {
     }
 }
 
-impl Dump {
+impl DatabaseDump {
     fn spawn(self) -> io::Result<DumpThread> {
         let (sender, chunks) = sync_channel(CHUNKS_MAX);
         let is_abandoned = Arc::clone(&self.is_abandoned);
@@ -116,23 +117,23 @@ impl Dump {
     }
 
     fn send(&self, sender: SyncSender<Bytes>) -> io::Result<()> {
-        let head = self.pass(&mut io::sink())?;
+        let head = self.write_pages(&mut io::sink())?;
         let mut out = BufWriter::with_capacity(CHUNK_BYTES, ChunkSender(sender));
         out.write_all(&head.pages())?;
-        let again = self.pass(&mut out)?;
-        assert_eq!(head, again, "a view does not change");
+        let second_head = self.write_pages(&mut out)?;
+        assert_eq!(head, second_head, "a view does not change");
         Ok(())
     }
 
     /// Writes all pages after the head, and flushes them.
-    fn pass(&self, out: &mut dyn Write) -> io::Result<Head> {
+    fn write_pages(&self, out: &mut dyn Write) -> io::Result<Head> {
         let mut writer = Writer::new(out);
-        let has_ended =
+        let is_cancelled =
             || self.is_abandoned.load(Ordering::Relaxed) || self.stopped.borrow().is_some();
-        let dumped = dump_open(&self.state, &mut |item| match item {
-            _ if has_ended() => Err(io::Error::other("the transfer has ended")),
-            Item::Bucket(name) => writer.bucket(name.as_bytes()),
-            Item::Record(key, value) => writer.put(key, value),
+        let dumped = dump_for_etcd(&self.state, &mut |item| match item {
+            _ if is_cancelled() => Err(io::Error::other("the transfer has ended")),
+            DumpItem::BucketRecords(name) => writer.bucket(name.as_bytes()),
+            DumpItem::Record(key, value) => writer.put(key, value),
         });
         dumped.map_err(io::Error::other)??;
         Ok(writer.finish()?.1)

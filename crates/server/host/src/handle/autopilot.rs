@@ -34,12 +34,12 @@ impl Handle {
     ) -> Result<Result<T, E>, Error> {
         for _ in 0..ATTEMPTS_MAX {
             self.linearize().await?;
-            let (present, members, level) = self.peek(|state| {
+            let (current, members, level) = self.peek(|state| {
                 (Arc::clone(state.registry()), Arc::clone(&state.members), state.level)
             });
-            let mut changed = Registry::clone(&present);
+            let mut changed = Registry::clone(&current);
             let outcome = change(&mut changed, &members);
-            if outcome.is_err() || changed == *present {
+            if outcome.is_err() || changed == *current {
                 return Ok(outcome);
             }
             if level < Level::REGISTRY {
@@ -79,8 +79,8 @@ impl Handle {
     }
 
     /// Tells peers whether this member can save backups, so that another one steps in if not.
-    pub fn set_saves_backups(&self, is_able: bool) {
-        *self.0.latest.saves_backups.lock() = Some(is_able);
+    pub fn set_saves_backups(&self, can_save: bool) {
+        *self.0.latest.saves_backups.lock() = Some(can_save);
     }
 
     /// Records that this member was repaired at its start, as a running member does at the end of
@@ -90,8 +90,9 @@ impl Handle {
             return;
         }
         let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Corrupt.into());
-        let request = AlarmRequest { action, member_id: self.identity().node.0, alarm };
-        let recorded = self.execute(Command { alarm: Some(request), ..Command::default() }).await;
+        let alarm_request = AlarmRequest { action, member_id: self.identity().node.0, alarm };
+        let recorded =
+            self.execute(Command { alarm: Some(alarm_request), ..Command::default() }).await;
         if let Err(error) = recorded {
             warn!("error" = %error, "failed to mark the backups from before this member's repair");
         }
@@ -99,7 +100,7 @@ impl Handle {
 
     /// How often a snapshot or a repair has replaced this member's data since its start.
     #[must_use]
-    pub fn replacements(&self) -> u64 {
+    pub fn data_replacements(&self) -> u64 {
         self.0.latest.replacements.load(Ordering::Acquire)
     }
 
@@ -114,8 +115,8 @@ impl Handle {
     }
 
     /// Adds a learner, even while a voter is down.
-    pub async fn add_spare(&self, learner: Member) -> Result<Arc<Members>, Error> {
-        self.0.members.add_spare(learner).await
+    pub async fn add_spare_learner(&self, learner: Member) -> Result<Arc<Members>, Error> {
+        self.0.members.add_spare_learner(learner).await
     }
 
     /// Reports each change of the members, the registry and the timeline, and when authentication
@@ -126,26 +127,26 @@ impl Handle {
     }
 
     /// The answer of a member, which may be this one; `None` if it gives none.
-    pub async fn ask(&self, member: NodeId, question: Question) -> Option<Answer> {
+    pub async fn query_member(&self, member: NodeId, request: Question) -> Option<Answer> {
         if member == self.identity().node {
-            return self.0.answers.answer(question).await;
+            return self.0.peer_rpc.serve(request).await;
         }
-        self.0.peers.ask(member, question).await.ok()
+        self.0.peers.request(member, request).await.ok()
     }
 
     /// Records an incident that this member has caused.
-    pub fn note(&self, incident: &Incident, reason: &str) {
-        self.0.latest.events.caused(incident, reason);
+    pub fn record_incident(&self, incident: &Incident, reason: &str) {
+        self.0.latest.events.record_caused(incident, reason);
     }
 
     /// The names of the last members whose removal this one has seen.
     #[must_use]
-    pub fn former_names(&self) -> Vec<(NodeId, String)> {
-        self.0.latest.events.former_names()
+    pub fn removed_member_names(&self) -> Vec<(NodeId, String)> {
+        self.0.latest.events.removed_member_names()
     }
 
     /// Records the changes of members and alarms from here on. The member must have caught up.
-    pub fn note_changes(&self) {
-        self.0.latest.events.follow_state();
+    pub fn start_recording_changes(&self) {
+        self.0.latest.events.start_recording_changes();
     }
 }

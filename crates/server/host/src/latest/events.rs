@@ -12,98 +12,108 @@ use units::NodeId;
 use upkeep::Incident;
 
 /// The events of each kind that are kept. So frequent backups displace no election.
-const KEPT_MAX: usize = 100;
+const RETAINED_MAX: usize = 100;
 
 /// The recent events. They are only in memory.
 #[derive(Debug, Default)]
-pub(crate) struct Events(Mutex<Recorded>);
+pub(crate) struct ClusterEventLog(Mutex<RecordedEvents>);
 
 #[derive(Debug, Default)]
-struct Recorded {
+struct RecordedEvents {
     /// Before a member has caught up, it applies changes that have happened long ago.
-    is_current: bool,
+    is_caught_up: bool,
     leader: Option<NodeId>,
-    former_names: VecDeque<(NodeId, String)>,
+    removed_member_names: VecDeque<(NodeId, String)>,
     by_kind: BTreeMap<&'static str, VecDeque<ClusterEvent>>,
 }
 
-impl Events {
+impl ClusterEventLog {
     /// Records the changes of the state from here on.
-    pub(crate) fn follow_state(&self) {
-        self.0.lock().is_current = true;
+    pub(crate) fn start_recording_changes(&self) {
+        self.0.lock().is_caught_up = true;
     }
 
     /// Records an incident that this member has caused.
-    pub(crate) fn caused(&self, incident: &Incident, reason: &str) {
+    pub(crate) fn record_caused(&self, incident: &Incident, reason: &str) {
         self.0.lock().add(incident, reason).is_firsthand = true;
     }
 
     /// Records a new leader. Only the leader itself knows that the first one is new.
-    pub(crate) fn elected(&self, own: NodeId, leader: NodeId, drained: &[u64]) {
+    pub(crate) fn record_leader(&self, local_id: NodeId, leader: NodeId, drained: &[u64]) {
         let mut recorded = self.0.lock();
         let reason = match recorded.leader.replace(leader) {
-            Some(former) if former == leader => return,
-            Some(former) if drained.contains(&former.0) => format!("member {former} was drained"),
-            Some(former) => format!("member {former} yielded, stopped, or did not reach a quorum"),
-            None if leader == own => "the cluster had no leader".to_owned(),
+            Some(previous) if previous == leader => return,
+            Some(previous) if drained.contains(&previous.0) => {
+                format!("member {previous} was drained")
+            }
+            Some(previous) => {
+                format!("member {previous} yielded, stopped, or did not reach a quorum")
+            }
+            None if leader == local_id => "the cluster had no leader".to_owned(),
             None => return,
         };
         recorded.add(&Incident::Elected(leader), &reason);
     }
 
-    pub(super) fn members_changed(&self, before: &Members, after: &Members) {
+    pub(super) fn record_member_changes(&self, before: &Members, after: &Members) {
         for (id, member) in &after.current {
             match before.current.get(id) {
-                None => self.seen(&Incident::Added(*id), ""),
-                Some(former) if former.is_learner && !member.is_learner => {
-                    self.seen(&Incident::Promoted(*id), "");
+                None => self.record_observed(&Incident::Added(*id), ""),
+                Some(previous) if previous.is_learner && !member.is_learner => {
+                    self.record_observed(&Incident::Promoted(*id), "");
                 }
                 Some(_) => {}
             }
         }
         for id in before.current.keys().filter(|id| !after.current.contains_key(id)) {
-            self.seen(&Incident::Removed(*id), "");
-            let names = &mut self.0.lock().former_names;
-            names.truncate(KEPT_MAX - 1);
+            self.record_observed(&Incident::Removed(*id), "");
+            let names = &mut self.0.lock().removed_member_names;
+            names.truncate(RETAINED_MAX - 1);
             names.push_front((*id, before.current[id].name.clone()));
         }
     }
 
-    pub(super) fn alarms_changed(&self, before: &Alarms, after: &Alarms) {
-        for (kind, cause, remedy) in [
+    pub(super) fn record_alarm_changes(&self, before: &Alarms, after: &Alarms) {
+        for (kind, raise_reason, clear_reason) in [
             (AlarmType::Nospace, "its data exceeds the quota", "an operator disarmed it"),
             (AlarmType::Corrupt, "its data differs", "it was repaired, or an operator disarmed it"),
         ] {
             let (name, before, after) = (kind.as_str_name(), before.of(kind), after.of(kind));
             for alarm in after.iter().filter(|alarm| !before.contains(alarm)) {
-                self.seen(&Incident::AlarmRaised(name, NodeId(alarm.member_id)), cause);
+                self.record_observed(
+                    &Incident::AlarmRaised(name, NodeId(alarm.member_id)),
+                    raise_reason,
+                );
             }
             for alarm in before.iter().filter(|alarm| !after.contains(alarm)) {
-                self.seen(&Incident::AlarmCleared(name, NodeId(alarm.member_id)), remedy);
+                self.record_observed(
+                    &Incident::AlarmCleared(name, NodeId(alarm.member_id)),
+                    clear_reason,
+                );
             }
         }
     }
 
-    pub(crate) fn former_names(&self) -> Vec<(NodeId, String)> {
-        self.0.lock().former_names.clone().into()
+    pub(crate) fn removed_member_names(&self) -> Vec<(NodeId, String)> {
+        self.0.lock().removed_member_names.clone().into()
     }
 
     pub(crate) fn list(&self) -> Vec<ClusterEvent> {
         self.0.lock().by_kind.values().flatten().cloned().collect()
     }
 
-    fn seen(&self, incident: &Incident, reason: &str) {
+    fn record_observed(&self, incident: &Incident, reason: &str) {
         let mut recorded = self.0.lock();
-        if recorded.is_current {
+        if recorded.is_caught_up {
             recorded.add(incident, reason);
         }
     }
 }
 
-impl Recorded {
+impl RecordedEvents {
     fn add(&mut self, incident: &Incident, reason: &str) -> &mut ClusterEvent {
         let events = self.by_kind.entry(incident.kind()).or_default();
-        events.truncate(KEPT_MAX - 1);
+        events.truncate(RETAINED_MAX - 1);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         events.push_front(message!(ClusterEvent {
             time_ms: now.as_millis().try_into().unwrap_or(i64::MAX),

@@ -8,21 +8,21 @@ use metrics::Page;
 use units::NodeId;
 
 /// How long a change of leader counts as recent. The help text of the metric names this period.
-const RECENT: Duration = Duration::from_secs(60 * 60);
+const RECENT_WINDOW: Duration = Duration::from_secs(60 * 60);
 
 /// The most changes of leader that are kept. A few in an hour are a problem already.
 const CHANGES_MAX: usize = 1_000;
 
 /// What this process has seen since its start.
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(super) struct ClusterHistory {
     /// The times of the last changes of leader, the oldest first.
     leader_changes: VecDeque<Instant>,
     /// When each learner became known.
     learners: BTreeMap<NodeId, Instant>,
 }
 
-impl History {
+impl ClusterHistory {
     pub(super) fn note_leader_change(&mut self, now: Instant) {
         if self.leader_changes.len() == CHANGES_MAX {
             self.leader_changes.pop_front();
@@ -38,8 +38,9 @@ impl History {
         }
     }
 
-    pub(super) fn show(&self, now: Instant, page: &mut Page) {
-        let recent = self.leader_changes.iter().filter(|at| now.duration_since(**at) < RECENT);
+    pub(super) fn add_metrics(&self, now: Instant, page: &mut Page) {
+        let recent =
+            self.leader_changes.iter().filter(|at| now.duration_since(**at) < RECENT_WINDOW);
         page.add("etcdd_recent_leader_changes", &[], recent.count());
         for (id, since) in &self.learners {
             let seconds = now.duration_since(*since).as_secs_f64();
@@ -52,25 +53,25 @@ impl History {
 mod tests {
     use super::*;
 
-    fn samples(history: &History, now: Instant) -> Vec<String> {
+    fn samples(history: &ClusterHistory, now: Instant) -> Vec<String> {
         let mut page = Page::default();
-        history.show(now, &mut page);
+        history.add_metrics(now, &mut page);
         let page = page.finish();
         page.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
     }
 
     #[test]
-    fn a_change_of_leader_counts_for_an_hour() {
-        let (mut history, start) = (History::default(), Instant::now());
+    fn a_leader_change_counts_as_recent_for_an_hour() {
+        let (mut history, start) = (ClusterHistory::default(), Instant::now());
         history.note_leader_change(start);
-        history.note_leader_change(start + RECENT / 2);
-        assert_eq!(samples(&history, start + RECENT / 2), ["etcdd_recent_leader_changes 2"]);
-        assert_eq!(samples(&history, start + RECENT), ["etcdd_recent_leader_changes 1"]);
+        history.note_leader_change(start + RECENT_WINDOW / 2);
+        assert_eq!(samples(&history, start + RECENT_WINDOW / 2), ["etcdd_recent_leader_changes 2"]);
+        assert_eq!(samples(&history, start + RECENT_WINDOW), ["etcdd_recent_leader_changes 1"]);
     }
 
     #[test]
-    fn a_learner_keeps_its_time_until_it_is_promoted() {
-        let (mut history, start) = (History::default(), Instant::now());
+    fn a_learner_keeps_its_start_time_until_it_is_promoted() {
+        let (mut history, start) = (ClusterHistory::default(), Instant::now());
         let after = |seconds| start + Duration::from_secs(seconds);
         history.set_learners(start, &[NodeId(0xa), NodeId(0xb)]);
         history.set_learners(after(5), &[NodeId(0xb), NodeId(0xc)]);

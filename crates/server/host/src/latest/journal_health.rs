@@ -21,8 +21,8 @@ pub(crate) enum JournalAccess {
 pub(crate) struct JournalHealth {
     /// The fault, and the access that must work to end it.
     fault: Mutex<Option<(Fault, JournalAccess)>>,
-    /// Whether that fault [refuses](Self::refusal) requests. Each request reads this.
-    refuses: AtomicBool,
+    /// Whether that fault [refuses](Self::rejecting_fault) requests. Each request reads this.
+    rejects_requests: AtomicBool,
     head: Mutex<Option<Head>>,
 }
 
@@ -33,11 +33,15 @@ impl JournalHealth {
 
     /// The kind of the fault, if requests do not wait for its end. They do wait for a database that
     /// cannot be reached, like for an election.
-    pub(crate) fn refusal(&self) -> Option<FaultKind> {
-        if !self.refuses.load(Ordering::Relaxed) {
+    pub(crate) fn rejecting_fault(&self) -> Option<FaultKind> {
+        if !self.rejects_requests.load(Ordering::Relaxed) {
             return None;
         }
-        self.fault.lock().as_ref().map(|(fault, _)| fault.kind).filter(|kind| refuses(*kind))
+        self.fault
+            .lock()
+            .as_ref()
+            .map(|(fault, _)| fault.kind)
+            .filter(|kind| rejects_requests(*kind))
     }
 
     /// The head that the last successful call has returned.
@@ -50,27 +54,27 @@ impl JournalHealth {
     }
 
     /// Records a call that has failed. Only a new kind of fault is logged.
-    pub(crate) fn failed(&self, fault: &Fault, mut access: JournalAccess) {
-        let mut known = self.fault.lock();
-        match &*known {
-            Some((former, needed)) if former.kind == fault.kind => access = access.max(*needed),
+    pub(crate) fn note_failure(&self, fault: &Fault, mut access: JournalAccess) {
+        let mut current = self.fault.lock();
+        match &*current {
+            Some((previous, needed)) if previous.kind == fault.kind => access = access.max(*needed),
             _ => warn!("error" = %fault, "failed to use the journal; retrying"),
         }
-        *known = Some((fault.clone(), access));
-        self.refuses.store(refuses(fault.kind), Ordering::Relaxed);
+        *current = Some((fault.clone(), access));
+        self.rejects_requests.store(rejects_requests(fault.kind), Ordering::Relaxed);
     }
 
     /// Records that an access works, for this member or for the leader that it follows.
-    pub(crate) fn works(&self, access: JournalAccess) {
-        let mut known = self.fault.lock();
-        if let Some((fault, _)) = known.take_if(|(_, needed)| access >= *needed) {
-            self.refuses.store(false, Ordering::Relaxed);
+    pub(crate) fn note_success(&self, access: JournalAccess) {
+        let mut current = self.fault.lock();
+        if let Some((fault, _)) = current.take_if(|(_, needed)| access >= *needed) {
+            self.rejects_requests.store(false, Ordering::Relaxed);
             info!("former-error" = %fault.kind, "the journal works again");
         }
     }
 }
 
-fn refuses(kind: FaultKind) -> bool {
+fn rejects_requests(kind: FaultKind) -> bool {
     kind != FaultKind::Unreachable
 }
 
@@ -79,22 +83,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_read_does_not_end_the_fault_of_a_write() {
+    fn a_successful_read_does_not_clear_a_write_fault() {
         let health = JournalHealth::default();
-        health.failed(&Fault::new(FaultKind::Full, "no space"), JournalAccess::Write);
-        health.works(JournalAccess::Data);
-        assert_eq!(health.refusal(), Some(FaultKind::Full));
-        health.works(JournalAccess::Write);
-        assert_eq!((health.fault(), health.refusal()), (None, None));
+        health.note_failure(&Fault::new(FaultKind::Full, "no space"), JournalAccess::Write);
+        health.note_success(JournalAccess::Data);
+        assert_eq!(health.rejecting_fault(), Some(FaultKind::Full));
+        health.note_success(JournalAccess::Write);
+        assert_eq!((health.fault(), health.rejecting_fault()), (None, None));
     }
 
     #[test]
-    fn an_unreachable_database_refuses_no_request() {
+    fn an_unreachable_database_does_not_reject_requests() {
         let (health, fault) =
             (JournalHealth::default(), Fault::new(FaultKind::Unreachable, "gone"));
-        health.failed(&fault, JournalAccess::Head);
-        assert_eq!((health.fault(), health.refusal()), (Some(fault), None));
-        health.works(JournalAccess::Head);
+        health.note_failure(&fault, JournalAccess::Head);
+        assert_eq!((health.fault(), health.rejecting_fault()), (Some(fault), None));
+        health.note_success(JournalAccess::Head);
         assert_eq!(health.fault(), None);
     }
 }

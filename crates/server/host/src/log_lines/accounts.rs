@@ -4,38 +4,38 @@
 use std::borrow::Cow;
 
 use proto::authpb::permission::Type;
-use state::auth::Refusal;
-use state::{AuthCommandReport, Operation, UserChange};
+use state::auth::AuthRefusal;
+use state::{AuthCommandReport, CommandOp, UserChange};
 use tracing::{error, info, warn};
 
 /// Logs the result of a command about users or roles. Most refusals are only reported to the
 /// client, as in etcd.
-pub(crate) fn log(managed: &AuthCommandReport) {
-    let Operation::ChangeUsers(change) = Operation::of(&managed.command) else { return };
-    match (managed.changed, change) {
+pub(crate) fn log(report: &AuthCommandReport) {
+    let CommandOp::ChangeUsers(change) = CommandOp::of(&report.command) else { return };
+    match (report.changed, change) {
         (Ok(false), UserChange::Disable) => {}
         (Ok(false), UserChange::Enable) => {
             info!("authentication is already enabled; ignored auth enable request");
         }
         (Ok(false), UserChange::GrantRole(request)) => warn!(
             "user-name" = request.user,
-            "user-roles" = ?managed.roles,
+            "user-roles" = ?report.roles,
             "duplicate-role-name" = request.role,
             "ignored grant role request to a user"
         ),
-        (Ok(_), _) => log_change(change, &managed.former_roles, &managed.roles),
-        (Err(Refusal::InvalidManagement), _) => log_protected(change),
+        (Ok(_), _) => log_change(change, &report.previous_roles, &report.roles),
+        (Err(AuthRefusal::InvalidManagement), _) => log_root_protection(change),
         (Err(_), _) => {}
     }
 }
 
-fn log_change(change: UserChange<'_>, former_roles: &[String], roles: &[String]) {
+fn log_change(change: UserChange<'_>, previous_roles: &[String], roles: &[String]) {
     match change {
         UserChange::Enable => info!("enabled authentication"),
         UserChange::Disable => info!("disabled authentication"),
         UserChange::AddUser(user) => info!("user-name" = user.name, "added a user"),
         UserChange::DeleteUser(user) => {
-            info!("user-name" = user.name, "user-roles" = ?former_roles, "deleted a user");
+            info!("user-name" = user.name, "user-roles" = ?previous_roles, "deleted a user");
         }
         UserChange::ChangePassword(user) => {
             info!("user-name" = user.name, "user-roles" = ?roles, "changed a password of a user");
@@ -48,7 +48,7 @@ fn log_change(change: UserChange<'_>, former_roles: &[String], roles: &[String])
         ),
         UserChange::RevokeRole(request) => info!(
             "user-name" = request.name,
-            "old-user-roles" = ?former_roles,
+            "old-user-roles" = ?previous_roles,
             "new-user-roles" = ?roles,
             "revoked-role-name" = request.role,
             "revoked a role from a user"
@@ -57,35 +57,40 @@ fn log_change(change: UserChange<'_>, former_roles: &[String], roles: &[String])
         UserChange::DeleteRole(request) => info!("role-name" = request.role, "deleted a role"),
         UserChange::GrantPermission(request) => {
             let permission = request.perm.clone().unwrap_or_default();
-            let access = Type::try_from(permission.perm_type).map_or("", |one| one.as_str_name());
+            let access =
+                Type::try_from(permission.perm_type).map_or("", |target| target.as_str_name());
             // etcd calls the role a user here.
             info!(
                 "user-name" = request.name,
                 "permission-name" = access,
-                "key" = &*text(&permission.key),
-                "range-end" = &*text(&permission.range_end),
+                "key" = &*lossy_utf8(&permission.key),
+                "range-end" = &*lossy_utf8(&permission.range_end),
                 "granted/updated a permission to a user"
             );
         }
         UserChange::RevokePermission(request) => info!(
             "role-name" = request.role,
-            "key" = &*text(&request.key),
-            "range-end" = &*text(&request.range_end),
+            "key" = &*lossy_utf8(&request.key),
+            "range-end" = &*lossy_utf8(&request.range_end),
             "revoked a permission on range"
         ),
         _ => {}
     }
 }
 
-fn text(key: &[u8]) -> Cow<'_, str> {
+fn lossy_utf8(key: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(key)
 }
 
 /// Logs that the administrator would have lost the control over the cluster.
-fn log_protected(change: UserChange<'_>) {
+fn log_root_protection(change: UserChange<'_>) {
     match change {
-        UserChange::DeleteUser(one) => error!("user-name" = one.name, "cannot delete 'root' user"),
-        UserChange::DeleteRole(one) => error!("role-name" = one.role, "cannot delete 'root' role"),
+        UserChange::DeleteUser(target) => {
+            error!("user-name" = target.name, "cannot delete 'root' user")
+        }
+        UserChange::DeleteRole(target) => {
+            error!("role-name" = target.role, "cannot delete 'root' role")
+        }
         UserChange::RevokeRole(request) => error!(
             "user-name" = request.name,
             "role-name" = request.role,

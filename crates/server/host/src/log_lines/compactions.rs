@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use go::{format_duration, format_size};
-use state::{Command, Operation, Refusal, Retention, Verdict};
+use state::{Command, CommandOp, Refusal, Retention, Verdict};
 use tracing::{info, warn};
 use units::Revision;
 
@@ -11,7 +11,7 @@ use crate::error::Error;
 
 /// Logs the end of a compaction. `hashed` is the hash of the compacted history with the revision
 /// of the compaction before. The sizes are those of the engine's files, and of the data in them.
-pub(crate) fn finished(
+pub(crate) fn log_finished(
     revision: Revision,
     (took, dropped): (Duration, u64),
     hashed: Option<(u32, Revision)>,
@@ -28,37 +28,37 @@ pub(crate) fn finished(
         "current-db-size-in-use" = format_size(in_use),
         "finished scheduled compaction"
     );
-    if let Some((hash, Revision(former))) = hashed {
+    if let Some((hash, Revision(previous))) = hashed {
         info!(
             "hash" = hash,
             "revision" = revision.0,
-            "compact-revision" = former,
+            "compact-revision" = previous,
             "storing new hash"
         );
     }
 }
 
 /// An automatic compaction that is in progress.
-pub(crate) struct AutoCompaction {
+pub(crate) struct AutoCompactionLog {
     revision: i64,
     retention: Retention,
     /// The least time after which a lost compaction is proposed again.
-    retry: Duration,
+    retry_interval: Duration,
     began: Instant,
 }
 
-impl AutoCompaction {
+impl AutoCompactionLog {
     /// Logs the beginning of a compaction. Returns `None` if the command is not one.
     pub(crate) fn begin(command: &Command, config: &state::Config) -> Option<Self> {
-        let Operation::Compact(request) = Operation::of(command) else { return None };
+        let CommandOp::Compact(request) = CommandOp::of(command) else { return None };
         let (revision, retention) = (request.revision, config.retention?);
         let retry = retention.interval().max(config.lease.retry);
-        let compacting = Self { revision, retention, retry, began: Instant::now() };
-        let (mode, period, kept) = compacting.kind();
+        let compacting = Self { revision, retention, retry_interval: retry, began: Instant::now() };
+        let (mode, period, retained_revisions) = compacting.log_fields();
         info!(
             "revision" = revision,
             "compact-period" = period,
-            "revision-compaction-retention" = kept,
+            "revision-compaction-retention" = retained_revisions,
             "starting auto {mode} compaction"
         );
         Some(compacting)
@@ -66,21 +66,21 @@ impl AutoCompaction {
 
     /// Logs the outcome.
     pub(crate) fn end(self, outcome: &Result<Verdict, Error>) {
-        let (mode, period, kept) = self.kind();
+        let (mode, period, retained_revisions) = self.log_fields();
         match outcome {
             // A client may have compacted to the same revision or a later one.
             Ok(_) | Err(Error::Refused(Refusal::Compacted)) => info!(
                 "revision" = self.revision,
                 "compact-period" = period,
-                "revision-compaction-retention" = kept,
+                "revision-compaction-retention" = retained_revisions,
                 "took" = format_duration(self.began.elapsed()),
                 "completed auto {mode} compaction"
             ),
             Err(error) => warn!(
                 "revision" = self.revision,
                 "compact-period" = period,
-                "revision-compaction-retention" = kept,
-                "retry-interval" = format_duration(self.retry),
+                "revision-compaction-retention" = retained_revisions,
+                "retry-interval" = format_duration(self.retry_interval),
                 "error" = %error,
                 "failed auto {mode} compaction"
             ),
@@ -88,10 +88,12 @@ impl AutoCompaction {
     }
 
     /// The mode, and the retention. A field of the log is left out if its value is `None`.
-    fn kind(&self) -> (&'static str, Option<String>, Option<i64>) {
+    fn log_fields(&self) -> (&'static str, Option<String>, Option<i64>) {
         match self.retention {
             Retention::Period(period) => ("periodic", Some(format_duration(period)), None),
-            Retention::Revisions { kept, .. } => ("revision", None, Some(kept)),
+            Retention::Revisions { kept: retained_revisions, .. } => {
+                ("revision", None, Some(retained_revisions))
+            }
         }
     }
 }

@@ -3,43 +3,47 @@
 use std::sync::Arc;
 
 use raftlog::Identity;
-use state::{Member, MemberChange, Members, Published, foresee};
+use state::{Member, MemberChange, Members, Published, predict_members};
 use tracing::{error, info, warn};
 use units::{Entry, EntryKind, NodeId};
 
 use super::refusals;
 use crate::error::Error;
 
-/// Logs each change of members in a group of entries. `former` is the state before the group.
+/// Logs each change of members in a group of entries. `previous` is the state before the group.
 ///
 /// The changes are repeated on a copy of the members, because a group can add a member and remove
 /// it again. The states before and after the group would not show that.
-pub(crate) fn changed(
+pub(crate) fn log_applied_changes(
     identity: Identity,
-    former: &Published,
+    previous: &Published,
     entries: &[Entry],
     learners_max: usize,
 ) {
-    let mut members = Arc::clone(&former.members);
-    let is_change =
-        |entry: &&Entry| entry.kind == EntryKind::ConfChange && entry.index > former.applied.index;
+    let mut members = Arc::clone(&previous.members);
+    let is_change = |entry: &&Entry| {
+        entry.kind == EntryKind::ConfChange && entry.index > previous.applied.index
+    };
     for entry in entries.iter().filter(is_change) {
         let Some(change) = MemberChange::of_entry(entry) else { continue };
         if let Err(refusal) = members.admit(&change, learners_max) {
-            error!("error" = refusals::words(refusal), "Validation on configuration change failed");
+            error!(
+                "error" = refusals::etcd_log_text(refusal),
+                "Validation on configuration change failed"
+            );
             continue;
         }
         let before = members.current.get(&change.id()).cloned();
-        members = foresee(former, members, entry, learners_max);
-        configuration(identity.node, &members);
+        members = predict_members(previous, members, entry, learners_max);
+        log_configuration(identity.node, &members);
         if let Some(member) = members.current.get(&change.id()).or(before.as_ref()) {
-            accepted(identity, &change, member);
+            log_accepted_change(identity, &change, member);
         }
     }
 }
 
 /// Logs the members of a state that was read from the engine.
-pub(super) fn recovered(identity: Identity, members: &Members) {
+pub(super) fn log_recovered(identity: Identity, members: &Members) {
     for (id, member) in &members.current {
         info!(
             "cluster-id" = %identity.cluster,
@@ -50,11 +54,11 @@ pub(super) fn recovered(identity: Identity, members: &Members) {
             "recovered/added member from store"
         );
     }
-    configuration(identity.node, members);
+    log_configuration(identity.node, members);
 }
 
 /// Logs, on the member that has proposed a change, that the change is decided.
-pub(crate) fn decided(node: NodeId, change: &MemberChange) {
+pub(crate) fn log_committed_change(node: NodeId, change: &MemberChange) {
     let kind = match change {
         MemberChange::Add(member) if member.is_learner => "ConfChangeAddLearnerNode",
         MemberChange::Add(_) | MemberChange::Promote { .. } => "ConfChangeAddNode",
@@ -70,7 +74,7 @@ pub(crate) fn decided(node: NodeId, change: &MemberChange) {
 }
 
 /// Logs that a change is not proposed, because the cluster could lose its quorum.
-pub(crate) fn unsafe_change(node: NodeId, change: &MemberChange, error: Error) {
+pub(crate) fn log_unsafe_change(node: NodeId, change: &MemberChange, error: Error) {
     let (request, added, needed) = match change {
         MemberChange::Add(member) => ("add", Some(member), "majority"),
         MemberChange::Promote { .. } => ("promote", None, "majority"),
@@ -79,7 +83,7 @@ pub(crate) fn unsafe_change(node: NodeId, change: &MemberChange, error: Error) {
     };
     // etcd has two names for the field with the id.
     let id = |of: Error| (added.is_none() && error == of).then(|| change.id().to_string());
-    let (reason, words) = match error {
+    let (reason, error_text) = match error {
         Error::NotEnoughStarted => (
             "not enough healthy members".to_owned(),
             "etcdserver: re-configuration failed due to not enough started members",
@@ -98,12 +102,12 @@ pub(crate) fn unsafe_change(node: NodeId, change: &MemberChange, error: Error) {
         "requested-member-add" = added.map(|member| member.peer_urls.join(",")),
         "requested-member-remove-id" = id(Error::NotEnoughStarted),
         "requested-member-remove" = id(Error::Unhealthy),
-        "error" = words,
+        "error" = error_text,
         "rejecting member {request} request; {reason}"
     );
 }
 
-fn accepted(identity: Identity, change: &MemberChange, member: &Member) {
+fn log_accepted_change(identity: Identity, change: &MemberChange, member: &Member) {
     let (cluster, node, id) = (identity.cluster, identity.node, change.id());
     match change {
         MemberChange::Add(_) => info!(
@@ -140,7 +144,7 @@ fn accepted(identity: Identity, change: &MemberChange, member: &Member) {
 }
 
 /// Logs the voters and learners in the words of etcd's raft.
-fn configuration(node: NodeId, members: &Members) {
+fn log_configuration(node: NodeId, members: &Members) {
     let (mut voters, mut learners) = (Vec::new(), Vec::new());
     for (id, member) in &members.current {
         (if member.is_learner { &mut learners } else { &mut voters }).push(id.to_string());

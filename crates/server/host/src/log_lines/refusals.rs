@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use state::{Applied, Operation, Refusal, auth, describe};
+use state::{AppliedGroup, CommandOp, Refusal, auth, describe};
 use tracing::warn;
 use units::{Entry, EntryKind};
 
 /// Logs each refused command of a group. `took` is the time for the whole group. As in etcd, a
 /// revision that is compacted already is not worth a line.
-pub(crate) fn log(entries: &[Entry], applied: &Applied, took: Duration) {
+pub(crate) fn log(entries: &[Entry], applied: &AppliedGroup, took: Duration) {
     for completion in &applied.completions {
         let Err(refusal) = completion.result else { continue };
         let entry = entries.binary_search_by_key(&completion.index, |entry| entry.index);
@@ -18,14 +18,14 @@ pub(crate) fn log(entries: &[Entry], applied: &Applied, took: Duration) {
         {
             let command = state::decode(entry.data.clone()).ok();
             // Only the member of etcd that has proposed a read answers it.
-            if let Some(Operation::ReadUsers(_)) = command.as_ref().map(Operation::of) {
+            if let Some(CommandOp::ReadUsers(_)) = command.as_ref().map(CommandOp::of) {
                 continue;
             }
             warn!(
                 "took" = ?took,
                 "request" = command.as_ref().map(describe::command),
                 "response" = "",
-                "error" = words(refusal),
+                "error" = etcd_log_text(refusal),
                 "failed to apply request"
             );
         }
@@ -33,9 +33,9 @@ pub(crate) fn log(entries: &[Entry], applied: &Applied, took: Duration) {
 }
 
 /// A refusal as etcd's log has it. Clients get other texts.
-pub(super) fn words(refusal: Refusal) -> String {
-    let words = match refusal {
-        Refusal::Auth(refusal) => return format!("auth: {}", auth_words(refusal)),
+pub(super) fn etcd_log_text(refusal: Refusal) -> String {
+    let text = match refusal {
+        Refusal::Auth(refusal) => return format!("auth: {}", etcd_auth_log_text(refusal)),
         Refusal::Corrupt => "etcdserver: corrupt cluster",
         Refusal::Future => "mvcc: required revision is a future revision",
         Refusal::KeyNotFound => "etcdserver: key not found",
@@ -50,29 +50,29 @@ pub(super) fn words(refusal: Refusal) -> String {
         Refusal::TooManyLearners => "membership: too many learner members in cluster",
         other => return other.to_string(),
     };
-    words.to_owned()
+    text.to_owned()
 }
 
-fn auth_words(refusal: auth::Refusal) -> &'static str {
+fn etcd_auth_log_text(refusal: auth::AuthRefusal) -> &'static str {
     match refusal {
-        auth::Refusal::Denied => "permission denied",
-        auth::Refusal::InvalidManagement => "invalid auth management",
-        auth::Refusal::LoginFailed => "authentication failed, invalid user ID or password",
-        auth::Refusal::NoPassword => {
+        auth::AuthRefusal::Denied => "permission denied",
+        auth::AuthRefusal::InvalidManagement => "invalid auth management",
+        auth::AuthRefusal::LoginFailed => "authentication failed, invalid user ID or password",
+        auth::AuthRefusal::NoPassword => {
             "authentication failed, password was given for no password user"
         }
-        auth::Refusal::NotEnabled => "authentication is not enabled",
-        auth::Refusal::OldRevision => "revision in header is old",
-        auth::Refusal::PermissionMissing => "permission not given",
-        auth::Refusal::PermissionNotGranted => "permission is not granted to the role",
-        auth::Refusal::RoleEmpty => "role name is empty",
-        auth::Refusal::RoleExists => "role already exists",
-        auth::Refusal::RoleNotFound => "role not found",
-        auth::Refusal::RoleNotGranted => "role is not granted to the user",
-        auth::Refusal::RootRoleMissing => "root user does not have root role",
-        auth::Refusal::RootUserMissing => "root user does not exist",
-        auth::Refusal::UserEmpty => "user name is empty",
-        auth::Refusal::UserExists => "user already exists",
-        auth::Refusal::UserNotFound => "user not found",
+        auth::AuthRefusal::NotEnabled => "authentication is not enabled",
+        auth::AuthRefusal::OldRevision => "revision in header is old",
+        auth::AuthRefusal::PermissionMissing => "permission not given",
+        auth::AuthRefusal::PermissionNotGranted => "permission is not granted to the role",
+        auth::AuthRefusal::RoleEmpty => "role name is empty",
+        auth::AuthRefusal::RoleExists => "role already exists",
+        auth::AuthRefusal::RoleNotFound => "role not found",
+        auth::AuthRefusal::RoleNotGranted => "role is not granted to the user",
+        auth::AuthRefusal::RootRoleMissing => "root user does not have root role",
+        auth::AuthRefusal::RootUserMissing => "root user does not exist",
+        auth::AuthRefusal::UserEmpty => "user name is empty",
+        auth::AuthRefusal::UserExists => "user already exists",
+        auth::AuthRefusal::UserNotFound => "user not found",
     }
 }

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use tracing::{info, warn};
 use units::NodeId;
 
-use crate::latest::Latest;
+use crate::latest::LatestState;
 
 /// Logs that this member begins to transfer its leadership. Returns the time.
-pub(crate) fn starting(node: NodeId, to: NodeId) -> Instant {
+pub(crate) fn log_starting(node: NodeId, to: NodeId) -> Instant {
     info!(
         "local-member-id" = %node,
         "current-leader-member-id" = %node,
@@ -19,7 +19,7 @@ pub(crate) fn starting(node: NodeId, to: NodeId) -> Instant {
 }
 
 /// Logs that the other member leads.
-pub(crate) fn finished(node: NodeId, to: NodeId, began: Instant) {
+pub(crate) fn log_finished(node: NodeId, to: NodeId, began: Instant) {
     info!(
         "local-member-id" = %node,
         "old-leader-member-id" = %node,
@@ -30,7 +30,7 @@ pub(crate) fn finished(node: NodeId, to: NodeId, began: Instant) {
 }
 
 /// Logs that this member transfers its leadership, because its log has not been synced for `lag`.
-pub(crate) fn stalled(node: NodeId, to: NodeId, lag: Duration) {
+pub(crate) fn log_stalled(node: NodeId, to: NodeId, lag: Duration) {
     warn!(
         "local-member-id" = %node,
         "transferee-member-id" = %to,
@@ -40,19 +40,19 @@ pub(crate) fn stalled(node: NodeId, to: NodeId, lag: Duration) {
 }
 
 /// Logs that a leader stops without a successor.
-pub(crate) fn failed(node: NodeId, error: &str) {
+pub(crate) fn log_failed(node: NodeId, error: &str) {
     warn!("local-member-id" = %node, "error" = error, "leadership transfer failed");
 }
 
 /// Logs why a member that stops has no voter to which it could transfer leadership.
-pub(crate) fn skipped(latest: &Latest) {
-    let (node, leader) = (latest.identity.node, latest.leading().leadership.leader);
+pub(crate) fn log_skipped(latest: &LatestState) {
+    let (node, leader) = (latest.identity.node, latest.leader_status().leadership.leader);
     let reason = if leader != Some(node) {
         "; local server is not leader"
     } else if latest.published().members.voters() <= 1 {
         " for single voting member cluster"
     } else {
-        return failed(node, "etcdserver: unhealthy cluster");
+        return log_failed(node, "etcdserver: unhealthy cluster");
     };
     info!(
         "local-member-id" = %node,

@@ -5,11 +5,11 @@ use std::time::Duration;
 use metrics::{Buckets, Gauge, Histogram, Page};
 use state::CommandKind;
 
-use super::{DurationsByKind, Metrics, of_disk};
+use super::{DurationsByKind, Metrics, disk_histogram};
 
 /// Families of etcd's v2 store and of its gRPC proxy, which are always 0 here. A member of etcd
 /// shows them, too. The figures of the v2 API are at `/v2/stats/store`.
-const UNUSED: [&str; 8] = [
+const ALWAYS_ZERO: [&str; 8] = [
     "etcd_debugging_store_expires_total",
     "etcd_debugging_store_watch_requests_total",
     "etcd_debugging_store_watchers",
@@ -21,7 +21,7 @@ const UNUSED: [&str; 8] = [
 ];
 
 /// The same for families with the label `action`, each with its most common value.
-const UNUSED_ACTIONS: [(&str, &str); 4] = [
+const ALWAYS_ZERO_BY_ACTION: [(&str, &str); 4] = [
     ("etcd_debugging_store_reads_failed_total", "get"),
     ("etcd_debugging_store_reads_total", "get"),
     ("etcd_debugging_store_writes_failed_total", "set"),
@@ -30,7 +30,7 @@ const UNUSED_ACTIONS: [(&str, &str); 4] = [
 
 /// Families that measure steps that only etcd's storage has: those of its B-tree, and those of its
 /// `.snap` files. They never count anything here.
-const FOREIGN: [&str; 5] = [
+const EMPTY_HISTOGRAMS: [&str; 5] = [
     "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
     "etcd_debugging_disk_backend_commit_spill_duration_seconds",
     "etcd_debugging_snap_save_marshalling_duration_seconds",
@@ -39,12 +39,13 @@ const FOREIGN: [&str; 5] = [
 ];
 
 impl Metrics {
-    pub(crate) fn show(&self, page: &mut Page) {
-        self.show_counters(page);
-        self.show_histograms(page);
-        self.requests
-            .show(page, "etcd_server_request_duration_seconds", |kind| vec![("type", kind.name())]);
-        self.applies.show(page, "etcd_server_apply_duration_seconds", |kind| {
+    pub(crate) fn add_metrics(&self, page: &mut Page) {
+        self.add_counters(page);
+        self.add_histograms(page);
+        self.requests.add_metrics(page, "etcd_server_request_duration_seconds", |kind| {
+            vec![("type", kind.name())]
+        });
+        self.applies.add_metrics(page, "etcd_server_apply_duration_seconds", |kind| {
             vec![("version", "v3"), ("op", kind.name())]
         });
         for (histogram, success) in self.ranges.iter().zip(SUCCESS) {
@@ -60,11 +61,11 @@ impl Metrics {
             page.histogram("etcd_network_peer_round_trip_time_seconds", &labels, histogram);
         }
         drop(round_trips);
-        self.snapshots_sent.show(page, "send", "To");
-        self.snapshots_received.show(page, "receive", "From");
+        self.snapshots_sent.add_metrics(page, "send", "To");
+        self.snapshots_received.add_metrics(page, "receive", "From");
     }
 
-    fn show_counters(&self, page: &mut Page) {
+    fn add_counters(&self, page: &mut Page) {
         let (keyspace, leases) = (&self.keyspace, &self.leases);
         let ranges = keyspace.ranges.get() + self.range_reads.get();
         let transactions = keyspace.transactions.get() + self.txn_reads.get();
@@ -74,7 +75,7 @@ impl Metrics {
             ("etcd_mvcc_put_total", keyspace.puts.get()),
             ("etcd_mvcc_delete_total", keyspace.deletes.get()),
             ("etcd_debugging_mvcc_total_put_size_in_bytes", keyspace.put_bytes.get()),
-            ("etcd_debugging_mvcc_events_total", self.events.get()),
+            ("etcd_debugging_mvcc_events_total", self.watch_events.get()),
             ("etcd_debugging_mvcc_db_compaction_keys_total", self.compactions.dropped.get()),
             ("etcd_debugging_lease_granted_total", leases.granted.get()),
             ("etcd_debugging_lease_renewed_total", leases.renewed.get()),
@@ -85,29 +86,29 @@ impl Metrics {
             ("etcd_server_heartbeat_send_failures_total", self.late_heartbeats.get()),
             ("etcd_server_slow_apply_total", self.slow_applies.get()),
             ("etcd_server_read_indexes_failed_total", self.reads_failed.get()),
-            ("etcd_server_slow_read_indexes_total", self.reads_late.get()),
+            ("etcd_server_slow_read_indexes_total", self.reads_timed_out.get()),
             ("etcd_server_learner_promote_successes", self.promotions.get()),
         ] {
             page.add(name, &[], count);
         }
         page.add("etcd_server_proposals_pending", &[], self.proposals_pending.sum(Gauge::get));
-        for (name, number) in [
+        for (name, gauge) in [
             ("etcd_server_snapshot_apply_in_progress_total", &self.snapshot_installs),
             ("etcd_disk_defrag_inflight", &self.engine.defragmenting),
-            ("etcd_debugging_mvcc_pending_events_total", &self.events_pending),
-            ("etcd_debugging_mvcc_db_compaction_last", &self.compactions.last),
+            ("etcd_debugging_mvcc_pending_events_total", &self.watch_events_pending),
+            ("etcd_debugging_mvcc_db_compaction_last", &self.compactions.last_finished_s),
         ] {
-            page.add(name, &[], number);
+            page.add(name, &[], gauge);
         }
-        for (name, action) in UNUSED_ACTIONS {
+        for (name, action) in ALWAYS_ZERO_BY_ACTION {
             page.add(name, &[("action", action)], 0_u64);
         }
-        for name in UNUSED {
+        for name in ALWAYS_ZERO {
             page.add(name, &[], 0_u64);
         }
     }
 
-    fn show_histograms(&self, page: &mut Page) {
+    fn add_histograms(&self, page: &mut Page) {
         for (name, histogram) in [
             ("etcd_disk_wal_fsync_duration_seconds", &self.log.syncs),
             ("etcd_disk_wal_write_duration_seconds", &self.log.writes),
@@ -117,7 +118,7 @@ impl Metrics {
             ("etcd_mvcc_hash_duration_seconds", &self.hash),
             ("etcd_mvcc_hash_rev_duration_seconds", &self.hash_kv),
             ("etcd_debugging_lease_ttl_total", &self.leases.ttls),
-            ("etcd_snap_db_save_total_duration_seconds", &self.spooled),
+            ("etcd_snap_db_save_total_duration_seconds", &self.snapshot_saves),
             ("etcd_disk_backend_snapshot_duration_seconds", &self.exports),
             (
                 "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
@@ -125,20 +126,20 @@ impl Metrics {
             ),
             (
                 "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
-                &self.compactions.totals,
+                &self.compactions.total_durations,
             ),
         ] {
             page.histogram(name, &[], histogram);
         }
-        let nothing = of_disk();
-        for name in FOREIGN {
-            page.histogram(name, &[], &nothing);
+        let empty = disk_histogram();
+        for name in EMPTY_HISTOGRAMS {
+            page.histogram(name, &[], &empty);
         }
-        let nothing = Histogram::new(Buckets::milliseconds(Duration::from_micros(500), 14));
+        let empty = Histogram::new(Buckets::milliseconds(Duration::from_micros(500), 14));
         page.histogram(
             "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
             &[],
-            &nothing,
+            &empty,
         );
     }
 }
@@ -148,7 +149,7 @@ const SUCCESS: [&str; 2] = ["false", "true"];
 
 impl DurationsByKind {
     /// Adds the histograms of the kinds that have occurred.
-    fn show(
+    fn add_metrics(
         &self,
         page: &mut Page,
         family: &str,

@@ -17,7 +17,7 @@ pub(crate) struct JournalMetrics {
     /// The checkpoints that this member has stored.
     pub(crate) checkpoints: Counter,
     /// The last result of [`Journal::held_transactions`](journal::Journal::held_transactions).
-    pub(crate) held: AtomicU64,
+    pub(crate) held_transactions: AtomicU64,
 }
 
 impl JournalMetrics {
@@ -26,12 +26,12 @@ impl JournalMetrics {
             calls: Mutex::default(),
             appends,
             checkpoints: Counter::default(),
-            held: AtomicU64::new(0),
+            held_transactions: AtomicU64::new(0),
         }
     }
 
     /// Counts a call.
-    pub(crate) fn count<T, E>(&self, call: &'static str, result: &Result<T, E>)
+    pub(crate) fn count_call<T, E>(&self, call: &'static str, result: &Result<T, E>)
     where
         E: Clone + Into<Error>,
     {
@@ -45,22 +45,26 @@ impl JournalMetrics {
     }
 
     /// Adds the metrics, with the present fault and the last head that this member has seen.
-    pub(crate) fn show(&self, page: &mut Page, fault: Option<&Fault>, head: Option<&Head>) {
+    pub(crate) fn add_metrics(&self, page: &mut Page, fault: Option<&Fault>, head: Option<&Head>) {
         page.add("etcdd_journal_healthy", &[], fault.is_none());
         if let Some(fault) = fault {
-            page.add("etcdd_journal_fault", &[("kind", label(fault.kind))], true);
+            page.add("etcdd_journal_fault", &[("kind", fault_label(fault.kind))], true);
         }
         page.add("etcdd_journal_bytes", &[], head.map_or(0, |head| head.bytes));
         for (&(call, outcome), &count) in &*self.calls.lock() {
             page.add("etcdd_journal_calls_total", &[("call", call), ("outcome", outcome)], count);
         }
         page.histogram("etcdd_journal_append_duration_seconds", &[], &self.appends);
-        page.add("etcdd_journal_held_transactions", &[], self.held.load(Ordering::Relaxed));
+        page.add(
+            "etcdd_journal_held_transactions",
+            &[],
+            self.held_transactions.load(Ordering::Relaxed),
+        );
         page.add("etcdd_journal_checkpoints_total", &[], self.checkpoints.get());
     }
 }
 
-fn label(kind: FaultKind) -> &'static str {
+fn fault_label(kind: FaultKind) -> &'static str {
     match kind {
         FaultKind::Damaged => "damaged",
         FaultKind::Full => "full",

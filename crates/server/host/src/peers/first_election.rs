@@ -10,8 +10,8 @@ use node::Event;
 use tokio::time::timeout;
 use tracing::info;
 
-use super::Peers;
-use crate::queues::Queues;
+use super::PeerNetwork;
+use crate::queues::WorkQueues;
 
 /// How long a member that starts waits until it is connected to a majority. etcd's value.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -21,18 +21,22 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const HEARTBEATS_LEFT: u32 = 2;
 
 /// Waits for the connections, and then shortens the timeout unless a leader is known.
-pub(crate) async fn hasten(peers: &Peers, queues: &Queues, config: &consensus::Config) {
+pub(crate) async fn fast_forward(
+    peers: &PeerNetwork,
+    queues: &WorkQueues,
+    config: &consensus::Config,
+) {
     let voters = || peers.latest.published().conf_state.voters.clone();
     let has_majority = || {
         let voters = voters();
         // A single voter campaigns at once, so its election need not be hastened.
-        voters.len() > 1 && peers.connected(&voters, Duration::ZERO) > voters.len() / 2
+        voters.len() > 1 && peers.count_connected(&voters, Duration::ZERO) > voters.len() / 2
     };
     let connected = timeout(WAIT_MAX, peers.wait_for_connections(has_majority)).await;
-    if connected.is_ok() && peers.latest.leading().leadership.leader.is_none() {
-        let others = peers.connected(&voters(), Duration::ZERO).saturating_sub(1);
+    if connected.is_ok() && peers.latest.leader_status().leadership.leader.is_none() {
+        let others = peers.count_connected(&voters(), Duration::ZERO).saturating_sub(1);
         let by = config.election_timeout.saturating_sub(config.heartbeat * HEARTBEATS_LEFT);
-        let ticks = |span: Duration| span.div_duration_f64(config.heartbeat).round() as u64;
+        let ticks = |duration: Duration| duration.div_duration_f64(config.heartbeat).round() as u64;
         info!(
             "local-member-id" = %peers.node,
             "forward-ticks" = ticks(by),

@@ -15,9 +15,9 @@ use transport::{Source, UnreadableSnapshot};
 use units::NodeId;
 use upkeep::TaskError;
 
-use super::{Peers, SnapshotPurpose, SnapshotTransfer};
+use super::{PeerNetwork, SnapshotPurpose, SnapshotTransfer};
 
-impl Peers {
+impl PeerNetwork {
     /// Begins to send a snapshot, unless another one is sent to this peer or the member has
     /// stopped. Returns whether it has begun.
     pub(crate) fn send_snapshot(
@@ -33,18 +33,18 @@ impl Peers {
             obsolete_bytes_min: u64::MAX.into(),
         });
         match self.snapshots.lock().entry(to) {
-            Entry::Vacant(free) => free.insert((purpose, Arc::clone(&transfer))),
+            Entry::Vacant(slot) => slot.insert((purpose, Arc::clone(&transfer))),
             Entry::Occupied(_) => return false,
         };
-        transport.send_snapshot(to, header, Box::new(Outgoing(transfer)));
-        self.transfer_began.notify_one();
+        transport.send_snapshot(to, header, Box::new(AbortableSnapshotSource(transfer)));
+        self.transfer_started.notify_one();
         true
     }
 
     /// Waits until there are transfers, and returns them with their receivers.
-    pub(crate) async fn running_transfers(&self) -> Vec<(NodeId, Arc<SnapshotTransfer>)> {
+    pub(crate) async fn wait_for_transfers(&self) -> Vec<(NodeId, Arc<SnapshotTransfer>)> {
         while self.snapshots.lock().is_empty() {
-            self.transfer_began.notified().await;
+            self.transfer_started.notified().await;
         }
         self.snapshots
             .lock()
@@ -61,7 +61,8 @@ impl Peers {
         state: &Published,
     ) -> Result<(), TaskError> {
         let (report, arrived) = oneshot::channel();
-        let content: Box<dyn Source> = Box::new(Export::new(Box::new(state::Export::new(state))));
+        let content: Box<dyn Source> =
+            Box::new(Export::new(Box::new(state::StateExport::new(state))));
         if !self.send_snapshot(to, (header, content), SnapshotPurpose::Repair(report)) {
             return Err(TaskError::Busy);
         }
@@ -73,7 +74,7 @@ impl Peers {
     }
 
     /// Records the end of a transfer, and returns what it was for.
-    pub(crate) fn snapshot_ended(&self, to: NodeId) -> Option<SnapshotPurpose> {
+    pub(crate) fn finish_snapshot(&self, to: NodeId) -> Option<SnapshotPurpose> {
         // The content is dropped without the lock, because that may wait for its thread.
         let (purpose, _content) = self.snapshots.lock().remove(&to)?;
         Some(purpose)
@@ -86,9 +87,9 @@ impl Peers {
     }
 }
 
-struct Outgoing(Arc<SnapshotTransfer>);
+struct AbortableSnapshotSource(Arc<SnapshotTransfer>);
 
-impl Source for Outgoing {
+impl Source for AbortableSnapshotSource {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
         self.0
             .content

@@ -14,19 +14,19 @@ use crate::monitoring::Metrics;
 
 /// The queues of all streams may fill the memory for work divided by this. Watchers can read their
 /// events again later, so most of the memory is left to requests.
-const WORK_DIVISOR: usize = 4;
+const BUDGET_DIVISOR: usize = 4;
 
 /// The channel for the responses of each stream. The channels are unbounded, because the hub limits
 /// the responses in flight of each stream.
 #[derive(Default)]
-pub(crate) struct Streams {
-    channels: Mutex<Channels>,
+pub(crate) struct WatchChannels {
+    channels: Mutex<WatchSenders>,
     /// The member's budget, from the first stream on.
     memory: OnceLock<Memory>,
     /// The limit that the hub was given last. It is 0 before the first one.
     limit: AtomicUsize,
     /// Held while the limit changes, so that the hub receives the changes in order.
-    limiting: Mutex<()>,
+    limit_lock: Mutex<()>,
 }
 
 /// A response in the channel of a stream.
@@ -37,14 +37,14 @@ pub(crate) struct QueuedResponse {
 }
 
 #[derive(Default)]
-struct Channels {
+struct WatchSenders {
     senders: HashMap<StreamId, mpsc::UnboundedSender<QueuedResponse>>,
     /// The revision that was charged last, and its grant. Live watchers receive a revision one
     /// after the other and share its events, so they share the grant too.
-    last: (Weak<Changes>, Weak<Grant>),
+    last_charged: (Weak<Changes>, Weak<Grant>),
 }
 
-impl Streams {
+impl WatchChannels {
     /// Adds a stream, and returns the receiver of its responses.
     pub(crate) fn open(
         &self,
@@ -69,14 +69,14 @@ impl Streams {
     /// Sends a response to a stream, unless its client has closed it.
     pub(crate) fn deliver(&self, stream: StreamId, item: StreamItem, metrics: &Metrics) {
         let mut channels = self.channels.lock();
-        let Channels { senders, last } = &mut *channels;
+        let WatchSenders { senders, last_charged } = &mut *channels;
         let Some(responses) = senders.get(&stream) else { return };
         // They are counted first, because the client may take the response at once.
-        let events = signed(item.events());
-        metrics.events_pending.add(events);
-        let grant = self.charge_events(&item, last);
+        let events = gauge_value(item.events());
+        metrics.watch_events_pending.add(events);
+        let grant = self.charge_events(&item, last_charged);
         if responses.send(QueuedResponse { item, grant }).is_err() {
-            metrics.events_pending.add(-events);
+            metrics.watch_events_pending.add(-events);
         }
     }
 
@@ -89,39 +89,39 @@ impl Streams {
         self.memory.get().map_or_else(Grant::default, |memory| memory.charge(Purpose::Watch, bytes))
     }
 
-    /// Calls `tell` with the bytes that may wait for all streams, if that number has changed.
-    pub(crate) fn update_limit(&self, tell: impl FnOnce(usize)) {
+    /// Calls `notify` with the bytes that may wait for all streams, if that number has changed.
+    pub(crate) fn update_limit(&self, notify: impl FnOnce(usize)) {
         let Some(memory) = self.memory.get() else { return };
-        let limit = if memory.is_tight() { 1 } else { memory.shares().work / WORK_DIVISOR };
+        let limit = if memory.is_tight() { 1 } else { memory.shares().work / BUDGET_DIVISOR };
         if self.limit.load(Ordering::Relaxed) != limit {
-            let _in_order = self.limiting.lock();
+            let _in_order = self.limit_lock.lock();
             self.limit.store(limit, Ordering::Relaxed);
-            tell(limit);
+            notify(limit);
         }
     }
 
     fn charge_events(
         &self,
         item: &StreamItem,
-        last: &mut (Weak<Changes>, Weak<Grant>),
+        last_charged: &mut (Weak<Changes>, Weak<Grant>),
     ) -> Option<Arc<Grant>> {
         let StreamItem::Response(pending) = item else { return None };
         let Body::Events(delivery) = &pending.response.body else { return None };
-        let [only] = &delivery.picked[..] else {
+        let [revision] = &delivery.picked[..] else {
             return Some(Arc::new(self.charge(item.cost())));
         };
-        if std::ptr::eq(last.0.as_ptr(), Arc::as_ptr(&only.changes))
-            && let Some(shared) = last.1.upgrade()
+        if std::ptr::eq(last_charged.0.as_ptr(), Arc::as_ptr(&revision.changes))
+            && let Some(shared) = last_charged.1.upgrade()
         {
             return Some(shared);
         }
         let grant = Arc::new(self.charge(item.cost()));
-        *last = (Arc::downgrade(&only.changes), Arc::downgrade(&grant));
+        *last_charged = (Arc::downgrade(&revision.changes), Arc::downgrade(&grant));
         Some(grant)
     }
 }
 
 /// The number of events, for a gauge.
-pub(crate) fn signed(events: usize) -> i64 {
+pub(crate) fn gauge_value(events: usize) -> i64 {
     i64::try_from(events).unwrap_or(i64::MAX)
 }

@@ -6,24 +6,28 @@ use lifecycle::checkpoints::{Checkpointing, Effect, Event, Observation};
 use tokio::time::sleep;
 use upkeep::question::Answer;
 
-use super::{Answers, Requests};
-use crate::disks::Checkpoints;
+use super::{LocalRequests, PeerRpcService};
+use crate::disks::CheckpointTransfers;
 
 /// Works until the member stops. No view of the engine is in use afterwards.
-pub(crate) async fn run(store: Arc<Checkpoints>, requests: Arc<Requests>, answers: Arc<Answers>) {
+pub(crate) async fn run(
+    store: Arc<CheckpointTransfers>,
+    requests: Arc<LocalRequests>,
+    peer_rpc: Arc<PeerRpcService>,
+) {
     let mut machine = Checkpointing::new(store.bytes_min, store.election_timeout);
     let mut event = Some(Event::Done);
-    while let Some(last) = event {
-        event = carry_out(machine.next(last), &store, &requests, &answers).await;
+    while let Some(previous) = event {
+        event = execute(machine.next(previous), &store, &requests, &peer_rpc).await;
     }
 }
 
 /// Returns `None` if the member has stopped.
-async fn carry_out(
+async fn execute(
     effect: Effect,
-    store: &Arc<Checkpoints>,
-    requests: &Requests,
-    answers: &Answers,
+    store: &Arc<CheckpointTransfers>,
+    requests: &LocalRequests,
+    peer_rpc: &PeerRpcService,
 ) -> Option<Event> {
     let (shutdown, clock) = (&requests.shutdown, requests.effects.clock);
     Some(match effect {
@@ -42,13 +46,15 @@ async fn carry_out(
                 }
             };
             let bytes = store.health.head().map_or(0, |head| head.bytes);
-            let seen =
+            let observation =
                 requests.latest.peek(|state| Observation::of(clock.now(), &status, state, bytes));
-            Event::Observed(seen)
+            Event::Observed(observation)
         }
-        Effect::Pause(span) => shutdown.unless_stopped(sleep(span)).await.map(|()| Event::Done)?,
+        Effect::Pause(duration) => {
+            shutdown.unless_stopped(sleep(duration)).await.map(|()| Event::Done)?
+        }
         Effect::Report(checkpoint, began) => {
-            store.report(&checkpoint, clock.now().since(began));
+            store.record_stored(&checkpoint, clock.now().since(began));
             Event::Done
         }
         Effect::Store(fence) => Event::Stored(store.store(fence).await?),
@@ -56,7 +62,7 @@ async fn carry_out(
             Event::Written(store.write(fence, move |journal| journal.trim(fence)).await?)
         }
         Effect::Verify => {
-            match shutdown.unless_stopped(answers.ask_upkeep(upkeep::Event::Verify)).await? {
+            match shutdown.unless_stopped(peer_rpc.query_upkeep(upkeep::Event::Verify)).await? {
                 Ok(Some(Answer::Done(()))) => Event::Verified,
                 _ => Event::Done,
             }

@@ -11,50 +11,50 @@ use tokio::time::{sleep, timeout};
 use units::NodeId;
 use upkeep::Incident;
 
-use super::{Requests, reply};
+use super::{LocalRequests, wait_for_result};
 use crate::config::Config;
 use crate::error::{Error, TimeoutCause};
-use crate::latest::Latest;
+use crate::latest::LatestState;
 use crate::log_lines::transfers;
-use crate::peers::Peers;
+use crate::peers::PeerNetwork;
 
 /// How often a leader with a full disk tries to transfer leadership. Members with full disks refuse
 /// it, so it may take some attempts to find a member that accepts.
-const HAND_OVER_EVERY: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Limits the changes of the leader if no voter can read its data.
-const DAMAGED_PAUSE: Duration = Duration::from_secs(60);
+const DAMAGED_BACKOFF: Duration = Duration::from_secs(60);
 
 /// Each step of choosing a successor takes at most the election timeout divided by this. A healthy
 /// member answers much sooner, and the others elect a leader by themselves after a whole timeout.
-const CHOICE_DIVISOR: u32 = 4;
+const SELECTION_TIMEOUT_DIVISOR: u32 = 4;
 
 /// Transfers leadership to other voters.
-pub(crate) struct Handover {
+pub(crate) struct LeadershipHandover {
     pub(crate) config: Arc<Config>,
-    pub(crate) latest: Arc<Latest>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) requests: Arc<Requests>,
+    pub(crate) latest: Arc<LatestState>,
+    pub(crate) peers: Arc<PeerNetwork>,
+    pub(crate) requests: Arc<LocalRequests>,
 }
 
-impl Handover {
+impl LeadershipHandover {
     /// Transfers leadership, and waits until this member knows the new leader.
     pub(crate) async fn transfer(&self, to: NodeId) -> Result<(), Error> {
-        let mut leading = self.latest.watch_leading();
-        let began = transfers::starting(self.latest.identity.node, to);
+        let mut status = self.latest.watch_leader_status();
+        let began = transfers::log_starting(self.latest.identity.node, to);
         let ticket = Ticket(self.requests.ids.draw());
         let sent = self.requests.send(ticket, Event::Transfer { ticket, to });
-        let refused = reply(sent, self.config.request_timeout);
+        let rejection = wait_for_result(sent, self.config.request_timeout);
         // The node answers this request only if it refuses it. A new leader shows that it has
         // succeeded.
-        let done = leading.wait_for(|leading| leading.leadership.leader == Some(to));
+        let done = status.wait_for(|status| status.leadership.leader == Some(to));
         tokio::select! {
             done = done => {
                 drop(done.map_err(|_| Error::Stopped)?);
-                transfers::finished(self.latest.identity.node, to, began);
+                transfers::log_finished(self.latest.identity.node, to, began);
                 Ok(())
             }
-            refused = refused => match refused {
+            rejection = rejection => match rejection {
                 Some(Err(error)) => Err(error),
                 Some(Ok(_)) | None => Err(Error::TimedOut(TimeoutCause::Transfer)),
             },
@@ -65,7 +65,7 @@ impl Handover {
     /// not lead.
     pub(crate) fn successors(&self) -> Vec<NodeId> {
         let Some(transport) = self.peers.transport() else { return Vec::new() };
-        if !self.latest.leads() {
+        if !self.latest.is_leader() {
             return Vec::new();
         }
         let published = self.latest.published();
@@ -80,9 +80,9 @@ impl Handover {
     /// If this member leads, transfers leadership to another voter. Gives up after an election
     /// timeout, or when that voter is disconnected, because it may be stopping as well. The other
     /// members then elect a leader by themselves.
-    pub(crate) async fn before_stop(&self) {
+    pub(crate) async fn transfer_before_stop(&self) {
         let Some(to) = self.best_successor().await else {
-            return transfers::skipped(&self.latest);
+            return transfers::log_skipped(&self.latest);
         };
         let disconnected = self.peers.wait_for_connections(|| !self.peers.is_connected(to));
         let error = tokio::select! {
@@ -95,16 +95,16 @@ impl Handover {
             }
             () = disconnected => Error::Unhealthy,
         };
-        transfers::failed(self.latest.identity.node, &error.to_string());
+        transfers::log_failed(self.latest.identity.node, &error.to_string());
     }
 
     /// The connected voter with the longest log. Among equal ones, the first that answers, because
     /// the log of an idle cluster does not show that a member is frozen.
     async fn best_successor(&self) -> Option<NodeId> {
-        let patience = self.config.consensus.election_timeout / CHOICE_DIVISOR;
+        let step_timeout = self.config.consensus.election_timeout / SELECTION_TIMEOUT_DIVISOR;
         let mut successors = self.successors();
         if successors.len() > 1
-            && let Ok(Ok(status)) = timeout(patience, self.requests.status()).await
+            && let Ok(Ok(status)) = timeout(step_timeout, self.requests.status()).await
         {
             let peers = &status.consensus.peers;
             let matched = |id: NodeId| Some(peers.iter().find(|peer| peer.id == id)?.matched);
@@ -112,7 +112,7 @@ impl Handover {
             successors.retain(|id| matched(*id) == highest);
         }
         if successors.len() > 1
-            && let Ok(Some(id)) = timeout(patience, self.first_to_answer(&successors)).await
+            && let Ok(Some(id)) = timeout(step_timeout, self.first_to_respond(&successors)).await
         {
             return Some(id);
         }
@@ -120,14 +120,14 @@ impl Handover {
     }
 
     /// The member that first answers a question; `None` if none of them does.
-    async fn first_to_answer(&self, members: &[NodeId]) -> Option<NodeId> {
-        let mut asking = JoinSet::new();
+    async fn first_to_respond(&self, members: &[NodeId]) -> Option<NodeId> {
+        let mut requests = JoinSet::new();
         for &id in members {
             let peers = Arc::clone(&self.peers);
-            asking.spawn(async move { peers.version_of(id).await.map(|_| id) });
+            requests.spawn(async move { peers.version_of(id).await.map(|_| id) });
         }
-        while let Some(answered) = asking.join_next().await {
-            if let Ok(Some(id)) = answered {
+        while let Some(response) = requests.join_next().await {
+            if let Ok(Some(id)) = response {
                 return Some(id);
             }
         }
@@ -136,41 +136,45 @@ impl Handover {
 
     /// Transfers leadership whenever this member cannot read the snapshot for a peer. It keeps
     /// voting, because the others may have no quorum until that peer has caught up.
-    pub(crate) async fn while_damaged(&self, mut damaged_for: watch::Receiver<Option<NodeId>>) {
-        while damaged_for.changed().await.is_ok() {
-            let receiver = *damaged_for.borrow();
+    pub(crate) async fn transfer_when_damaged(
+        &self,
+        mut failed_receiver: watch::Receiver<Option<NodeId>>,
+    ) {
+        while failed_receiver.changed().await.is_ok() {
+            let receiver = *failed_receiver.borrow();
             // If this fails, the snapshot's next attempt causes another one.
             if let Some(to) = self.best_successor().await.filter(|to| Some(*to) != receiver)
                 && self.transfer(to).await.is_ok()
             {
                 let cause = "the former leader cannot read its data";
-                self.latest.events.caused(&Incident::Elected(to), cause);
-                sleep(DAMAGED_PAUSE).await;
-                damaged_for.mark_unchanged();
+                self.latest.events.record_caused(&Incident::Elected(to), cause);
+                sleep(DAMAGED_BACKOFF).await;
+                failed_receiver.mark_unchanged();
             }
-            sleep(HAND_OVER_EVERY).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// Transfers leadership whenever this member leads with a full disk, to a different voter in
     /// each attempt.
-    pub(crate) async fn while_full(&self, mut is_full: watch::Receiver<bool>) {
-        let (mut leading, node) = (self.latest.watch_leading(), Some(self.latest.identity.node));
+    pub(crate) async fn transfer_when_disk_full(&self, mut is_full: watch::Receiver<bool>) {
+        let (mut status, node) =
+            (self.latest.watch_leader_status(), Some(self.latest.identity.node));
         let mut attempts = 0;
         while is_full.wait_for(|is_full| *is_full).await.is_ok()
-            && leading.wait_for(|leading| leading.leadership.leader == node).await.is_ok()
+            && status.wait_for(|status| status.leadership.leader == node).await.is_ok()
         {
             if !*is_full.borrow() {
                 continue;
             }
-            let (next_attempt, successors) = (sleep(HAND_OVER_EVERY), self.successors());
+            let (next_attempt, successors) = (sleep(RETRY_INTERVAL), self.successors());
             if !successors.is_empty() {
                 // If this fails, the next attempt follows.
                 let to = successors[attempts % successors.len()];
                 if self.transfer(to).await.is_ok() {
                     self.latest
                         .events
-                        .caused(&Incident::Elected(to), "the former leader's disk is full");
+                        .record_caused(&Incident::Elected(to), "the former leader's disk is full");
                 }
             }
             attempts += 1;

@@ -12,30 +12,30 @@ use tracing::{error, warn};
 use units::NodeId;
 use upkeep::question::{Answer, Question};
 
-use super::{Proposer, Requests};
+use super::{LocalRequests, Proposer};
 use crate::config::Config;
 use crate::error::{Error, TimeoutCause};
-use crate::latest::Latest;
+use crate::latest::LatestState;
 use crate::log_lines;
 use crate::monitoring::Metrics;
-use crate::peers::Peers;
+use crate::peers::PeerNetwork;
 
 /// A learner can become a voter when it has this percentage of the leader's log, as in etcd.
 const READY_PERCENT: u64 = 90;
 
 /// Checks and proposes changes of members.
-pub(crate) struct MemberChanges {
+pub(crate) struct MembershipChanges {
     pub(crate) config: Arc<Config>,
-    pub(crate) latest: Arc<Latest>,
+    pub(crate) latest: Arc<LatestState>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) requests: Arc<Requests>,
+    pub(crate) peers: Arc<PeerNetwork>,
+    pub(crate) requests: Arc<LocalRequests>,
     pub(crate) rules: ChangeRules,
     /// Is held while a learner is added.
-    pub(crate) adding: Mutex<()>,
+    pub(crate) add_learner_lock: Mutex<()>,
 }
 
-impl MemberChanges {
+impl MembershipChanges {
     /// Proposes a change of members if it is safe, and waits until it is applied.
     pub(crate) async fn change(&self, change: MemberChange) -> Result<Arc<Members>, Error> {
         let write = ProposedWrite::MemberChange(&change);
@@ -43,8 +43,10 @@ impl MemberChanges {
             warn!("error" = %rejection, "rejecting a change of members");
             return Err(Error::NotCapable);
         }
-        let _adding = match &change {
-            MemberChange::Add(member) if member.is_learner => self.admit_learner(&change).await?,
+        let _guard = match &change {
+            MemberChange::Add(member) if member.is_learner => {
+                self.check_learner_limit(&change).await?
+            }
             _ => None,
         };
         match change {
@@ -55,22 +57,22 @@ impl MemberChanges {
 
     /// Adds a learner even while a voter is down, which etcd refuses. It does not raise the quorum,
     /// and may be the replacement for that voter.
-    pub(crate) async fn add_spare(&self, learner: Member) -> Result<Arc<Members>, Error> {
+    pub(crate) async fn add_spare_learner(&self, learner: Member) -> Result<Arc<Members>, Error> {
         let change = MemberChange::Add(Member { is_learner: true, ..learner });
-        let _adding = self.admit_learner(&change).await?;
-        self.requests.change(&change, Proposer::AnyLeader).await
+        let _guard = self.check_learner_limit(&change).await?;
+        self.requests.propose_change(&change, Proposer::AnyLeader).await
     }
 
     /// Applies this member's limit of learners, where the state machine applies none. The guard
     /// keeps the next request waiting until this one has ended.
-    async fn admit_learner(
+    async fn check_learner_limit(
         &self,
         change: &MemberChange,
     ) -> Result<Option<MutexGuard<'_, ()>>, Error> {
         if self.latest.peek(|state| state.level < Level::CORRECTED) {
             return Ok(None);
         }
-        let guard = self.adding.lock().await;
+        let guard = self.add_learner_lock.lock().await;
         self.requests.linearize(self.config.request_timeout).await?;
         let limit = self.config.state.learners_max;
         match self.latest.peek(|state| state.members.admit(change, limit)) {
@@ -90,10 +92,10 @@ impl MemberChanges {
             |id| if id == node { Some(Duration::MAX) } else { self.peers.connected_for(id) };
         self.rules
             .check(change, &members, connected_for)
-            .inspect_err(|error| log_lines::members::unsafe_change(node, change, *error))?;
-        let outcome = self.requests.change(change, proposer).await;
+            .inspect_err(|error| log_lines::members::log_unsafe_change(node, change, *error))?;
+        let outcome = self.requests.propose_change(change, proposer).await;
         if matches!(outcome, Ok(_) | Err(Error::Refused(_))) {
-            log_lines::members::decided(node, change);
+            log_lines::members::log_committed_change(node, change);
         }
         outcome
     }
@@ -106,15 +108,15 @@ impl MemberChanges {
         token: Option<&str>,
     ) -> Result<Arc<Members>, Error> {
         // Members that register themselves are no learners, so the leader need not be asked.
-        if self.latest.leads() || self.rules.members_register {
-            match self.promote_here(id).await {
+        if self.latest.is_leader() || self.rules.members_register {
+            match self.promote_as_leader(id).await {
                 // This member has just lost the leadership, so the new leader is asked.
                 Err(Error::NotLeader) => {}
                 promoted => return promoted,
             }
         }
-        let asked = self.peers.ask_the_leader(Question::Promote(id.0), token);
-        match timeout(self.config.request_timeout, asked).await {
+        let response = self.peers.request_from_leader(Question::Promote(id.0), token);
+        match timeout(self.config.request_timeout, response).await {
             Ok(Ok(Answer::Done(_))) => {
                 // The list of members that this returns must show the change.
                 self.requests.linearize(self.config.request_timeout).await?;
@@ -122,13 +124,13 @@ impl MemberChanges {
             }
             Ok(Ok(_)) | Err(_) => Err(Error::TimedOut(TimeoutCause::Unknown)),
             // This member has just won the leadership.
-            Ok(Err(Error::LeaderChanged)) => self.promote_here(id).await,
+            Ok(Err(Error::LeaderChanged)) => self.promote_as_leader(id).await,
             Ok(Err(error)) => Err(error),
         }
     }
 
     /// Makes a learner a voter, on the leader.
-    pub(crate) async fn promote_here(&self, id: NodeId) -> Result<Arc<Members>, Error> {
+    pub(crate) async fn promote_as_leader(&self, id: NodeId) -> Result<Arc<Members>, Error> {
         self.promote_as(id, Proposer::AnyLeader).await
     }
 
@@ -142,7 +144,7 @@ impl MemberChanges {
         }
         let promoted = self.promote_if_ready(id, proposer).await;
         if !matches!(promoted, Err(Error::NotLeader)) {
-            self.metrics.promoted(promoted.as_ref().err().copied());
+            self.metrics.note_promotion(promoted.as_ref().err().copied());
         }
         promoted
     }

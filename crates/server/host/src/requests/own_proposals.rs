@@ -5,36 +5,36 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
-use node::Urgency;
-use state::{Level, Operation};
+use node::ProposalPriority;
+use state::{CommandOp, Level};
 use tokio::sync::{Semaphore, mpsc};
 
-use super::{Proposer, Requests};
-use crate::log_lines::compactions::AutoCompaction;
+use super::{LocalRequests, Proposer};
+use crate::log_lines::compactions::AutoCompactionLog;
 use crate::threads::OwnProposal;
 
 /// How many of one queue may be in progress at once. They must not crowd out clients, for example
 /// when many leases expire. etcd's value.
-const IN_PROGRESS_MAX: usize = 16;
+const IN_FLIGHT_MAX: usize = 16;
 
 /// Proposes the commands of the state machine. Outcomes are only logged: the state machine notices
 /// when a command is applied, and proposes a lost one again.
 pub(crate) async fn run(
-    requests: Arc<Requests>,
+    requests: Arc<LocalRequests>,
     mut commands: mpsc::UnboundedReceiver<OwnProposal>,
 ) {
     // Checkpoints have their own queue. Keep-alives wait for their removals, so these must not wait
     // for revocations. The state machine limits the rate of both.
     let (checkpoints, queued_checkpoints) = mpsc::unbounded_channel();
     let (others, queued_others) = mpsc::unbounded_channel();
-    let sort = async move {
+    let dispatch = async move {
         while let Some(proposal) = commands.recv().await {
             let queue = if proposal.0.lease_checkpoint.is_some() { &checkpoints } else { &others };
             queue.send(proposal).expect("a queue is read until its sender is dropped");
         }
     };
     tokio::join!(
-        sort,
+        dispatch,
         propose_all(&requests, queued_checkpoints),
         propose_all(&requests, queued_others)
     );
@@ -42,16 +42,19 @@ pub(crate) async fn run(
 
 /// Proposes the commands of one queue. Checkpoints reach the node in their order, because the
 /// removal of a checkpoint must follow it in the log.
-async fn propose_all(requests: &Arc<Requests>, mut queue: mpsc::UnboundedReceiver<OwnProposal>) {
-    let permits = Arc::new(Semaphore::new(IN_PROGRESS_MAX));
+async fn propose_all(
+    requests: &Arc<LocalRequests>,
+    mut queue: mpsc::UnboundedReceiver<OwnProposal>,
+) {
+    let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     // The first poll of a proposal gives it to the node, except below this level.
     let may_wait = || requests.latest.peek(|state| state.level) < Level::IMPORTED;
     while let Some(proposal) = queue.recv().await {
         let is_ordered = proposal.0.lease_checkpoint.is_some();
         let permit = Arc::clone(&permits).acquire_owned().await;
-        let proposer = Arc::clone(requests);
+        let task_requests = Arc::clone(requests);
         let mut proposing = Box::pin(async move {
-            propose(&proposer, proposal).await;
+            propose(&task_requests, proposal).await;
             drop(permit);
         });
         if is_ordered {
@@ -68,17 +71,17 @@ async fn propose_all(requests: &Arc<Requests>, mut queue: mpsc::UnboundedReceive
     }
 }
 
-async fn propose(requests: &Requests, (command, by_leader_of): OwnProposal) {
+async fn propose(requests: &LocalRequests, (command, by_leader_of): OwnProposal) {
     // The state machine revokes only expired leases.
     requests
         .metrics
         .leases
         .expired
-        .add(u64::from(matches!(Operation::of(&command), Operation::Revoke(_))));
+        .add(u64::from(matches!(CommandOp::of(&command), CommandOp::Revoke(_))));
     let config = requests.config.state.or_shared(requests.latest.published().registry());
-    let compaction = AutoCompaction::begin(&command, &config);
+    let compaction = AutoCompactionLog::begin(&command, &config);
     let proposer = by_leader_of.map_or(Proposer::AnyLeader, Proposer::LeaderOf);
-    let outcome = requests.propose(*command, Urgency::Urgent, proposer).await;
+    let outcome = requests.propose(*command, ProposalPriority::Urgent, proposer).await;
     if let Some(compaction) = compaction {
         compaction.end(&outcome);
     }

@@ -11,27 +11,27 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use transport::CallError;
 use upkeep::question::{Answer, ProbeReport, Question};
 
-use super::{Requests, reply};
+use super::{LocalRequests, wait_for_result};
 use crate::latest::ProbeState;
 
 /// The probes of one member.
-pub(crate) struct Probes<'a, R> {
-    pub(crate) requests: &'a Requests,
+pub(crate) struct HealthProber<'a, R> {
+    pub(crate) requests: &'a LocalRequests,
     /// Takes each verdict.
     pub(crate) report: R,
 }
 
-impl<R: Fn(Fitness)> Probes<'_, R> {
+impl<R: Fn(Fitness)> HealthProber<'_, R> {
     /// Probes until the future is dropped. With the election timeout E, a probe begins at most E/2
     /// after a fault, and counts as late after E/4. So when one member has waited for E, all others
     /// with the same cause know that they are late.
     pub(crate) async fn run(&self) {
-        let (election, mut low_since) = (self.election_timeout(), None);
-        let (mut patience, mut fitness) = (Patience::default(), Fitness::Fit);
+        let (election_timeout, mut low_since) = (self.election_timeout(), None);
+        let (mut patience, mut health) = (Patience::default(), Fitness::Fit);
         loop {
             let (began, mut probe, mut verdict) =
                 (Instant::now(), pin!(self.requests.probe()), Fitness::Fit);
-            let is_late = timeout(election / 4, &mut probe).await.is_err();
+            let is_late = timeout(election_timeout / 4, &mut probe).await.is_err();
             if is_late {
                 self.requests.latest.probe.lock().report = ProbeReport::Late;
                 // A member with a full disk has refused writes since its space became low.
@@ -40,7 +40,7 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
                 tokio::select! {
                     biased;
                     () = probe => {}
-                    () = self.judge_late(since, patience, &mut verdict) => {}
+                    () = self.assess_while_late(since, patience, &mut verdict) => {}
                 }
             }
             patience.learn(began.elapsed(), self.requests.config.request_timeout);
@@ -58,19 +58,19 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
             };
             *self.requests.latest.probe.lock() = ProbeState { report, has_lost_leader: false };
             low_since = low_since.or(Some(began)).filter(|_| is_low);
-            fitness = match low_since {
-                Some(since) if since.elapsed() >= election => {
+            health = match low_since {
+                Some(since) if since.elapsed() >= election_timeout => {
                     // Over slow links, an answer takes about as long as the probe.
-                    let wait = (2 * began.elapsed()).clamp(election / 4, election);
-                    self.ask_peers(wait).await.judge_low_on_space().unwrap_or(fitness)
+                    let wait = (2 * began.elapsed()).clamp(election_timeout / 4, election_timeout);
+                    self.collect_peer_reports(wait).await.judge_low_on_space().unwrap_or(health)
                 }
                 _ => Fitness::Fit,
             };
-            (self.report)(match (fitness, self.requests.free_space.intake()) {
+            (self.report)(match (health, self.requests.free_space.intake()) {
                 (Fitness::LowOnSpace, Intake::Closed) => Fitness::OutOfSpace,
-                _ => fitness,
+                _ => health,
             });
-            sleep_until(began + election / 2).await;
+            sleep_until(began + election_timeout / 2).await;
         }
     }
 
@@ -79,22 +79,25 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
     }
 
     /// Judges this member again and again, once its probe has waited for an election timeout.
-    async fn judge_late(&self, began: Instant, patience: Patience, verdict: &mut Fitness) {
-        let Requests { free_space, latest, .. } = self.requests;
-        let (own, election) = (latest.identity.node, self.election_timeout());
-        sleep_until(began + election).await;
+    async fn assess_while_late(&self, began: Instant, patience: Patience, verdict: &mut Fitness) {
+        let LocalRequests { free_space, latest, .. } = self.requests;
+        let (local_id, election_timeout) = (latest.identity.node, self.election_timeout());
+        sleep_until(began + election_timeout).await;
         loop {
-            let (reports, waited) = (self.ask_peers(election / 4).await, began.elapsed());
+            let (reports, waited) =
+                (self.collect_peer_reports(election_timeout / 4).await, began.elapsed());
             let members = latest.peek(|state| Arc::clone(&state.members));
             // A learner has no election timer, so consensus keeps its leader for ever.
-            let is_learner = members.current.get(&own).is_some_and(|member| member.is_learner);
-            let is_led = latest.leading().leadership.leader.is_some_and(|id| reports.confirms(id));
-            latest.probe.lock().has_lost_leader = is_learner && !is_led && !patience.covers(waited);
-            *verdict = match reports.judge_late(own, &members, waited, election) {
+            let is_learner = members.current.get(&local_id).is_some_and(|member| member.is_learner);
+            let has_working_leader =
+                latest.leader_status().leadership.leader.is_some_and(|id| reports.confirms(id));
+            latest.probe.lock().has_lost_leader =
+                is_learner && !has_working_leader && !patience.covers(waited);
+            *verdict = match reports.judge_late(local_id, &members, waited, election_timeout) {
                 Fitness::Behind if free_space.intake() == Intake::Closed => Fitness::Full,
                 Fitness::Behind if patience.covers(waited) => Fitness::Slow,
                 Fitness::CutOff if patience.covers(waited) => Fitness::Fit,
-                fitness => fitness,
+                health => health,
             };
             (self.report)(*verdict);
         }
@@ -102,15 +105,15 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
 
     /// Collects the answers that arrive in a time. This always takes that long, so that the probe
     /// can end after an election whose end a peer has seen first.
-    async fn ask_peers(&self, wait: Duration) -> PeerReports {
-        let Requests { latest, peers, .. } = self.requests;
+    async fn collect_peer_reports(&self, wait: Duration) -> PeerReports {
+        let LocalRequests { latest, peers, .. } = self.requests;
         let members = latest.peek(|state| Arc::clone(&state.members));
-        let mut asking = JoinSet::new();
+        let mut requests = JoinSet::new();
         for &id in members.current.keys().filter(|id| **id != latest.identity.node) {
             let peers = Arc::clone(peers);
-            asking.spawn(async move {
-                let answer = peers.call(id, Question::Probe(())).await.ok()?;
-                match answer.map(|bytes| Answer::from_wire(&bytes)) {
+            requests.spawn(async move {
+                let response = peers.call(id, Question::Probe(())).await.ok()?;
+                match response.map(|bytes| Answer::from_wire(&bytes)) {
                     Ok(Some(Answer::Probe(report))) => Some((id, report.try_into().ok()?)),
                     Ok(_) | Err(CallError::NoAnswer) => Some((id, ProbeReport::Unknown)),
                     Err(CallError::TimedOut | CallError::Unreachable) => None,
@@ -118,18 +121,18 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
             });
         }
         sleep(wait).await;
-        PeerReports(std::iter::from_fn(|| asking.try_join_next()).flatten().flatten().collect())
+        PeerReports(std::iter::from_fn(|| requests.try_join_next()).flatten().flatten().collect())
     }
 }
 
-impl Requests {
+impl LocalRequests {
     /// Reads until that succeeds. These reads count neither in metrics nor as load.
     pub(crate) async fn probe(&self) {
-        let Requests { config, ids, latest, .. } = self;
+        let LocalRequests { config, ids, latest, .. } = self;
         while latest.peek(|state| state.members.current.len()) > 1 {
             let ticket = Ticket(ids.draw());
             let sent = self.send(ticket, Event::Read { ticket });
-            if let Some(Ok(_)) = reply(sent, config.request_timeout).await {
+            if let Some(Ok(_)) = wait_for_result(sent, config.request_timeout).await {
                 return;
             }
             sleep(config.consensus.heartbeat).await;

@@ -46,7 +46,7 @@ impl ReadGroups {
         open.push((runtime, group.clone()));
         // A runtime that shuts down drops a new task at once, and that takes the lock.
         drop(open);
-        let (closing, request) = (CloseOnDrop { groups: self.clone(), runtime }, request());
+        let (closing, request) = (CloseGroupOnDrop { groups: self.clone(), runtime }, request());
         tokio::spawn(async move {
             drop(closing);
             tokio::select! {
@@ -59,12 +59,12 @@ impl ReadGroups {
 }
 
 /// Closes a runtime's group when it is dropped. That also happens if its task never runs.
-struct CloseOnDrop {
+struct CloseGroupOnDrop {
     groups: ReadGroups,
     runtime: runtime::Id,
 }
 
-impl Drop for CloseOnDrop {
+impl Drop for CloseGroupOnDrop {
     fn drop(&mut self) {
         self.groups.0.lock().retain(|(id, _)| *id != self.runtime);
     }
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_read_does_not_join_a_request_that_has_begun() {
+    async fn a_read_does_not_join_a_request_that_has_started() {
         let (groups, (begin, begun)) = (ReadGroups::default(), oneshot::channel());
         let first = groups.join(|| async {
             begin.send(()).expect("the test waits");
@@ -98,14 +98,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_outlives_its_first_read_and_ends_with_its_last() {
+    async fn a_request_is_cancelled_only_when_all_its_reads_are() {
         let groups = ReadGroups::default();
         drop(groups.join(|| ready(Err(Error::NoLeader))));
         assert_eq!(groups.share(|| ready(Ok(()))).await, Err(Error::NoLeader));
 
-        let (held, dropped) = oneshot::channel::<()>();
+        let (sender, dropped) = oneshot::channel::<()>();
         drop(groups.join(|| async {
-            let _held = held;
+            let _sender = sender;
             pending().await
         }));
         dropped.await.expect_err("the request is dropped");

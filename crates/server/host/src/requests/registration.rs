@@ -7,31 +7,31 @@ use state::{Member, MemberChange};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-use super::handover::Handover;
-use super::{Proposer, Requests};
+use super::handover::LeadershipHandover;
+use super::{LocalRequests, Proposer};
 use crate::config::Config;
 use crate::error::{Error, StopReason, TimeoutCause};
-use crate::latest::{JournalHealth, Latest};
-use crate::peers::Peers;
+use crate::latest::{JournalHealth, LatestState};
+use crate::peers::PeerNetwork;
 use crate::shutdown::Shutdown;
 
 /// Keeps the list of members of a cluster with a journal current.
-pub(crate) struct Registration {
+pub(crate) struct RegistrationDriver {
     pub(crate) peer_urls: Vec<String>,
     pub(crate) config: Arc<Config>,
-    pub(crate) handover: Handover,
+    pub(crate) handover: LeadershipHandover,
     pub(crate) health: Arc<JournalHealth>,
-    pub(crate) latest: Arc<Latest>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) requests: Arc<Requests>,
+    pub(crate) latest: Arc<LatestState>,
+    pub(crate) peers: Arc<PeerNetwork>,
+    pub(crate) requests: Arc<LocalRequests>,
     pub(crate) shutdown: Arc<Shutdown>,
 }
 
-impl Registration {
+impl RegistrationDriver {
     /// Runs until the machine stops the member. Must be ended when the member stops otherwise.
     pub(crate) async fn run(self: Arc<Self>) {
         let consensus::Config { heartbeat, election_timeout, .. } = self.config.consensus;
-        let (own, expiry_rounds) = (self.own(), EXPIRY_ROUNDS);
+        let (own, expiry_rounds) = (self.local_member(), EXPIRY_ROUNDS);
         let config = registration::Config { own, heartbeat, election_timeout, expiry_rounds };
         let (mut machine, mut event) = (registration::Registration::new(config), Event::Done);
         loop {
@@ -39,12 +39,12 @@ impl Registration {
                 Effect::Stop(StopReason::Removed) => return self.shutdown.stop_removed(),
                 Effect::Stop(reason) => return self.shutdown.stop(reason),
                 Effect::Observe => Event::Observed(self.observe().await),
-                Effect::Pause(span) => {
-                    sleep(span).await;
+                Effect::Pause(duration) => {
+                    sleep(duration).await;
                     Event::Done
                 }
                 effect => {
-                    let done = timeout(election_timeout, self.carry_out(effect)).await;
+                    let done = timeout(election_timeout, self.execute(effect)).await;
                     done.ok().flatten().unwrap_or(Event::Done)
                 }
             };
@@ -57,34 +57,36 @@ impl Registration {
         let id = self.latest.identity.node;
         let members = self.latest.peek(|state| Arc::clone(&state.members));
         let is_needed = members.current.contains_key(&id) && members.current.len() > 1;
-        let has_leader = self.latest.leading().leadership.leader.is_some();
+        let has_leader = self.latest.leader_status().leadership.leader.is_some();
         if !is_needed || !has_leader || self.shutdown.has_stopped() {
             return;
         }
         let removal = MemberChange::Remove { id };
-        let patience = self.config.consensus.election_timeout;
+        let time_limit = self.config.consensus.election_timeout;
         tokio::select! {
-            left = timeout(patience, self.requests.change(&removal, Proposer::AnyLeader)) => {
-                if let Err(error) = left.unwrap_or(Err(Error::TimedOut(TimeoutCause::Unknown))) {
+            result = timeout(time_limit, self.requests.propose_change(&removal, Proposer::AnyLeader)) => {
+                if let Err(error) = result.unwrap_or(Err(Error::TimedOut(TimeoutCause::Unknown))) {
                     warn!("error" = %error, "failed to unregister local member; it will expire");
                 }
             }
             // The leader may close its connections before this member has received the entry.
-            () = self.shutdown.left.notified() => {}
+            () = self.shutdown.removal_confirmed.notified() => {}
         }
     }
 
     /// Returns the event of an effect that has succeeded.
-    async fn carry_out(&self, effect: Effect) -> Option<Event> {
+    async fn execute(&self, effect: Effect) -> Option<Event> {
         let done = match effect {
             Effect::Ask(id) => return self.peers.version_of(id).await.map(|_| Event::Answered(id)),
             Effect::AwaitLeader => {
-                self.latest.until_leading(|seen| seen.leadership.leader.is_some()).await;
+                self.latest
+                    .wait_for_leader_status(|status| status.leadership.leader.is_some())
+                    .await;
                 return None;
             }
             Effect::Propose(change) => self
                 .requests
-                .change(&change, Proposer::AnyLeader)
+                .propose_change(&change, Proposer::AnyLeader)
                 .await
                 .map(|_| Event::Changed(change)),
             Effect::Transfer(to) => self.handover.transfer(to).await.map(|()| Event::Done),
@@ -95,21 +97,21 @@ impl Registration {
     }
 
     async fn observe(&self) -> Observation {
-        let leading = self.latest.leading();
-        let status = if leading.ready { self.requests.status().await.ok() } else { None };
+        let leader_status = self.latest.leader_status();
+        let status = if leader_status.ready { self.requests.status().await.ok() } else { None };
         let (members, applied) =
             self.latest.peek(|state| (Arc::clone(&state.members), state.applied.index));
         Observation {
             now: self.requests.effects.clock.now(),
             members,
             applied,
-            has_leader: leading.leadership.leader.is_some(),
+            has_leader: leader_status.leadership.leader.is_some(),
             leading: status.and_then(|status| Observation::leading(&status.consensus)),
             head: self.health.head(),
         }
     }
 
-    fn own(&self) -> Member {
+    fn local_member(&self) -> Member {
         Member {
             id: self.latest.identity.node.0,
             peer_urls: self.peer_urls.clone(),

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use tracing::info;
 use units::Index;
 
-use super::Requests;
+use super::LocalRequests;
 use crate::peers::SnapshotTransfer;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -21,14 +21,14 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Fewer obsolete bytes are not worth a new transfer. An ordinary merge leaves them for a moment.
 const PINNED_BYTES_MIN: u64 = 32 << 20;
 
-const LOW_SPACE: &str = "the transfer keeps obsolete files, and disk space is low; enlarge the \
+const LOW_SPACE_MESSAGE: &str = "the transfer keeps obsolete files, and disk space is low; enlarge the \
     sender's disk, or use a faster link or a higher --snapshot-rate-limit";
 
 /// Runs until the member stops.
-pub(crate) async fn run(requests: &Arc<Requests>) {
-    let mut progress = CommitProgress { awaited: Index(0), since: Instant::now() };
+pub(crate) async fn run(requests: &Arc<LocalRequests>) {
+    let mut progress = CommitProgress { awaited_index: Index(0), since: Instant::now() };
     loop {
-        let transfers = requests.peers.running_transfers().await;
+        let transfers = requests.peers.wait_for_transfers().await;
         let is_stalled = progress.is_stalled(requests).await;
         for (to, transfer) in transfers {
             let is_voter = requests.latest.peek(|state| state.conf_state.voters.contains(&to));
@@ -38,12 +38,12 @@ pub(crate) async fn run(requests: &Arc<Requests>) {
             }
             let shared = Arc::clone(requests);
             let checked = spawn_blocking(move || {
-                if fills_disk(&shared, &transfer) && !is_urgent {
-                    transfer.abort(LOW_SPACE);
+                if is_filling_disk(&shared, &transfer) && !is_urgent {
+                    transfer.abort(LOW_SPACE_MESSAGE);
                 }
             });
             if let Err(error) = checked.await {
-                requests.shutdown.unfinished(error);
+                requests.shutdown.on_join_error(error);
             }
         }
         sleep(CHECK_INTERVAL).await;
@@ -52,29 +52,29 @@ pub(crate) async fn run(requests: &Arc<Requests>) {
 
 /// Follows one log entry at a time until it is committed.
 struct CommitProgress {
-    awaited: Index,
+    awaited_index: Index,
     since: Instant,
 }
 
 impl CommitProgress {
     /// Whether the entry has waited for an election timeout, or a leader is missing for as long.
-    async fn is_stalled(&mut self, requests: &Requests) -> bool {
+    async fn is_stalled(&mut self, requests: &LocalRequests) -> bool {
         let limit = requests.config.consensus.election_timeout;
         // A node that does not respond commits nothing either.
         if let Ok(Ok(node::Status { consensus, .. })) = timeout(limit, requests.status()).await
             && consensus.leader.is_some()
-            && consensus.commit >= self.awaited.min(consensus.last.index)
+            && consensus.commit >= self.awaited_index.min(consensus.last.index)
         {
-            *self = Self { awaited: consensus.last.index, since: Instant::now() };
+            *self = Self { awaited_index: consensus.last.index, since: Instant::now() };
         }
         self.since.elapsed() >= limit
     }
 }
 
 /// Only growth during the transfer counts, so a member with a full disk can still be copied.
-fn fills_disk(requests: &Requests, transfer: &SnapshotTransfer) -> bool {
+fn is_filling_disk(requests: &LocalRequests, transfer: &SnapshotTransfer) -> bool {
     let Stats { disk_bytes, live_bytes, .. } = requests.effects.stores.stats();
     let obsolete = disk_bytes.saturating_sub(live_bytes);
     let pinned = obsolete.saturating_sub(transfer.obsolete_bytes_min.fetch_min(obsolete, Relaxed));
-    pinned >= PINNED_BYTES_MIN && requests.free_space.spare() < 2 * PINNED_BYTES_MIN
+    pinned >= PINNED_BYTES_MIN && requests.free_space.spare_bytes() < 2 * PINNED_BYTES_MIN
 }

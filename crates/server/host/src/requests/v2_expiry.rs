@@ -6,24 +6,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hosting::unix_ms;
-use node::Urgency;
+use node::ProposalPriority;
 use state::Published;
 use state::v2::{Request, command};
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::{Proposer, Requests};
-use crate::disks::Reads;
+use super::{LocalRequests, Proposer};
+use crate::disks::BlockingReads;
 
 /// The pause between two checks. etcd's value.
-const CHECK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Proposes the time whenever a key has expired. Sleeps while no key has a TTL. Must be ended when
 /// the member stops.
-pub(crate) async fn run(requests: Arc<Requests>, reads: Arc<Reads>) {
-    let (latest, mut failure) = (&requests.latest, None);
+pub(crate) async fn run(requests: Arc<LocalRequests>, reads: Arc<BlockingReads>) {
+    let (latest, mut last_error) = (&requests.latest, None);
     loop {
-        sleep(CHECK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
         let has_nodes = latest.peek(|state| state.v2_summary().bytes > 0);
         let mut next_ns = None;
         if has_nodes {
@@ -38,18 +38,19 @@ pub(crate) async fn run(requests: Arc<Requests>, reads: Arc<Reads>) {
             continue;
         }
         let now_ns = i64::try_from(unix_ms().saturating_mul(1_000_000)).unwrap_or(i64::MAX);
-        if !latest.leads()
+        if !latest.is_leader()
             || latest.is_out_of_service()
             || next_ns.is_none_or(|next_ns: i64| next_ns > now_ns)
         {
             continue;
         }
         let sync = command(&Request::sync(now_ns));
-        let failed = requests.propose(sync, Urgency::Urgent, Proposer::AnyLeader).await.err();
+        let result_error =
+            requests.propose(sync, ProposalPriority::Urgent, Proposer::AnyLeader).await.err();
         // An alarm can refuse each attempt for a long time.
-        if let Some(error) = failed.filter(|_| failed != failure) {
+        if let Some(error) = result_error.filter(|_| result_error != last_error) {
             warn!("error" = %error, "failed to remove expired keys of the v2 API; retrying");
         }
-        failure = failed;
+        last_error = result_error;
     }
 }

@@ -3,21 +3,21 @@
 use std::sync::Arc;
 
 use budget::{Grant, Memory};
-use machine_etcd::Request;
-use pipeline::{Queue, StateWork};
+use machine_etcd::MachineRequest;
+use pipeline::{OwnerQueue, StateWork};
 use tokio::sync::mpsc;
 use watch::{Create, Event, LazyResponse, Response, StreamId, StreamItem, WatchId};
 
-use super::Requests;
-use crate::disks::Reads;
+use super::LocalRequests;
+use crate::disks::BlockingReads;
 use crate::error::Error;
 use crate::monitoring::Metrics;
-use crate::queues::Queues;
-use crate::queues::streams::{QueuedResponse, signed};
+use crate::queues::WorkQueues;
+use crate::queues::streams::{QueuedResponse, gauge_value};
 
 /// Work that may wait for the state machine when a client's request about watchers arrives. Beyond
 /// it, the request is refused.
-const WORK_MAX: usize = 16_384;
+const QUEUE_LEN_MAX: usize = 16_384;
 
 /// The hub learns of taken responses when there are so many, or when they have so many bytes,
 /// because each report wakes its thread. Both are below a stream's least room, so the hub never
@@ -28,9 +28,9 @@ const UNREPORTED_BYTES_MAX: usize = 24 << 10;
 /// A client's stream of watchers. If the client does not take its responses, only its own watchers
 /// fall behind.
 pub struct WatchStream {
-    queues: Arc<Queues>,
+    queues: Arc<WorkQueues>,
     metrics: Arc<Metrics>,
-    reads: Arc<Reads>,
+    reads: Arc<BlockingReads>,
     id: StreamId,
     responses: mpsc::UnboundedReceiver<QueuedResponse>,
     /// The memory of the response that the caller is sending.
@@ -44,15 +44,15 @@ pub struct WatchStream {
 impl WatchStream {
     /// Opens a stream without watchers.
     pub(crate) fn open(
-        requests: &Requests,
-        reads: Arc<Reads>,
+        requests: &LocalRequests,
+        reads: Arc<BlockingReads>,
         memory: &Memory,
     ) -> Result<Self, Error> {
         let (queues, metrics) = (Arc::clone(&requests.queues), Arc::clone(&requests.metrics));
         let id = StreamId(requests.ids.draw());
         let responses = queues.streams.open(id, memory);
         if let Err(error) =
-            queues.offer_request(Request::Watch(Event::Open { stream: id }), WORK_MAX)
+            queues.offer_request(MachineRequest::Watch(Event::Open { stream: id }), QUEUE_LEN_MAX)
         {
             queues.streams.remove(id);
             return Err(error);
@@ -77,7 +77,7 @@ impl WatchStream {
     ///
     /// [`Error::Stopped`], or [`Error::TooManyRequests`].
     pub fn create(&self, create: Create) -> Result<(), Error> {
-        self.event(Event::Create { stream: self.id, create })
+        self.send_event(Event::Create { stream: self.id, create })
     }
 
     /// Cancels a watcher. The answer is a response, unless there is no such watcher.
@@ -86,7 +86,7 @@ impl WatchStream {
     ///
     /// As [`create`](Self::create).
     pub fn cancel(&self, id: WatchId) -> Result<(), Error> {
-        self.event(Event::Cancel { stream: self.id, id })
+        self.send_event(Event::Cancel { stream: self.id, id })
     }
 
     /// Asks up to which revision the stream has sent all changes. The answer is a response, or
@@ -96,7 +96,7 @@ impl WatchStream {
     ///
     /// As [`create`](Self::create).
     pub fn progress(&self) -> Result<(), Error> {
-        self.event(Event::Progress { stream: self.id })
+        self.send_event(Event::Progress { stream: self.id })
     }
 
     /// Asks for a [receipt](LazyResponse::is_receipt) of all earlier requests. A caller that waits
@@ -106,7 +106,7 @@ impl WatchStream {
     ///
     /// As [`create`](Self::create).
     pub fn request_receipt(&self) -> Result<(), Error> {
-        self.event(Event::Receipt { stream: self.id })
+        self.send_event(Event::Receipt { stream: self.id })
     }
 
     /// Asks for a [resume point](LazyResponse::is_resume_point).
@@ -115,7 +115,7 @@ impl WatchStream {
     ///
     /// As [`create`](Self::create).
     pub fn request_resume_point(&self) -> Result<(), Error> {
-        self.event(Event::ResumePoint { stream: self.id })
+        self.send_event(Event::ResumePoint { stream: self.id })
     }
 
     /// Asks for a resume point after each compaction.
@@ -124,7 +124,7 @@ impl WatchStream {
     ///
     /// As [`create`](Self::create).
     pub fn subscribe_to_resume_points(&self) -> Result<(), Error> {
-        self.event(Event::ResumePointsAfterCompactions { stream: self.id })
+        self.send_event(Event::ResumePointsAfterCompactions { stream: self.id })
     }
 
     /// The next response, with all its events in memory. Returns `None` when the member has
@@ -135,7 +135,7 @@ impl WatchStream {
             return Some(lazy.response);
         }
         self.loading = Some(lazy.clone());
-        let load = self.reads.read_changes(move |published| lazy.load(&published.snapshot));
+        let load = self.reads.read_for_watchers(move |published| lazy.load(&published.snapshot));
         // An error has stopped the member.
         let response = load.await.ok()??;
         self.loading = None;
@@ -157,7 +157,7 @@ impl WatchStream {
         let QueuedResponse { item, grant } = self.responses.recv().await?;
         self.sending = grant;
         self.update_limit();
-        self.note_taken(&item);
+        self.count_taken(&item);
         self.report_taken(item.cost());
         Some(item)
     }
@@ -169,7 +169,7 @@ impl WatchStream {
         {
             return;
         }
-        let taken = |cost| Request::Watch(Event::Taken { stream: self.id, cost });
+        let taken = |cost| MachineRequest::Watch(Event::Dequeued { stream: self.id, cost });
         let mut work = self.unreported.drain(..).map(taken).map(StateWork::Request).collect();
         // This has no limit, unlike `offer`. If these events were refused, the hub would count the
         // responses as unread for ever.
@@ -178,20 +178,21 @@ impl WatchStream {
 
     /// Tells the hub when memory becomes short, and when that ends.
     fn update_limit(&self) {
-        let tell = |bytes| self.queues.post_request(Request::Watch(Event::Limit { bytes }));
-        self.queues.streams.update_limit(tell);
+        let notify =
+            |bytes| self.queues.post_request(MachineRequest::Watch(Event::Limit { bytes }));
+        self.queues.streams.update_limit(notify);
     }
 
-    fn note_taken(&self, item: &StreamItem) {
+    fn count_taken(&self, item: &StreamItem) {
         let events = item.events();
         if events > 0 {
-            self.metrics.events_pending.add(-signed(events));
-            self.metrics.events.add(events as u64);
+            self.metrics.watch_events_pending.add(-gauge_value(events));
+            self.metrics.watch_events.add(events as u64);
         }
     }
 
-    fn event(&self, event: Event) -> Result<(), Error> {
-        self.queues.offer_request(Request::Watch(event), WORK_MAX)
+    fn send_event(&self, event: Event) -> Result<(), Error> {
+        self.queues.offer_request(MachineRequest::Watch(event), QUEUE_LEN_MAX)
     }
 }
 
@@ -200,8 +201,8 @@ impl Drop for WatchStream {
         self.queues.streams.remove(self.id);
         // Nothing is sent to this stream any more, so these are all events that wait.
         while let Ok(queued) = self.responses.try_recv() {
-            self.metrics.events_pending.add(-signed(queued.item.events()));
+            self.metrics.watch_events_pending.add(-gauge_value(queued.item.events()));
         }
-        self.queues.post_request(Request::Watch(Event::Close { stream: self.id }));
+        self.queues.post_request(MachineRequest::Watch(Event::Close { stream: self.id }));
     }
 }

@@ -14,7 +14,9 @@ use hosting::entropy;
 use node::encode_change;
 use raftlog::{Opened, ReadError, TermRun};
 use recovery::{ForkCause, TimelineId};
-use state::{CommonVersion, Machine, MemberChange, Members, Published, foresee, with_timeline};
+use state::{
+    CommonVersion, Machine, MemberChange, Members, Published, predict_members, with_timeline,
+};
 use units::{Entry, EntryKind, HardState, Index, Position, Term, Time};
 
 use crate::config::Config;
@@ -31,11 +33,12 @@ pub(crate) fn force_new_cluster(
     machine: &mut Machine,
     config: &Config,
 ) -> Result<(), StopReason> {
-    let own = opened.identity.node;
-    let (members, mut kept) = last_members(opened, machine.published(), config.state.learners_max)?;
-    let Some(member) = members.current.get(&own) else {
+    let local_id = opened.identity.node;
+    let (members, mut last_kept) =
+        final_members(opened, machine.published(), config.state.learners_max)?;
+    let Some(member) = members.current.get(&local_id) else {
         return Err(StopReason::Unfit(format!(
-            "cannot force a new cluster: member {own} has not received the data of its cluster; \
+            "cannot force a new cluster: member {local_id} has not received the data of its cluster; \
              use the data directory of another member"
         )));
     };
@@ -44,25 +47,29 @@ pub(crate) fn force_new_cluster(
     // repetition of an interrupted force would take it for a voter.
     if member.is_learner {
         // The empty entry replaces those that are not kept.
-        commit(opened, kept, [(EntryKind::Normal, Bytes::new())])?;
+        append_and_commit(opened, last_kept, [(EntryKind::Normal, Bytes::new())])?;
         apply_all(opened, machine, config)?;
-        fork(opened, machine, config, ForkCause::Restored(0))?;
-        kept = opened.last.index;
+        fork_timeline(opened, machine, config, ForkCause::Restored(0))?;
+        last_kept = opened.last.index;
     }
     // The promotion comes first, because the last voter cannot be removed.
-    let promotion = member.is_learner.then_some(MemberChange::Promote { id: own });
-    let others = members.current.keys().filter(|id| **id != own);
+    let promotion = member.is_learner.then_some(MemberChange::Promote { id: local_id });
+    let others = members.current.keys().filter(|id| **id != local_id);
     let changes = promotion.into_iter().chain(others.map(|id| MemberChange::Remove { id: *id }));
     let changes = changes.map(|it| (EntryKind::ConfChange, encode_change(&it.to_conf_change(0))));
-    commit(opened, kept, changes)?;
+    append_and_commit(opened, last_kept, changes)?;
     // This happens before the node starts, so that it never follows a leader of the old cluster.
     apply_all(opened, machine, config)?;
     // The fork point is known only after the last entry.
-    if member.is_learner { Ok(()) } else { fork(opened, machine, config, ForkCause::Forced) }
+    if member.is_learner {
+        Ok(())
+    } else {
+        fork_timeline(opened, machine, config, ForkCause::Forced)
+    }
 }
 
 /// Starts a timeline, unless the cluster has none.
-fn fork(
+fn fork_timeline(
     opened: &mut Opened,
     machine: &mut Machine,
     config: &Config,
@@ -75,57 +82,66 @@ fn fork(
     };
     let command = CommonVersion { version, level: state.level }.command();
     let command = with_timeline(command, &timeline.or_id(TimelineId(entropy())));
-    commit(opened, opened.last.index, [(EntryKind::Normal, state::encode(&command))])?;
+    append_and_commit(opened, opened.last.index, [(EntryKind::Normal, state::encode(&command))])?;
     apply_all(opened, machine, config)
 }
 
 fn apply_all(opened: &Opened, machine: &mut Machine, config: &Config) -> Result<(), StopReason> {
     while machine.published().applied.index < opened.last.index {
         let entries = read_after(opened, machine.published().applied.index)?;
-        let former = Arc::clone(machine.published());
+        let previous = Arc::clone(machine.published());
         machine.apply(Time::default(), &entries)?;
-        log_lines::members::changed(opened.identity, &former, &entries, config.state.learners_max);
+        log_lines::members::log_applied_changes(
+            opened.identity,
+            &previous,
+            &entries,
+            config.state.learners_max,
+        );
     }
     Ok(())
 }
 
 /// The members after the last entry that is kept, and its index. The log is kept up to its end, or
 /// up to an uncommitted removal of this member.
-fn last_members(
+fn final_members(
     opened: &Opened,
     published: &Published,
     learners_max: usize,
 ) -> Result<(Arc<Members>, Index), StopReason> {
-    let (mut members, mut kept) = (Arc::clone(&published.members), published.applied.index);
-    while kept < opened.last.index {
-        for entry in read_after(opened, kept)? {
-            let next = foresee(published, Arc::clone(&members), &entry, learners_max);
+    let (mut members, mut last_kept) = (Arc::clone(&published.members), published.applied.index);
+    while last_kept < opened.last.index {
+        for entry in read_after(opened, last_kept)? {
+            let next = predict_members(published, Arc::clone(&members), &entry, learners_max);
             if next.removed.contains(&opened.identity.node) {
                 let is_committed = entry.index <= opened.hard_state.commit;
-                return if is_committed { Err(StopReason::Removed) } else { Ok((members, kept)) };
+                return if is_committed {
+                    Err(StopReason::Removed)
+                } else {
+                    Ok((members, last_kept))
+                };
             }
-            (members, kept) = (next, entry.index);
+            (members, last_kept) = (next, entry.index);
         }
     }
-    Ok((members, kept))
+    Ok((members, last_kept))
 }
 
-/// Appends entries after the index `kept`, in a new term, and commits the whole log.
-fn commit(
+/// Appends entries after the index `last_kept`, in a new term, and commits the whole log.
+fn append_and_commit(
     opened: &mut Opened,
-    kept: Index,
+    last_kept: Index,
     appended: impl IntoIterator<Item = (EntryKind, Bytes)>,
 ) -> Result<(), raftlog::Fault> {
     let term = Term(opened.hard_state.term.max(opened.last.term).0 + 1);
-    let entries = (kept.next().0..).zip(appended);
+    let entries = (last_kept.next().0..).zip(appended);
     let entries =
         entries.map(|(index, (kind, data))| Entry { kind, term, index: Index(index), data });
     let entries: Vec<Entry> = entries.collect();
     // The member starts from these fields and does not open the log again.
     if let Some(last) = entries.last() {
         opened.last = Position { term, index: last.index };
-        opened.runs.retain(|run| run.first <= kept);
-        opened.runs.push(TermRun { first: kept.next(), term });
+        opened.runs.retain(|run| run.first <= last_kept);
+        opened.runs.push(TermRun { first: last_kept.next(), term });
     }
     opened.hard_state = HardState { term, vote: None, commit: opened.last.index };
     opened.log.append(&entries, Some(opened.hard_state))?;

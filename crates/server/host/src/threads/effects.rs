@@ -10,14 +10,14 @@ use hosting::{BlockingQueue, Clock, Spool, on_the_wire, read_entries};
 use journal::RequestTicket;
 use lifecycle::Stalls;
 use machine::Snapshot;
-use machine_etcd::{Context, Effect as MachineEffect, Request, upkeep_event};
+use machine_etcd::{Effect as MachineEffect, MachineContext, MachineRequest, upkeep_event};
 use node::{Event, Marker, SpoolTicket, Ticket};
 use parking_lot::Mutex;
 use pipeline::{
-    Answer, Applier, Effect, Environment, Inline, LogWriter, OrderWork, Orderer, Owner,
+    Applier, Effect, Environment, Inline, LogWriter, NodeResponse, OrderWork, Orderer, Owner,
 };
-use state::open::Doubt;
-use state::{Applied, Command, Compacted, Machine, Published, RoutineWrite, TABLES};
+use state::open::DivergenceRisk;
+use state::{AppliedGroup, Command, CompactionProgress, Machine, Published, RoutineWrite, TABLES};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;
 use tracing::error;
@@ -28,18 +28,19 @@ use watch::ReadRequest;
 use super::snapshot_sender::SnapshotSender;
 use crate::config::Config;
 use crate::disks::{
-    Checkpoints, CompactionHashes, EngineSync, Images, Reads, SecondEngine, Stores,
+    BlockingReads, CheckpointTransfers, CompactionHashes, EngineSync, ImageSnapshots, SecondEngine,
+    SharedStores,
 };
 use crate::error::{Error, StopReason};
-use crate::latest::{JournalHealth, Latest};
+use crate::latest::{JournalHealth, LatestState};
 use crate::lease_memory::LeaseMemory;
 use crate::log_lines;
 use crate::monitoring::Metrics;
-use crate::peers::Peers;
+use crate::peers::PeerNetwork;
 use crate::policy::ClusterPolicy;
-use crate::queues::{HostedMachine, Queues};
+use crate::queues::{HostedMachine, WorkQueues};
 use crate::shutdown::{Shutdown, catch_panic};
-use crate::tokens::Tokens;
+use crate::tokens::SimpleTokens;
 
 /// A command that the state machine wants proposed. With a term, only this member may propose it,
 /// as the leader of that term.
@@ -49,54 +50,54 @@ pub(crate) type OwnProposal = (Box<Command>, Option<Term>);
 pub(crate) type JournalCall = (RequestTicket, journal::Request);
 
 /// The jobs that carry out the effects for a journal.
-pub(crate) struct JournalJobs {
+pub(crate) struct JournalSubsystem {
     /// Takes the calls for the journal's thread, one at a time. `None` ends the thread.
     pub(crate) calls: Sender<Option<JournalCall>>,
     /// That thread holds this lock while it may run the node and the state machine.
-    pub(crate) reporting: Mutex<()>,
-    pub(crate) checkpoints: Arc<Checkpoints>,
+    pub(crate) report_lock: Mutex<()>,
+    pub(crate) checkpoints: Arc<CheckpointTransfers>,
     pub(crate) health: Arc<JournalHealth>,
 }
 
-impl JournalJobs {
+impl JournalSubsystem {
     /// Ends the journal's thread, without waiting for its call. The node's queue must be closed.
     pub(crate) fn close(&self) {
         // The thread may have ended already.
         drop(self.calls.send(None));
-        drop(self.reporting.lock());
+        drop(self.report_lock.lock());
     }
 }
 
 /// The pipeline's environment and the state machine's context. It passes each effect to the job
 /// that carries it out.
-pub(crate) struct Effects {
+pub(crate) struct EffectExecutor {
     pub(crate) config: Arc<Config>,
     pub(crate) clock: Clock,
-    pub(crate) latest: Arc<Latest>,
+    pub(crate) latest: Arc<LatestState>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) queues: Arc<Queues>,
-    pub(crate) peers: Arc<Peers>,
+    pub(crate) queues: Arc<WorkQueues>,
+    pub(crate) peers: Arc<PeerNetwork>,
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) engine_sync: Arc<EngineSync>,
     pub(crate) hashes: Arc<CompactionHashes>,
-    pub(crate) reads: Arc<Reads>,
+    pub(crate) reads: Arc<BlockingReads>,
     pub(crate) second_engine: Arc<SecondEngine>,
     pub(crate) spool: Arc<Spool>,
-    pub(crate) stores: Arc<Stores>,
-    pub(crate) tokens: Arc<Tokens>,
+    pub(crate) stores: Arc<SharedStores>,
+    pub(crate) tokens: Arc<SimpleTokens>,
     pub(crate) lease_memory: LeaseMemory,
     pub(crate) runtime: Runtime,
-    pub(crate) journal: Option<Arc<JournalJobs>>,
+    pub(crate) journal: Option<Arc<JournalSubsystem>>,
     /// Takes the commands that the state machine wants proposed.
     pub(crate) own_proposals: mpsc::UnboundedSender<OwnProposal>,
     /// Takes the effects of upkeep that need Tokio.
     pub(crate) upkeep_effects: mpsc::UnboundedSender<upkeep::Effect>,
     pub(crate) snapshot_sender: Arc<SnapshotSender>,
-    pub(crate) images: Arc<Images>,
+    pub(crate) images: Arc<ImageSnapshots>,
     pub(crate) stalls: Stalls,
 }
 
-impl Environment for Effects {
+impl Environment for EffectExecutor {
     type StopReason = StopReason;
     type Machine = HostedMachine;
     type Queue<O: Owner> = BlockingQueue<O>;
@@ -113,7 +114,7 @@ impl Environment for Effects {
         &self.queues.applier
     }
 
-    fn machine_context(&self) -> &(dyn Context<StopReason> + 'static) {
+    fn machine_context(&self) -> &(dyn MachineContext<StopReason> + 'static) {
         self
     }
 
@@ -133,11 +134,11 @@ impl Environment for Effects {
         self.queues.waiters.len()
     }
 
-    fn awaits_entries(&self) -> bool {
+    fn has_waiting_clients(&self) -> bool {
         !self.queues.waiters.is_empty() || !self.queues.streams.is_empty()
     }
 
-    fn is_brief(&self, entry: &Entry) -> bool {
+    fn is_quick_to_apply(&self, entry: &Entry) -> bool {
         is_plain_put(entry)
     }
 
@@ -150,14 +151,14 @@ impl Environment for Effects {
             self.notify_upkeep(event);
         }
         match effect {
-            Effect::Answer { ticket, answer: Answer::Rejected(why) } => {
-                self.queues.waiters.answer(ticket, Err(why.into()));
+            Effect::Respond { ticket, response: NodeResponse::Rejected(rejection) } => {
+                self.queues.waiters.answer(ticket, Err(rejection.into()));
             }
-            Effect::Answer { ticket, answer: Answer::Readable } => {
+            Effect::Respond { ticket, response: NodeResponse::Readable } => {
                 self.queues.waiters.answer(ticket, Ok(None));
             }
-            Effect::Answer { ticket, answer: Answer::Status(status) } => {
-                self.queues.statuses.answer(ticket, Ok(status));
+            Effect::Respond { ticket, response: NodeResponse::Status(status) } => {
+                self.queues.status_requests.answer(ticket, Ok(status));
             }
             Effect::DiscardSnapshot { spool } => {
                 // The spool admits the next image as soon as it is free.
@@ -165,18 +166,18 @@ impl Environment for Effects {
                 self.spool.discard(spool);
             }
             Effect::HandingOver { to, lag } => {
-                log_lines::transfers::stalled(self.latest.identity.node, to, lag);
+                log_lines::transfers::log_stalled(self.latest.identity.node, to, lag);
                 self.latest
                     .events
-                    .caused(&Incident::Elected(to), "the former leader's disk stalled");
+                    .record_caused(&Incident::Elected(to), "the former leader's disk stalled");
             }
-            Effect::Journal(effect) => self.use_journal(effect)?,
+            Effect::Journal(effect) => self.perform_journal_effect(effect)?,
             Effect::Leadership(leadership) => self.latest.set_leadership(leadership),
             Effect::LeaderReady { .. } => self.latest.set_ready(),
             Effect::ForeignHistory { leader, committed, seen } => {
                 return Err(StopReason::ForeignHistory { leader, committed, seen });
             }
-            Effect::RivalLeader { leader } => return Err(self.yield_to_rival(leader)),
+            Effect::RivalLeader { leader } => return Err(self.stop_for_rival_leader(leader)),
             Effect::Outdated { leader, index } => {
                 return Err(StopReason::LostAcknowledgedEntries { leader, index });
             }
@@ -191,7 +192,7 @@ impl Environment for Effects {
                 self.snapshot_sender.send(to, header, records)
             }
             Effect::SnapshotInstalled { marker } => {
-                log_lines::applied_snapshot(&self.latest, marker);
+                log_lines::log_applied_snapshot(&self.latest, marker);
                 let removed = self.spool.installed();
                 removed.map_err(|error| {
                     crate::error::io_failure("removing an installed snapshot", &error)
@@ -210,7 +211,7 @@ impl Environment for Effects {
     }
 
     fn open_snapshot(&self, spool: SpoolTicket, marker: &Marker) -> Result<Snapshot, StopReason> {
-        log_lines::applying_snapshot(&self.latest, marker);
+        log_lines::log_applying_snapshot(&self.latest, marker);
         self.metrics.snapshot_installs.set(1);
         // The spool records the installation durably before the engine changes. After a crash, this
         // record explains why the engine is ahead of the log.
@@ -221,19 +222,19 @@ impl Environment for Effects {
     }
 }
 
-impl Context<StopReason> for Effects {
+impl MachineContext<StopReason> for EffectExecutor {
     fn time(&self) -> Time {
         self.clock.now()
     }
 
-    fn awaits_answer(&self, request: u64) -> bool {
+    fn awaits_response(&self, request: u64) -> bool {
         !self.queues.waiters.is_empty() && self.queues.waiters.contains(Ticket(request))
     }
 
-    fn carry_out(&self, effect: MachineEffect<'_>) -> Result<(), StopReason> {
+    fn execute(&self, effect: MachineEffect<'_>) -> Result<(), StopReason> {
         match effect {
-            MachineEffect::Answer { ticket, answer } => {
-                self.queues.inquiries.answer(ticket, Ok(answer))
+            MachineEffect::Respond { ticket, response: result } => {
+                self.queues.machine_requests.answer(ticket, Ok(result))
             }
             MachineEffect::Applied { entries, applied, took } => {
                 self.note_applied(entries, applied, took)
@@ -244,8 +245,8 @@ impl Context<StopReason> for Effects {
                     (Ticket(completion.request), completion.result.map(Some).map_err(Error::from))
                 }));
             }
-            MachineEffect::CompactionScheduled { published, former } => {
-                if self.hashes.hash_compaction(published, former) {
+            MachineEffect::CompactionScheduled { published, previous } => {
+                if self.hashes.hash_compaction(published, previous) {
                     let revision = published.snapshot.compacted();
                     self.notify_upkeep(upkeep::Event::CompactionHashed(revision));
                 }
@@ -254,13 +255,13 @@ impl Context<StopReason> for Effects {
                 self.queues.streams.deliver(stream, item, &self.metrics);
             }
             MachineEffect::MergeSoon => self.stores.merge_soon(),
-            MachineEffect::Propose { command, by_leader_of } => {
+            MachineEffect::Propose { command, leader_term: by_leader_of } => {
                 // The receiver is gone if the member has stopped.
                 drop(self.own_proposals.send((command, by_leader_of)));
             }
             MachineEffect::Publish(published) => self.publish(published)?,
             MachineEffect::ReadChanges(request) => self.read_for_watchers(request),
-            MachineEffect::Tokens(changes) => self.tokens.change(changes),
+            MachineEffect::Tokens(changes) => self.tokens.apply(changes),
         }
         Ok(())
     }
@@ -273,7 +274,7 @@ impl Context<StopReason> for Effects {
     }
 
     fn snapshot_taken(&self, to: NodeId, published: &Arc<Published>) {
-        self.snapshot_sender.note_taken(to, published);
+        self.snapshot_sender.remember_state(to, published);
     }
 
     fn notify_upkeep(&self, event: upkeep::Event) {
@@ -282,29 +283,29 @@ impl Context<StopReason> for Effects {
 
     fn perform_upkeep(&self, effect: upkeep::Effect) {
         match effect {
-            upkeep::Effect::Answer { id, answer } => {
-                self.queues.questions.answer(Ticket(id.0), answer)
+            upkeep::Effect::Answer { id, answer: result } => {
+                self.queues.upkeep_requests.answer(Ticket(id.0), result)
             }
             // The receiver is gone if the member has stopped.
             effect => drop(self.upkeep_effects.send(effect)),
         }
     }
 
-    fn replace_with_copy(
+    fn install_repaired_copy(
         &self,
         current: &Marker,
     ) -> Result<Result<Machine, TaskError>, StopReason> {
         if let Err(error) = self.second_engine.replace(self.now(), &self.stores, current)? {
             return Ok(Err(error));
         }
-        self.hashes.forget();
+        self.hashes.clear();
         Ok(Ok(self.stores.open_machine(self.config.state)?))
     }
 }
 
-impl Effects {
+impl EffectExecutor {
     /// A founder that was emptied may be repaired, unless it has acknowledged a write since.
-    fn yield_to_rival(&self, leader: NodeId) -> StopReason {
+    fn stop_for_rival_leader(&self, leader: NodeId) -> StopReason {
         // A write is published before it is acknowledged, so the check misses none after this.
         self.queues.waiters.close(|| Err(Error::Stopped));
         if self.latest.published().has_client_data() {
@@ -332,19 +333,19 @@ impl Effects {
     /// Counts if a leader has handled its timers so late that its followers missed a heartbeat.
     fn note_timers_handled(&self, now: Time) {
         let is_late = self.stalls.timers_handled(now) > 2 * self.config.consensus.heartbeat;
-        if is_late && self.latest.leads() && self.latest.published().members.current.len() > 1 {
+        if is_late && self.latest.is_leader() && self.latest.published().members.current.len() > 1 {
             self.metrics.late_heartbeats.add(1);
         }
     }
 
-    fn use_journal(&self, effect: JournalEffect) -> Result<(), StopReason> {
-        let jobs = self.journal.as_ref().expect("a consensus with a journal starts with one");
+    fn perform_journal_effect(&self, effect: JournalEffect) -> Result<(), StopReason> {
+        let journal = self.journal.as_ref().expect("a consensus with a journal starts with one");
         match effect {
             // The thread is gone if the member has stopped.
             JournalEffect::Call { ticket, request } => {
-                drop(jobs.calls.send(Some((ticket, request))))
+                drop(journal.calls.send(Some((ticket, request))))
             }
-            JournalEffect::Fetch(checkpoint) => jobs.checkpoints.to_fetch.set(checkpoint),
+            JournalEffect::Fetch(checkpoint) => journal.checkpoints.to_fetch.set(checkpoint),
             JournalEffect::Stop(loss) => {
                 error!(
                     "local-member-id" = %self.latest.identity.node,
@@ -365,11 +366,11 @@ impl Effects {
         {
             return Err(StopReason::NoTransportForEtcd);
         }
-        log_lines::cluster_changes(&self.latest, published);
+        log_lines::log_cluster_changes(&self.latest, published);
         self.lease_memory.set(published.leases);
         let node = self.latest.identity.node;
         if let Some(timeline) = published.enforced_timeline(node)
-            && self.latest.peek(|former| former.enforced_timeline(node) != Some(timeline))
+            && self.latest.peek(|previous| previous.enforced_timeline(node) != Some(timeline))
         {
             self.queues.post(Event::Timeline(Arc::clone(timeline)));
         }
@@ -380,45 +381,50 @@ impl Effects {
     }
 
     /// Logs a doubt if a member lacks its rule. Upkeep compares the members in any case.
-    fn note_doubt(&self, doubt: &Doubt) {
-        if let Some((peer, release)) = self.peers.etcd_without(doubt.rule) {
-            log_lines::doubt(doubt, peer, release);
+    fn log_possible_divergence(&self, doubt: &DivergenceRisk) {
+        if let Some((peer, release)) = self.peers.find_etcd_without(doubt.rule) {
+            log_lines::log_possible_divergence(doubt, peer, release);
         }
     }
 
     /// Counts and logs what a group of entries has done. Its state is not published yet.
-    fn note_applied(&self, entries: &[Entry], applied: &Applied, took: Duration) {
+    fn note_applied(&self, entries: &[Entry], applied: &AppliedGroup, took: Duration) {
         self.engine_sync.note_applied(entries);
         let config = &self.config.state;
-        if !applied.changes.is_empty() {
-            let (identity, former) = (self.latest.identity, self.latest.published());
-            log_lines::members::changed(identity, &former, entries, config.learners_max);
+        if !applied.conf_changes.is_empty() {
+            let (identity, previous) = (self.latest.identity, self.latest.published());
+            log_lines::members::log_applied_changes(
+                identity,
+                &previous,
+                entries,
+                config.learners_max,
+            );
         }
-        applied.managed.iter().for_each(log_lines::accounts::log);
+        applied.auth_reports.iter().for_each(log_lines::accounts::log);
         log_lines::refusals::log(entries, applied, took);
-        applied.doubts.iter().for_each(|doubt| self.note_doubt(doubt));
-        log_lines::space(applied, || {
+        applied.divergence_risks.iter().for_each(|doubt| self.log_possible_divergence(doubt));
+        log_lines::log_compaction_and_quota(applied, || {
             config.or_shared(self.latest.published().registry()).quota_bytes
         });
-        self.metrics.applied(&applied.tally, took);
+        self.metrics.note_applied(&applied.stats, took);
         if took > self.config.slow_apply {
             self.metrics.slow_applies.add(1);
-            log_lines::slow_apply(entries, took, self.config.slow_apply);
+            log_lines::log_slow_apply(entries, took, self.config.slow_apply);
         }
     }
 
     /// Counts a step of a compaction, and logs the compaction's end. That line contains the hash of
     /// the compacted history, so it is written when the hash is computed, too.
-    fn note_compaction_step(&self, step: &Compacted, took: Duration) {
-        let totals = self.metrics.compacted(step, took);
+    fn note_compaction_step(&self, step: &CompactionProgress, took: Duration) {
+        let totals = self.metrics.note_compaction_step(step, took);
         let Some((revision, totals)) = step.finished.zip(totals) else { return };
-        let (hashed, in_use) = (self.hashes.computed(revision), step.published.size());
+        let (hashed, in_use) = (self.hashes.wait_for_hash(revision), step.published.size());
         let stores = Arc::downgrade(&self.stores);
         self.runtime.spawn(async move {
             let hashed = hashed.await.map(|hashed| (hashed.hash, Revision(hashed.compacted)));
             let Some(stores) = stores.upgrade() else { return };
             let size = stores.stats().disk_bytes.max(in_use);
-            log_lines::compactions::finished(revision, totals, hashed, (size, in_use));
+            log_lines::compactions::log_finished(revision, totals, hashed, (size, in_use));
         });
     }
 
@@ -428,9 +434,10 @@ impl Effects {
         self.runtime.spawn(async move {
             let token = request.token;
             let _grant = queues.streams.charge(request.bytes_max + request.revision_bytes_max);
-            let read = reads.read_changes(move |published| request.read(&published.snapshot));
+            let read = reads.read_for_watchers(move |published| request.read(&published.snapshot));
             if let Ok(outcome) = read.await {
-                queues.post_request(Request::Watch(watch::Event::ReadDone { token, outcome }));
+                queues
+                    .post_request(MachineRequest::Watch(watch::Event::ReadDone { token, outcome }));
             }
         });
     }
@@ -466,15 +473,15 @@ mod tests {
     use super::{Command, Entry, Index, Term, is_plain_put};
 
     #[test]
-    fn only_a_put_is_applied_while_messages_wait() {
+    fn only_a_put_is_short_enough_to_be_applied_inline() {
         let (mut put, mut delete) = (Command::default(), Command::default());
         put.put.get_or_insert_default();
         delete.delete_range.get_or_insert_default();
-        let found = [put, delete].map(|mut command| {
+        let results = [put, delete].map(|mut command| {
             command.header.get_or_insert_default().id = 7;
             let data = state::encode(&command);
             is_plain_put(&Entry { kind: EntryKind::Normal, term: Term(1), index: Index(1), data })
         });
-        assert_eq!(found, [true, false]);
+        assert_eq!(results, [true, false]);
     }
 }

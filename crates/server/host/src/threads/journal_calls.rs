@@ -15,7 +15,7 @@ use consensus::JournalEvent;
 use journal::{Answer, Error, FaultKind, Request};
 use node::Event;
 
-use super::effects::{Effects, JournalCall, JournalJobs};
+use super::effects::{EffectExecutor, JournalCall, JournalSubsystem};
 use crate::disks::OpenJournal;
 use crate::error::{self, TimeoutCause};
 use crate::latest::JournalAccess;
@@ -23,22 +23,22 @@ use crate::shutdown::catch_panic;
 
 /// The connection is closed after this time without a call. A leader and a member that looks for
 /// one make calls more often, so only followers close theirs.
-const REST_AFTER: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a leader asks whether another client slows the journal down.
-const INSPECT_EVERY: Duration = Duration::from_secs(10);
+const INSPECT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Starts the thread. It ends after a `None` in the channel, or when the member is dropped.
 pub(crate) fn start(
-    effects: &Arc<Effects>,
+    effects: &Arc<EffectExecutor>,
     open: OpenJournal,
     calls: Receiver<Option<JournalCall>>,
 ) {
     let name = format!("journal-{}", effects.latest.identity.node);
-    let rest_after = REST_AFTER.max(2 * effects.config.consensus.election_timeout);
+    let idle_timeout = IDLE_TIMEOUT.max(2 * effects.config.consensus.election_timeout);
     let (shutdown, effects) = (Arc::downgrade(&effects.shutdown), Arc::downgrade(effects));
     let run = move || {
-        let served = catch_panic(|| Ok(serve(&effects, &open, &calls, rest_after)));
+        let served = catch_panic(|| Ok(serve(&effects, &open, &calls, idle_timeout)));
         if let (Err(reason), Some(shutdown)) = (served, shutdown.upgrade()) {
             shutdown.stop(reason);
         }
@@ -48,14 +48,14 @@ pub(crate) fn start(
 
 /// Makes calls until the member has stopped, and returns `None` then.
 fn serve(
-    effects: &Weak<Effects>,
+    effects: &Weak<EffectExecutor>,
     open: &OpenJournal,
     calls: &Receiver<Option<JournalCall>>,
-    rest_after: Duration,
+    idle_timeout: Duration,
 ) -> Option<Infallible> {
-    let (mut journal, mut inspected) = (open(), Instant::now());
+    let (mut journal, mut inspected_at) = (open(), Instant::now());
     loop {
-        let call = match calls.recv_timeout(rest_after) {
+        let call = match calls.recv_timeout(idle_timeout) {
             Err(RecvTimeoutError::Timeout) => {
                 journal.rest();
                 note_idle(&*effects.upgrade()?);
@@ -65,56 +65,62 @@ fn serve(
         };
         let (ticket, request) = call.flatten()?;
         let began = Instant::now();
-        let answer = request.execute(&mut *journal);
-        let (took, is_done) = (began.elapsed(), matches!(answer, Answer::Written(Ok(_))));
+        let response = request.execute(&mut *journal);
+        let (took, is_written) = (began.elapsed(), matches!(response, Answer::Written(Ok(_))));
         let effects = effects.upgrade()?;
-        let jobs = effects.journal.as_ref()?;
-        let reporting = jobs.reporting.lock();
+        let subsystem = effects.journal.as_ref()?;
+        let report_guard = subsystem.report_lock.lock();
         if effects.shutdown.has_stopped() {
             return None;
         }
-        note(&effects, jobs, &request, &answer, took);
-        let answered = JournalEvent::Answered { ticket, answer };
-        if let Err(reason) = pipeline::report_journal(&*effects, answered) {
+        record_call(&effects, subsystem, &request, &response, took);
+        let event = JournalEvent::Answered { ticket, answer: response };
+        if let Err(reason) = pipeline::report_journal(&*effects, event) {
             effects.shutdown.stop(reason);
             return None;
         }
-        drop(reporting);
+        drop(report_guard);
         // A further slow call would cost the leader its term.
         let has_time = took < effects.config.consensus.election_timeout / 4;
-        if is_done && has_time && inspected.elapsed() >= INSPECT_EVERY {
-            let (health, metrics) = (Arc::clone(&jobs.health), Arc::clone(&effects.metrics));
+        if is_written && has_time && inspected_at.elapsed() >= INSPECT_INTERVAL {
+            let (health, metrics) = (Arc::clone(&subsystem.health), Arc::clone(&effects.metrics));
             drop(effects);
-            inspected = Instant::now();
+            inspected_at = Instant::now();
             match journal.held_transactions() {
-                Ok(held) => metrics.journal.held.store(held, Ordering::Relaxed),
-                Err(fault) => health.failed(&fault, JournalAccess::Head),
+                Ok(held) => metrics.journal.held_transactions.store(held, Ordering::Relaxed),
+                Err(fault) => health.note_failure(&fault, JournalAccess::Head),
             }
         }
     }
 }
 
 /// A follower that needs no further call has no fault, although its last call may have failed.
-fn note_idle(effects: &Effects) {
-    let follows = effects.latest.leading().leadership.leader.is_some();
-    if let Some(jobs) = effects.journal.as_ref().filter(|_| follows) {
-        jobs.health.works(JournalAccess::Write);
+fn note_idle(effects: &EffectExecutor) {
+    let has_leader = effects.latest.leader_status().leadership.leader.is_some();
+    if let Some(subsystem) = effects.journal.as_ref().filter(|_| has_leader) {
+        subsystem.health.note_success(JournalAccess::Write);
     }
 }
 
 /// Counts a call, and records what it shows about the journal.
-fn note(effects: &Effects, jobs: &JournalJobs, request: &Request, answer: &Answer, took: Duration) {
-    let (metrics, health) = (&effects.metrics.journal, &jobs.health);
-    let (fault, access) = match answer {
+fn record_call(
+    effects: &EffectExecutor,
+    subsystem: &JournalSubsystem,
+    request: &Request,
+    response: &Answer,
+    took: Duration,
+) {
+    let (metrics, health) = (&effects.metrics.journal, &subsystem.health);
+    let (fault, access) = match response {
         Answer::Read(read) => {
-            metrics.count("read", read);
+            metrics.count_call("read", read);
             match read {
                 Ok(None) => return,
                 Ok(Some(page)) => {
                     health.note_head(page.head);
-                    let is_bare = page.entries.is_empty();
-                    let access = if is_bare { JournalAccess::Head } else { JournalAccess::Data };
-                    return health.works(access);
+                    let is_empty = page.entries.is_empty();
+                    let access = if is_empty { JournalAccess::Head } else { JournalAccess::Data };
+                    return health.note_success(access);
                 }
                 Err(fault) if fault.kind == FaultKind::Damaged => (fault, JournalAccess::Data),
                 Err(fault) => (fault, JournalAccess::Head),
@@ -122,29 +128,29 @@ fn note(effects: &Effects, jobs: &JournalJobs, request: &Request, answer: &Answe
         }
         Answer::Written(written) => {
             let is_append = matches!(request, Request::Append { .. });
-            metrics.count(if is_append { "append" } else { "acquire" }, written);
+            metrics.count_call(if is_append { "append" } else { "acquire" }, written);
             match written {
                 Ok(head) => {
                     health.note_head(*head);
                     if let Request::Append { fence, .. } = request {
                         metrics.appends.took(took);
-                        jobs.checkpoints.note_append(*fence, head);
+                        subsystem.checkpoints.note_append(*fence, head);
                     }
-                    return health.works(JournalAccess::Write);
+                    return health.note_success(JournalAccess::Write);
                 }
                 Err(Error::Fenced) => return,
                 Err(Error::Unknown(fault)) => (fault, JournalAccess::Write),
             }
         }
     };
-    health.failed(fault, access);
-    if health.refusal().is_some() {
-        end_requests(effects);
+    health.note_failure(fault, access);
+    if health.rejecting_fault().is_some() {
+        fail_pending_requests(effects);
     }
 }
 
 /// Answers the proposals and reads that wait, because they would only time out.
-pub(crate) fn end_requests(effects: &Effects) {
+pub(crate) fn fail_pending_requests(effects: &EffectExecutor) {
     let queues = &effects.queues;
     for ticket in queues.waiters.tickets() {
         queues.post(Event::Withdraw { ticket });

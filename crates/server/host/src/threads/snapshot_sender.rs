@@ -16,12 +16,12 @@ use tracing::{error, info, warn};
 use transport::{CallError, Source, UnreadableSnapshot};
 use units::{NodeId, Term};
 
-use crate::disks::{Images, Stores, snapshot_for_etcd};
-use crate::latest::Latest;
+use crate::disks::{ImageSnapshots, SharedStores, snapshot_for_etcd};
+use crate::latest::LatestState;
 use crate::monitoring::Metrics;
-use crate::peers::{Peers, SnapshotPurpose};
+use crate::peers::{PeerNetwork, SnapshotPurpose};
 use crate::policy::ClusterPolicy;
-use crate::queues::Queues;
+use crate::queues::WorkQueues;
 use crate::shutdown::Shutdown;
 
 /// The pause after a failed snapshot. A peer without disk space rejects each one at once.
@@ -31,26 +31,26 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const REPEATED_WITHIN: Duration = Duration::from_secs(60);
 
 pub(crate) struct SnapshotSender {
-    pub(crate) images: Arc<Images>,
-    pub(crate) latest: Arc<Latest>,
+    pub(crate) images: Arc<ImageSnapshots>,
+    pub(crate) latest: Arc<LatestState>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) queues: Arc<Queues>,
+    pub(crate) peers: Arc<PeerNetwork>,
+    pub(crate) queues: Arc<WorkQueues>,
     pub(crate) shutdown: Arc<Shutdown>,
-    pub(crate) stores: Arc<Stores>,
+    pub(crate) stores: Arc<SharedStores>,
     pub(crate) runtime: Runtime,
     /// The state of each peer's newest snapshot. The snapshot's records keep it alive.
     pub(crate) states: Mutex<BTreeMap<NodeId, Weak<Published>>>,
     /// When each peer's last snapshot arrived.
     pub(crate) arrived_at: Mutex<BTreeMap<NodeId, Instant>>,
     /// The receiver of the last snapshot that failed because this member could not read it.
-    pub(crate) damaged_for: watch::Sender<Option<NodeId>>,
+    pub(crate) failed_receiver: watch::Sender<Option<NodeId>>,
     /// Shared by the tasks that wait for a peer's features. Their views keep the engine open.
     pub(crate) negotiations: Arc<RwLock<()>>,
 }
 
 impl SnapshotSender {
-    pub(crate) fn note_taken(&self, to: NodeId, published: &Arc<Published>) {
+    pub(crate) fn remember_state(&self, to: NodeId, published: &Arc<Published>) {
         let mut states = self.states.lock();
         states.retain(|_, state| state.strong_count() > 0);
         states.insert(to, Arc::downgrade(published));
@@ -58,9 +58,9 @@ impl SnapshotSender {
 
     /// Begins the transfer. The node receives [`Event::SnapshotSent`] at its end.
     pub(crate) fn send(self: &Arc<Self>, to: NodeId, header: Bytes, records: Snapshot) {
-        let term = self.latest.leading().leadership.term;
+        let term = self.latest.leader_status().leadership.term;
         if self.images.format().is_none() || self.peers.etcd_release(to).is_some() {
-            return self.begin(to, term, (header, records), "");
+            return self.start_transfer(to, term, (header, records), "");
         }
         // Only `close` takes the lock exclusively.
         let Ok(negotiation) = Arc::clone(&self.negotiations).try_read_owned() else { return };
@@ -75,8 +75,10 @@ impl SnapshotSender {
                     this.metrics.snapshots_sent.end(to, false);
                     this.fail(to, &error);
                 }
-                Ok(Some(features)) => this.begin(to, term, snapshot, &features.image_format),
-                Ok(None) | Err(_) => this.begin(to, term, snapshot, ""),
+                Ok(Some(features)) => {
+                    this.start_transfer(to, term, snapshot, &features.image_format)
+                }
+                Ok(None) | Err(_) => this.start_transfer(to, term, snapshot, ""),
             }
             drop(negotiation);
         });
@@ -110,7 +112,13 @@ impl SnapshotSender {
         self.report_failure(to);
     }
 
-    fn begin(&self, to: NodeId, term: Term, snapshot: (Bytes, Snapshot), image_format: &str) {
+    fn start_transfer(
+        &self,
+        to: NodeId,
+        term: Term,
+        snapshot: (Bytes, Snapshot),
+        image_format: &str,
+    ) {
         // The peer receives the copy of a repair. The node tries again later.
         if self.peers.is_sending_snapshot(to) {
             return self.report_failure(to);
@@ -119,7 +127,7 @@ impl SnapshotSender {
             Ok(snapshot) => snapshot,
             Err(error) => return self.fail(to, &error),
         };
-        let format = if Images::is_image(&header) { "files" } else { "records" };
+        let format = if ImageSnapshots::is_image(&header) { "files" } else { "records" };
         info!("remote-peer-id" = %to, "format" = format, "sending database snapshot");
         self.metrics.snapshots_sent.begin(to);
         if self.arrived_at.lock().remove(&to).is_some_and(|at| at.elapsed() < REPEATED_WITHIN) {
@@ -130,8 +138,8 @@ impl SnapshotSender {
                 "peer needs another snapshot right after the last one"
             );
         }
-        let (latest, damaged_for) = (Arc::clone(&self.latest), self.damaged_for.clone());
-        let content = Box::new(LeaderSource { content, to, term, latest, damaged_for });
+        let (latest, failed_receiver) = (Arc::clone(&self.latest), self.failed_receiver.clone());
+        let content = Box::new(LeaderSnapshotSource { content, to, term, latest, failed_receiver });
         if !self.peers.send_snapshot(to, (header, content), SnapshotPurpose::CatchUp) {
             self.metrics.snapshots_sent.end(to, false);
             self.report_failure(to);
@@ -163,18 +171,18 @@ impl SnapshotSender {
 }
 
 /// The content of a leader's snapshot, in any format.
-struct LeaderSource {
+struct LeaderSnapshotSource {
     content: Box<dyn Source>,
     to: NodeId,
     term: Term,
-    latest: Arc<Latest>,
-    damaged_for: watch::Sender<Option<NodeId>>,
+    latest: Arc<LatestState>,
+    failed_receiver: watch::Sender<Option<NodeId>>,
 }
 
-impl Source for LeaderSource {
+impl Source for LeaderSnapshotSource {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
         // The peer would discard the snapshot, and accepts none from the next leader meanwhile.
-        if self.latest.leading().leadership.term > self.term {
+        if self.latest.leader_status().leadership.term > self.term {
             return Err(UnreadableSnapshot("the leader has changed".into()));
         }
         self.content.next().inspect_err(|cause| {
@@ -183,7 +191,7 @@ impl Source for LeaderSource {
                 "advice" = "if its data is damaged, replace it after the others have caught up",
                 "this member cannot read its snapshot, so another voter should send one"
             );
-            self.damaged_for.send_replace(Some(self.to));
+            self.failed_receiver.send_replace(Some(self.to));
         })
     }
 }

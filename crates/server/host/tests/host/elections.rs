@@ -24,11 +24,11 @@ pub(crate) const NEVER: Duration = Duration::from_secs(36_000);
 
 /// A leader that is configured with this election timeout hands over if its log stalls. Others do
 /// not, because a slow machine would look like a slow disk.
-pub(crate) const NOTICES_STALLS: Duration = Duration::from_millis(400);
+pub(crate) const STALL_DETECTING_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The members of a cluster that lead at the moment.
 #[derive(Clone, Default)]
-pub(crate) struct Leaders(Arc<Mutex<BTreeSet<NodeId>>>);
+pub(crate) struct CurrentLeaders(Arc<Mutex<BTreeSet<NodeId>>>);
 
 /// Raft with the controlled clock.
 struct ClockedRaft {
@@ -38,11 +38,11 @@ struct ClockedRaft {
     now: Time,
     /// The member's time at which `now` advances.
     next_tick: Time,
-    leaders: Leaders,
+    leaders: CurrentLeaders,
     transport: Weak<dyn Transport>,
 }
 
-impl Leaders {
+impl CurrentLeaders {
     /// The consensus of a member with this transport.
     pub(crate) fn consensus(&self, transport: &Arc<dyn Transport>) -> MakeConsensus {
         let (leaders, transport) = (self.clone(), Arc::downgrade(transport));
@@ -52,27 +52,27 @@ impl Leaders {
         })
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut BTreeSet<NodeId>) -> T) -> T {
-        act(&mut self.0.lock())
+    fn with<T>(&self, operation: impl FnOnce(&mut BTreeSet<NodeId>) -> T) -> T {
+        operation(&mut self.0.lock())
     }
 }
 
 impl ClockedRaft {
     /// How far the next tick advances Raft's clock.
-    fn tick(&self) -> Duration {
+    fn tick_size(&self) -> Duration {
         let status = self.raft.status();
         let transport = self.transport.upgrade();
-        let reaches = |id: &NodeId| {
+        let is_reachable = |id: &NodeId| {
             *id == status.id || transport.as_ref().is_some_and(|open| open.connected(*id).is_some())
         };
         let is_lost = if status.role == Role::Leader {
             let voters = &status.conf_state.voters;
-            voters.iter().filter(|id| reaches(id)).count() <= voters.len() / 2
-                || status.transferee.is_some_and(|id| !reaches(&id))
+            voters.iter().filter(|id| is_reachable(id)).count() <= voters.len() / 2
+                || status.transferee.is_some_and(|id| !is_reachable(&id))
         } else {
             !status
                 .leader
-                .is_some_and(|id| reaches(&id) && self.leaders.with(|all| all.contains(&id)))
+                .is_some_and(|id| is_reachable(&id) && self.leaders.with(|all| all.contains(&id)))
         };
         if is_lost && self.config.election_timeout < NEVER {
             NEVER / 10
@@ -135,15 +135,15 @@ impl Consensus for ClockedRaft {
 
     fn handle_timeout(&mut self, now: Time) {
         if now >= self.next_tick {
-            (self.now, self.next_tick) = (self.now + self.tick(), now + self.config.heartbeat);
+            (self.now, self.next_tick) = (self.now + self.tick_size(), now + self.config.heartbeat);
         }
         self.raft.handle_timeout(self.now);
     }
 
     fn poll(&mut self) -> Option<Effect> {
         // A new leader is listed before it sends its first message.
-        let (id, leads) = (self.config.id, self.raft.status().role == Role::Leader);
-        self.leaders.with(|all| if leads { all.insert(id) } else { all.remove(&id) });
+        let (id, is_leader) = (self.config.id, self.raft.status().role == Role::Leader);
+        self.leaders.with(|all| if is_leader { all.insert(id) } else { all.remove(&id) });
         self.raft.poll()
     }
 
@@ -156,8 +156,8 @@ impl Consensus for ClockedRaft {
     }
 
     fn failover_timing(&self) -> Option<FailoverTiming> {
-        let notices_stalls = self.config.election_timeout == NOTICES_STALLS;
-        let election_timeout = if notices_stalls { NOTICES_STALLS } else { NEVER };
+        let detects_stalls = self.config.election_timeout == STALL_DETECTING_TIMEOUT;
+        let election_timeout = if detects_stalls { STALL_DETECTING_TIMEOUT } else { NEVER };
         Some(FailoverTiming::new(self.config.heartbeat, election_timeout))
     }
 }

@@ -8,7 +8,8 @@ use backend::{MemBackend, MemDisk};
 use consensus_journal::Journaled;
 use host::testing::config;
 use host::{
-    Ending, Error, Handle, Inbox, Journaling, Parts, Resources, Space, StopReason, start_journaled,
+    Ending, Error, Handle, Inbox, JournalingConfig, MemberComponents, MemberResources,
+    SpaceMonitor, StopReason, start_journaled,
 };
 use journal::{FaultKind, Head, Journal, Mishap, Shared};
 use metrics::Page;
@@ -21,26 +22,28 @@ use tokio::runtime::Handle as Runtime;
 use transport::memory::Network;
 use units::{Index, NodeId};
 
-use crate::world::{CLUSTER, local, member, poll, put, read, until, urls, value_in, within, write};
+use crate::cluster::{
+    CLUSTER, member, poll, put, read, read_local, until, urls, value_in, within, write,
+};
 
 /// Small, so that a few writes lead to a checkpoint.
 const CHECKPOINT_BYTES_MIN: u64 = 8 << 10;
 
 /// A journal, and the network of its members.
-struct Cluster {
+struct JournalCluster {
     journal: Shared,
     network: Network,
 }
 
 /// A member that has started with empty disks.
-struct Started {
+struct StartedMember {
     id: NodeId,
     handle: Handle,
     engine: MemDisk,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
-impl Cluster {
+impl JournalCluster {
     fn new() -> Self {
         let mut journal = Shared::default();
         journal.create(CLUSTER, None).expect("the journal is new");
@@ -48,9 +51,9 @@ impl Cluster {
     }
 
     /// Starts a member with the peer URL of the member `address`.
-    fn start_at(&self, id: u64, address: u64) -> Started {
+    fn start_at(&self, id: u64, address: u64) -> StartedMember {
         let (id, engine, inbox) = (NodeId(id), MemDisk::new(), Arc::new(Inbox::default()));
-        let parts = Parts {
+        let components = MemberComponents {
             log: Disk::new().create(Identity { node: id, cluster: CLUSTER }).expect("it is new"),
             backend: Arc::new(MemBackend::open(&engine).expect("it is new")),
             consensus: Box::new(|now, config, start| {
@@ -58,29 +61,34 @@ impl Cluster {
             }),
             transport: Arc::new(self.network.join(CLUSTER, id, inbox.clone())),
             inbox,
-            space: Space::of_disks(Vec::new()),
+            space: SpaceMonitor::for_disks(Vec::new()),
             runtime: Runtime::current(),
         };
-        let folder = TempDir::new().expect("there is room for a folder");
-        let mut config = config(id, folder.path().join("snapshots"));
+        let directory = TempDir::new().expect("there is room for a folder");
+        let mut config = config(id, directory.path().join("snapshots"));
         // Only the end of a member syncs its last writes.
         config.sync_every = Duration::from_secs(600);
         let journal = self.journal.clone();
         let open = move || -> Box<dyn Journal> { Box::new(journal.clone()) };
-        let mut journaling = Journaling::new(Arc::new(open), urls(NodeId(address)));
+        let mut journaling = JournalingConfig::new(Arc::new(open), urls(NodeId(address)));
         journaling.checkpoint_bytes_min = CHECKPOINT_BYTES_MIN;
-        let handle = start_journaled(parts, config, Resources::default(), journaling);
-        Started { id, handle: handle.expect("the member starts"), engine, _folder: folder }
+        let handle = start_journaled(components, config, MemberResources::default(), journaling);
+        StartedMember {
+            id,
+            handle: handle.expect("the member starts"),
+            engine,
+            _directory: directory,
+        }
     }
 
     /// Starts a member, and waits until it is registered.
-    async fn join(&self, id: u64) -> Started {
+    async fn join(&self, id: u64) -> StartedMember {
         let started = self.start_at(id, id);
         within("a registration", started.handle.ready()).await.expect("the member runs");
         started
     }
 
-    fn kill(&self, started: Started) {
+    fn kill(&self, started: StartedMember) {
         drop(started.handle);
         self.network.leave(started.id);
     }
@@ -90,14 +98,14 @@ impl Cluster {
     }
 }
 
-impl Started {
+impl StartedMember {
     async fn until_members(&self, ids: &[u64]) {
-        until(&self.handle, "the members", |seen| members(seen) == ids).await;
+        until(&self.handle, "the members", |state| member_ids(state) == ids).await;
     }
 
     async fn until_leaderless(&self) {
-        let mut leading = self.handle.watch_leading();
-        drop(within("no leader", leading.wait_for(|seen| seen.leadership.leader.is_none())).await);
+        let mut status = self.handle.watch_leading();
+        drop(within("no leader", status.wait_for(|state| state.leadership.leader.is_none())).await);
     }
 
     async fn stop(self) {
@@ -111,15 +119,15 @@ impl Started {
     }
 }
 
-fn members(state: &Published) -> Vec<u64> {
+fn member_ids(state: &Published) -> Vec<u64> {
     state.members.current.keys().map(|id| id.0).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_start_and_stop_down_to_none() {
-    let cluster = Cluster::new();
+async fn data_survives_after_all_members_have_stopped() {
+    let cluster = JournalCluster::new();
     let one = cluster.join(1).await;
-    until(&one.handle, "the level", |seen| seen.level == Level::NEWEST).await;
+    until(&one.handle, "the level", |state| state.level == Level::NEWEST).await;
     let (two, three) = tokio::join!(cluster.join(2), cluster.join(3));
     write(&two.handle, "a", "1").await;
     assert_eq!(read(&three.handle, "a").await.as_deref(), Some("1"));
@@ -132,13 +140,13 @@ async fn members_start_and_stop_down_to_none() {
 
     let four = cluster.start_at(4, 3);
     four.until_members(&[4]).await;
-    assert_eq!(local(&four.handle, "a").as_deref(), Some("1"));
-    assert_eq!(local(&four.handle, "b").as_deref(), Some("2"));
+    assert_eq!(read_local(&four.handle, "a").as_deref(), Some("1"));
+    assert_eq!(read_local(&four.handle, "b").as_deref(), Some("2"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_empty_member_starts_from_the_checkpoint_of_a_trimmed_journal() {
-    let cluster = Cluster::new();
+    let cluster = JournalCluster::new();
     let (one, value) = (cluster.join(1).await, "v".repeat(1_000));
     write(&one.handle, "first", "1").await;
     within("a trim", async {
@@ -151,15 +159,15 @@ async fn an_empty_member_starts_from_the_checkpoint_of_a_trimmed_journal() {
     cluster.kill(one);
 
     let two = cluster.join(2).await;
-    assert_eq!(local(&two.handle, "first").as_deref(), Some("1"));
-    assert_eq!(local(&two.handle, "last").as_deref(), Some("2"));
+    assert_eq!(read_local(&two.handle, "first").as_deref(), Some("1"));
+    assert_eq!(read_local(&two.handle, "last").as_deref(), Some("2"));
     let metrics = two.metrics().await;
     assert!(metrics.contains(r#"etcdd_journal_calls_total{call="piece",outcome="done"}"#));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_member_expires_and_leaves_no_metrics() {
-    let cluster = Cluster::new();
+    let cluster = JournalCluster::new();
     let (one, two, three) = (cluster.join(1).await, cluster.join(2).await, cluster.join(3).await);
     one.until_members(&[1, 2, 3]).await;
     cluster.kill(two);
@@ -169,8 +177,8 @@ async fn a_killed_member_expires_and_leaves_no_metrics() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_is_cut_off_learns_of_its_expiry() {
-    let cluster = Cluster::new();
+async fn a_partitioned_member_learns_that_it_has_expired() {
+    let cluster = JournalCluster::new();
     let (one, two) = (cluster.join(1).await, cluster.join(2).await);
     one.until_members(&[1, 2]).await;
     cluster.network.cut(one.id, two.id);
@@ -187,27 +195,27 @@ async fn a_member_that_is_cut_off_learns_of_its_expiry() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_with_the_peer_url_of_a_running_one_is_refused() {
-    let cluster = Cluster::new();
+    let cluster = JournalCluster::new();
     let one = cluster.join(1).await;
     write(&one.handle, "a", "1").await;
     let two = cluster.start_at(2, 1);
-    let ending = within("its end", two.handle.stopped()).await;
-    assert!(ending.to_string().contains("already advertises the peer URL"), "{ending}");
+    let reason = within("its end", two.handle.stopped()).await;
+    assert!(reason.to_string().contains("already advertises the peer URL"), "{reason}");
     assert_eq!(read(&one.handle, "a").await.as_deref(), Some("1"));
     assert_eq!(one.handle.published().members.current[&one.id].peer_urls, urls(one.id));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_stops_after_a_loss_and_keeps_the_lost_writes() {
-    let cluster = Cluster::new();
+async fn a_member_stops_when_the_journal_loses_writes_and_keeps_them() {
+    let cluster = JournalCluster::new();
     let one = cluster.join(1).await;
     let saved = cluster.journal.save();
     write(&one.handle, "lost", "1").await;
     cluster.journal.restore(saved);
-    let ending = Ending::from(within("its end", one.handle.stopped()).await);
-    assert!(ending.is_journal_loss(), "{ending}");
-    assert!(ending.to_string().contains("database has lost acknowledged entries"), "{ending}");
-    assert_eq!(within("a stop", one.handle.stop()).await, ending);
+    let reason = Ending::from(within("its end", one.handle.stopped()).await);
+    assert!(reason.is_journal_loss(), "{reason}");
+    assert!(reason.to_string().contains("database has lost acknowledged entries"), "{reason}");
+    assert_eq!(within("a stop", one.handle.stop()).await, reason);
     one.engine.crash(0);
     let engine = Arc::new(MemBackend::open(&one.engine).expect("the member has closed it"));
     let machine = Machine::open(engine, one.handle.config().state).expect("the engine is sound");
@@ -215,8 +223,8 @@ async fn a_member_stops_after_a_loss_and_keeps_the_lost_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unreachable_journal_is_no_leader_until_it_returns() {
-    let cluster = Cluster::new();
+async fn there_is_no_leader_while_the_journal_is_unreachable() {
+    let cluster = JournalCluster::new();
     let one = cluster.join(1).await;
     write(&one.handle, "a", "1").await;
     cluster.journal.set_mishap(Mishap::Unreachable);
@@ -224,7 +232,7 @@ async fn an_unreachable_journal_is_no_leader_until_it_returns() {
     let fault = poll("a fault", || one.handle.journal_fault()).await;
     assert_eq!((fault.kind, one.handle.journal_refusal()), (FaultKind::Unreachable, None));
     assert!(one.metrics().await.contains("\netcdd_journal_healthy 0\n"));
-    assert_eq!(local(&one.handle, "a").as_deref(), Some("1"));
+    assert_eq!(read_local(&one.handle, "a").as_deref(), Some("1"));
     cluster.journal.set_mishap(Mishap::None);
     write(&one.handle, "a", "2").await;
     assert!(one.metrics().await.contains("\netcdd_journal_healthy 1\n"));
@@ -232,13 +240,14 @@ async fn an_unreachable_journal_is_no_leader_until_it_returns() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_or_read_only_journal_refuses_requests_until_it_works() {
-    let cluster = Cluster::new();
+    let cluster = JournalCluster::new();
     let one = cluster.join(1).await;
     let handle = &one.handle;
-    for (mishap, kind) in [(Mishap::Full, FaultKind::Full), (Mishap::ReadOnly, FaultKind::ReadOnly)]
+    for (failure, kind) in
+        [(Mishap::Full, FaultKind::Full), (Mishap::ReadOnly, FaultKind::ReadOnly)]
     {
         write(handle, "a", "1").await;
-        cluster.journal.set_mishap(mishap);
+        cluster.journal.set_mishap(failure);
         assert!(handle.execute(put("b", "1")).await.is_err());
         assert_eq!(poll("a refusal", || handle.journal_refusal()).await, kind);
         assert_eq!(handle.execute(put("refused", "1")).await, Err(Error::NoLeader));
@@ -247,12 +256,12 @@ async fn a_full_or_read_only_journal_refuses_requests_until_it_works() {
         poll("the fault's end", || handle.journal_fault().is_none().then_some(())).await;
     }
     write(handle, "a", "2").await;
-    assert_eq!(local(handle, "refused"), None);
+    assert_eq!(read_local(handle, "refused"), None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stop_does_not_wait_for_a_blocked_call() {
-    let cluster = Cluster::new();
+    let cluster = JournalCluster::new();
     let (one, two) = (cluster.join(1).await, cluster.join(2).await);
     let (journal, (release, released)) = (cluster.journal.clone(), mpsc::channel::<()>());
     let (blocks, blocked) = tokio::sync::oneshot::channel();
@@ -272,7 +281,7 @@ async fn a_stop_does_not_wait_for_a_blocked_call() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_not_added_or_promoted_and_etcd_cannot_join() {
-    let cluster = Cluster::new();
+    let cluster = JournalCluster::new();
     let one = cluster.join(1).await;
     let id = NodeId(2);
     for change in [MemberChange::Add(member(id)), MemberChange::Promote { id }] {

@@ -9,10 +9,11 @@ use state::{Command, Level, Published, Refusal, TABLES, Verdict};
 use tokio::task::JoinSet;
 use units::{LeaseId, NodeId};
 
-use crate::elections::NEVER;
-use crate::world::{
-    World, in_time, local, put, put_with, until, until_idle, until_status, value_in, within,
+use crate::cluster::{
+    TestCluster, put, put_with, read_local, retry_on_timeout, until, until_idle, until_status,
+    value_in, within,
 };
+use crate::elections::NEVER;
 
 pub(crate) const LEASE: LeaseId = LeaseId(77);
 
@@ -27,12 +28,12 @@ pub(crate) fn grant(ttl_s: i64) -> Command {
 }
 
 /// Grants the lease and attaches a key. Starts again if a short lease expires in between.
-async fn grant_with_key(world: &World, at: NodeId, ttl_s: i64) {
+async fn grant_with_key(cluster: &TestCluster, at: NodeId, ttl_s: i64) {
     within("a key with a lease", async {
         loop {
-            let granted = world.member(at).execute(grant(ttl_s)).await;
+            let granted = cluster.member(at).execute(grant(ttl_s)).await;
             assert!(matches!(granted, Ok(Verdict::LeaseGrant(_))), "{granted:?}");
-            match world.member(at).execute(put_with("leased", "1", LEASE)).await {
+            match cluster.member(at).execute(put_with("leased", "1", LEASE)).await {
                 Ok(_) => return,
                 Err(error) => assert_eq!(error, Error::Refused(Refusal::LeaseNotFound)),
             }
@@ -42,111 +43,116 @@ async fn grant_with_key(world: &World, at: NodeId, ttl_s: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_expired_lease_deletes_its_keys_also_under_a_new_leader() {
-    let mut world = World::new(3);
+async fn an_expired_lease_deletes_its_keys_even_after_a_leader_change() {
+    let mut cluster = TestCluster::new(3);
     // Each round has one revision for the put, and one for the deletion.
     for deleted in [3, 5] {
-        let leader = world.leader().await;
-        grant_with_key(&world, leader, 1).await;
+        let leader = cluster.leader().await;
+        grant_with_key(&cluster, leader, 1).await;
         if deleted == 5 {
-            world.kill(leader);
+            cluster.kill(leader);
         }
-        for (_, member) in world.running() {
-            until(member, "its end", |seen| seen.snapshot.revision().0 == deleted).await;
-            assert_eq!(local(member, "leased"), None);
+        for (_, member) in cluster.running() {
+            until(member, "its end", |state| state.snapshot.revision().0 == deleted).await;
+            assert_eq!(read_local(member, "leased"), None);
         }
-        let leader = world.member(world.leader().await);
-        assert_eq!(in_time(|| leader.time_to_live(LEASE, Keys::Named)).await, Ok(None));
+        let leader = cluster.member(cluster.leader().await);
+        assert_eq!(retry_on_timeout(|| leader.time_to_live(LEASE, Keys::Named)).await, Ok(None));
     }
-    world.assert_equal().await;
+    cluster.assert_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_member_renews_a_lease() {
-    let (world, leader) = World::with_leader(3).await;
-    grant_with_key(&world, leader, TTL_S).await;
-    for (_, member) in world.running() {
-        assert_eq!(in_time(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
-        assert_eq!(in_time(|| member.keep_alive(LeaseId(5))).await, Ok(None));
-        let left = in_time(|| member.time_to_live(LEASE, Keys::Named)).await;
-        let left = left.expect("there is a leader").expect("there is the lease");
-        assert!(left.ttl_s == TTL_S && (TTL_S / 2..=TTL_S).contains(&left.remaining_s));
-        assert_eq!(left.keys, ["leased"]);
-        let unknown = in_time(|| member.time_to_live(LeaseId(5), Keys::Omitted)).await;
+    let (cluster, leader) = TestCluster::with_leader(3).await;
+    grant_with_key(&cluster, leader, TTL_S).await;
+    for (_, member) in cluster.running() {
+        assert_eq!(retry_on_timeout(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
+        assert_eq!(retry_on_timeout(|| member.keep_alive(LeaseId(5))).await, Ok(None));
+        let ttl = retry_on_timeout(|| member.time_to_live(LEASE, Keys::Named)).await;
+        let ttl = ttl.expect("there is a leader").expect("there is the lease");
+        assert!(ttl.ttl_s == TTL_S && (TTL_S / 2..=TTL_S).contains(&ttl.remaining_s));
+        assert_eq!(ttl.keys, ["leased"]);
+        let unknown = retry_on_timeout(|| member.time_to_live(LeaseId(5), Keys::Omitted)).await;
         assert_eq!(unknown, Ok(None));
-        until(member, "the lease", |seen| value_in(seen, "leased").is_some()).await;
+        until(member, "the lease", |state| value_in(state, "leased").is_some()).await;
         assert_eq!(within("an answer", member.leases()).await, Ok(vec![LEASE]));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_gives_leases_their_ttl_plus_two_election_timeouts() {
-    let mut world = World::with(3, |config| config.state.lease.election_timeout = NEVER);
-    let leader = world.leader().await;
-    grant_with_key(&world, leader, TTL_S).await;
-    assert!(remaining_s(&world).await <= TTL_S);
-    world.kill(leader);
+    let mut cluster =
+        TestCluster::with_config(3, |config| config.state.lease.election_timeout = NEVER);
+    let leader = cluster.leader().await;
+    grant_with_key(&cluster, leader, TTL_S).await;
+    assert!(remaining_s(&cluster).await <= TTL_S);
+    cluster.kill(leader);
     // A lease shows at most its TTL. Without the extension, a part of a second would be missing.
-    assert_eq!(remaining_s(&world).await, TTL_S);
+    assert_eq!(remaining_s(&cluster).await, TTL_S);
 }
 
 /// The remaining time of the lease, from the leader.
-async fn remaining_s(world: &World) -> i64 {
-    let leader = world.member(world.leader().await);
-    let left = in_time(|| leader.time_to_live(LEASE, Keys::Omitted)).await;
-    left.expect("there is a leader").expect("there is the lease").remaining_s
+async fn remaining_s(cluster: &TestCluster) -> i64 {
+    let leader = cluster.member(cluster.leader().await);
+    let ttl = retry_on_timeout(|| leader.time_to_live(LEASE, Keys::Omitted)).await;
+    ttl.expect("there is a leader").expect("there is the lease").remaining_s
 }
 
 /// The lease's record in the engine.
-fn stored(seen: &Published) -> Option<Bytes> {
+fn stored_lease(state: &Published) -> Option<Bytes> {
     let leases = TABLES.into_iter().find(|table| table.name == "leases");
     let leases = leases.expect("leases have a table");
-    seen.snapshot.view().get(leases, &LEASE.0.to_be_bytes()).expect("the engine is sound")
+    state.snapshot.view().get(leases, &LEASE.0.to_be_bytes()).expect("the engine is sound")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_goes_on_where_leases_were_checkpointed() {
-    let mut world = World::with(3, |config| {
+async fn a_new_leader_resumes_leases_from_their_checkpoints() {
+    let mut cluster = TestCluster::with_config(3, |config| {
         config.state.lease.checkpoint_every = Some(Duration::from_millis(100));
     });
-    let leader = world.leader().await;
-    grant_with_key(&world, leader, TTL_S).await;
-    let granted = stored(&world.member(leader).published());
+    let leader = cluster.leader().await;
+    grant_with_key(&cluster, leader, TTL_S).await;
+    let granted = stored_lease(&cluster.member(leader).published());
     assert!(granted.is_some());
-    for (_, member) in world.running() {
+    for (_, member) in cluster.running() {
         let is_checkpointed =
-            |seen: &Published| stored(seen).is_some_and(|_| stored(seen) != granted);
+            |state: &Published| stored_lease(state).is_some_and(|_| stored_lease(state) != granted);
         until(member, "a checkpoint", is_checkpointed).await;
     }
     // A new leader takes the remaining time from memory, or after a restart from the engine.
-    world.kill(leader);
-    let in_memory = remaining_s(&world).await;
-    let all: Vec<NodeId> = world.seats.keys().copied().collect();
-    all.iter().for_each(|id| world.kill(*id));
-    all.iter().for_each(|id| world.start(*id));
-    let on_disk = remaining_s(&world).await;
-    let less = 1..TTL_S;
-    assert!(less.contains(&in_memory) && less.contains(&on_disk), "{in_memory} {on_disk}");
+    cluster.kill(leader);
+    let in_memory = remaining_s(&cluster).await;
+    let all: Vec<NodeId> = cluster.slots.keys().copied().collect();
+    all.iter().for_each(|id| cluster.kill(*id));
+    all.iter().for_each(|id| cluster.start(*id));
+    let on_disk = remaining_s(&cluster).await;
+    let below_ttl = 1..TTL_S;
+    assert!(
+        below_ttl.contains(&in_memory) && below_ttl.contains(&on_disk),
+        "{in_memory} {on_disk}"
+    );
     // A renewal restores the whole TTL.
-    let leader = world.member(world.leader().await);
-    assert_eq!(in_time(|| leader.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
+    let leader = cluster.member(cluster.leader().await);
+    assert_eq!(retry_on_timeout(|| leader.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_checkpoints_an_inherited_lease_until_a_keep_alive_arrives() {
-    let (mut world, leader) = World::with_leader(3).await;
-    until(world.member(leader), "the level", |seen| seen.level == Level::NEWEST).await;
-    grant_with_key(&world, leader, TTL_S).await;
-    let granted = stored(&world.member(leader).published());
-    world.kill(leader);
-    let member = world.member(world.leader().await);
-    let is_checkpointed = |seen: &Published| stored(seen).is_some() && stored(seen) != granted;
+    let (mut cluster, leader) = TestCluster::with_leader(3).await;
+    until(cluster.member(leader), "the level", |state| state.level == Level::NEWEST).await;
+    grant_with_key(&cluster, leader, TTL_S).await;
+    let granted = stored_lease(&cluster.member(leader).published());
+    cluster.kill(leader);
+    let member = cluster.member(cluster.leader().await);
+    let is_checkpointed =
+        |state: &Published| stored_lease(state).is_some() && stored_lease(state) != granted;
     until(member, "a checkpoint", is_checkpointed).await;
     // A further election can bring a further checkpoint.
     within("a renewed lease without a checkpoint", async {
         loop {
-            assert_eq!(in_time(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
-            if stored(&member.published()) == granted {
+            assert_eq!(retry_on_timeout(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
+            if stored_lease(&member.published()) == granted {
                 break;
             }
         }
@@ -155,20 +161,20 @@ async fn a_new_leader_checkpoints_an_inherited_lease_until_a_keep_alive_arrives(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_keep_alive_that_comes_too_late_waits_for_the_end() {
-    let (world, one) = World::with_leader(1).await;
-    grant_with_key(&world, one, 1).await;
-    let member = world.member(one);
+async fn a_keep_alive_does_not_revive_an_expired_lease() {
+    let (cluster, one) = TestCluster::with_leader(1).await;
+    grant_with_key(&cluster, one, 1).await;
+    let member = cluster.member(one);
     // A renewal that arrives after the key is gone does not restore the lease.
-    until(member, "its end", |seen| value_in(seen, "leased").is_none()).await;
-    assert_eq!(in_time(|| member.keep_alive(LEASE)).await, Ok(None));
+    until(member, "its end", |state| value_in(state, "leased").is_none()).await;
+    assert_eq!(retry_on_timeout(|| member.keep_alive(LEASE)).await, Ok(None));
 }
 
 /// Each thread does only its own work, so that a stalled engine stops nothing else.
-const THREADS: Inline = Inline { apply: false, keep: false };
+const NO_INLINE: Inline = Inline { apply: false, keep: false };
 
 /// Starts this many puts.
-fn puts(member: &Handle, count: u64) -> JoinSet<Result<Verdict, Error>> {
+fn spawn_puts(member: &Handle, count: u64) -> JoinSet<Result<Verdict, Error>> {
     let put = |_| {
         let member = member.clone();
         async move { member.execute(put("a", "1")).await }
@@ -183,13 +189,13 @@ async fn until_behind(member: &Handle, entries: u64) {
 }
 
 /// Revokes the lease while so many entries wait to be applied that a put is refused.
-async fn revoke_under_load(world: World) -> Result<Verdict, Error> {
-    let one = world.leader().await;
-    let (member, stall) = (world.member(one), &world.seats[&one].stall);
-    grant_with_key(&world, one, TTL_S).await;
+async fn revoke_under_load(cluster: TestCluster) -> Result<Verdict, Error> {
+    let one = cluster.leader().await;
+    let (member, stall) = (cluster.member(one), &cluster.slots[&one].stall);
+    grant_with_key(&cluster, one, TTL_S).await;
     until_idle(member).await;
     stall.begin();
-    let puts = puts(member, LAG_MAX + 1);
+    let puts = spawn_puts(member, LAG_MAX + 1);
     until_behind(member, LAG_MAX + 1).await;
     assert_eq!(member.execute(put("a", "2")).await, Err(Error::TooManyRequests));
     let mut revoke = Command::default();
@@ -214,11 +220,12 @@ async fn revoke_under_load(world: World) -> Result<Verdict, Error> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_urgent_revocation_is_accepted_where_a_put_is_refused() {
     // The puts wait for the engine, and must not time out.
-    let ordinary =
-        World::with(1, |config| (config.inline, config.request_timeout) = (THREADS, NEVER));
+    let ordinary = TestCluster::with_config(1, |config| {
+        (config.inline, config.request_timeout) = (NO_INLINE, NEVER)
+    });
     assert_eq!(revoke_under_load(ordinary).await, Err(Error::TooManyRequests));
-    let urgent = World::with(1, |config| {
-        (config.inline, config.request_timeout) = (THREADS, NEVER);
+    let urgent = TestCluster::with_config(1, |config| {
+        (config.inline, config.request_timeout) = (NO_INLINE, NEVER);
         config.urgent_revocations = true;
     });
     let revoked = revoke_under_load(urgent).await;
@@ -227,21 +234,21 @@ async fn an_urgent_revocation_is_accepted_where_a_put_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_renewal_can_wait_for_committed_entries() {
-    let world = World::with(1, |config| {
-        (config.inline, config.request_timeout) = (THREADS, NEVER);
+    let cluster = TestCluster::with_config(1, |config| {
+        (config.inline, config.request_timeout) = (NO_INLINE, NEVER);
         config.renewals_wait = true;
     });
-    let one = world.leader().await;
-    let (member, stall) = (world.member(one), &world.seats[&one].stall);
-    grant_with_key(&world, one, TTL_S).await;
-    assert_eq!(in_time(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
+    let one = cluster.leader().await;
+    let (member, stall) = (cluster.member(one), &cluster.slots[&one].stall);
+    grant_with_key(&cluster, one, TTL_S).await;
+    assert_eq!(retry_on_timeout(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
     until_idle(member).await;
     stall.begin();
-    let puts = puts(member, 1);
+    let puts = spawn_puts(member, 1);
     until_behind(member, 1).await;
     let renewed = within("an answer", member.keep_alive(LEASE)).await;
     assert_eq!(renewed, Err(Error::TimedOut(Cause::Applying)));
     stall.end();
     within("the put", puts.join_all()).await;
-    assert_eq!(in_time(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
+    assert_eq!(retry_on_timeout(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
 }

@@ -1,5 +1,6 @@
 //! Tests of whole members in one process, with logs, engines and a network in memory.
 
+mod cluster;
 mod compaction;
 mod elections;
 mod failover;
@@ -9,13 +10,12 @@ mod journaled;
 mod leases;
 mod levels;
 mod members;
-mod open;
+mod mixed_cluster;
+mod non_members;
 mod recovery;
 mod repair;
 mod small_disk;
 mod snapshots;
 mod stall;
-mod strangers;
 mod watching;
-mod world;
 mod writes;

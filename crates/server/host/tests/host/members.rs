@@ -7,20 +7,22 @@ use host::{Ending, Error, Handle, StopReason};
 use state::{Member, MemberChange, Refusal, Version};
 use units::NodeId;
 
+use crate::cluster::{
+    TestCluster, member, poll, read, retry_on_timeout, until, value_in, within, write,
+};
 use crate::elections::NEVER;
-use crate::world::{World, in_time, member, poll, read, until, value_in, within, write};
 
 const NEW: NodeId = NodeId(4);
 
-fn learner(id: NodeId) -> MemberChange {
+fn add_learner(id: NodeId) -> MemberChange {
     MemberChange::Add(Member { is_learner: true, ..member(id) })
 }
 
 /// Repeats a change until it is allowed, because members must have been connected for a while.
-async fn change(world: &World, at: NodeId, change: MemberChange) {
+async fn change(cluster: &TestCluster, at: NodeId, change: MemberChange) {
     within("a change of members", async {
         loop {
-            match world.member(at).change(change.clone()).await {
+            match cluster.member(at).change(change.clone()).await {
                 Ok(_) => return,
                 Err(
                     Error::Unhealthy
@@ -36,76 +38,76 @@ async fn change(world: &World, at: NodeId, change: MemberChange) {
 }
 
 /// Waits until every member knows that all members have started.
-async fn all_are_known(world: &World) {
-    let have_names = |seen: &state::Published| {
-        seen.members.current.values().all(|member| !member.name.is_empty())
+async fn wait_until_all_published(cluster: &TestCluster) {
+    let have_names = |state: &state::Published| {
+        state.members.current.values().all(|member| !member.name.is_empty())
     };
-    for (_, member) in world.running() {
+    for (_, member) in cluster.running() {
         within("it to be known", member.ready()).await.expect("it runs");
         until(member, "all names", have_names).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_that_start_together_do_not_wait_as_if_they_had_lost_a_leader() {
-    let world = World::with(3, |config| config.consensus.election_timeout = NEVER);
+async fn the_first_election_does_not_wait_for_a_whole_election_timeout() {
+    let cluster = TestCluster::with_config(3, |config| config.consensus.election_timeout = NEVER);
     let campaigns = |member: &Handle| member.leading().leadership.role != Role::Follower;
-    poll("a campaign", || world.running().find(|(_, member)| campaigns(member))).await;
+    poll("a campaign", || cluster.running().find(|(_, member)| campaigns(member))).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_make_themselves_known() {
-    let world = World::new(3);
-    for (id, member) in world.running() {
+async fn members_publish_their_names_urls_and_version() {
+    let cluster = TestCluster::new(3);
+    for (id, member) in cluster.running() {
         within("it to be known", member.ready()).await.expect("it runs");
         let known = member.published().members.current[&id].clone();
         assert_eq!(known.name, format!("member-{id}"));
         assert_eq!(known.client_urls, [format!("client://{id}")]);
     }
     let version = Version { major: 3, minor: 7, patch: 0 };
-    for (_, member) in world.running() {
-        let agreed = |seen: &state::Published| seen.cluster_version == Some(version);
+    for (_, member) in cluster.running() {
+        let agreed = |state: &state::Published| state.cluster_version == Some(version);
         until(member, "the cluster's version", agreed).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_joins_and_is_promoted() {
-    let (mut world, leader) = World::with_leader(3).await;
-    write(world.member(leader), "a", "1").await;
-    change(&world, leader, learner(NEW)).await;
-    world.join(NEW);
-    within("it to be known", world.member(NEW).ready()).await.expect("it runs");
-    until(world.member(NEW), "the write", |seen| value_in(seen, "a").is_some()).await;
+    let (mut cluster, leader) = TestCluster::with_leader(3).await;
+    write(cluster.member(leader), "a", "1").await;
+    change(&cluster, leader, add_learner(NEW)).await;
+    cluster.join(NEW);
+    within("it to be known", cluster.member(NEW).ready()).await.expect("it runs");
+    until(cluster.member(NEW), "the write", |state| value_in(state, "a").is_some()).await;
     // Only the leader knows whether the learner is ready; other members ask it.
-    let other = world.other_than(leader);
-    change(&world, other, MemberChange::Promote { id: NEW }).await;
-    let voters = |seen: &state::Published| seen.conf_state.voters.contains(&NEW);
-    until(world.member(NEW), "the promotion", voters).await;
-    write(world.member(NEW), "a", "2").await;
-    assert_eq!(read(world.member(leader), "a").await.as_deref(), Some("2"));
-    world.assert_equal().await;
+    let other = cluster.other_than(leader);
+    change(&cluster, other, MemberChange::Promote { id: NEW }).await;
+    let voters = |state: &state::Published| state.conf_state.voters.contains(&NEW);
+    until(cluster.member(NEW), "the promotion", voters).await;
+    write(cluster.member(NEW), "a", "2").await;
+    assert_eq!(read(cluster.member(leader), "a").await.as_deref(), Some("2"));
+    cluster.assert_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_can_follow_the_answer_to_the_previous_one_at_once() {
-    let world = World::with(1, |config| config.inline.apply = false);
-    let one = world.leader().await;
+async fn a_membership_change_can_immediately_follow_the_previous_one() {
+    let cluster = TestCluster::with_config(1, |config| config.inline.apply = false);
+    let one = cluster.leader().await;
     for round in 0..1000 {
-        let refused = world.member(one).change(MemberChange::Remove { id: NEW }).await;
+        let refused = cluster.member(one).change(MemberChange::Remove { id: NEW }).await;
         assert_eq!(refused.err(), Some(Error::Refused(Refusal::MemberNotFound)), "{round}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removed_member_ends() {
-    let (world, leader) = World::with_leader(3).await;
-    all_are_known(&world).await;
-    let gone = world.other_than(leader);
-    change(&world, leader, MemberChange::Remove { id: gone }).await;
-    assert_eq!(within("its end", world.member(gone).stopped()).await, StopReason::Removed);
-    write(world.member(leader), "a", "1").await;
-    let refused = world.member(leader).change(MemberChange::Add(member(gone))).await;
+async fn a_removed_member_stops() {
+    let (cluster, leader) = TestCluster::with_leader(3).await;
+    wait_until_all_published(&cluster).await;
+    let removed_id = cluster.other_than(leader);
+    change(&cluster, leader, MemberChange::Remove { id: removed_id }).await;
+    assert_eq!(within("its end", cluster.member(removed_id).stopped()).await, StopReason::Removed);
+    write(cluster.member(leader), "a", "1").await;
+    let refused = cluster.member(leader).change(MemberChange::Add(member(removed_id))).await;
     // The id of a removed member is never used again. The change may also be refused because
     // members were not connected long enough.
     let refusals = [Error::Refused(Refusal::MemberNotFound), Error::Unhealthy];
@@ -113,52 +115,55 @@ async fn a_removed_member_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removed_leader_ends_and_another_one_is_elected() {
-    let (mut world, leader) = World::with_leader(3).await;
-    all_are_known(&world).await;
-    change(&world, leader, MemberChange::Remove { id: leader }).await;
-    assert_eq!(within("its end", world.member(leader).stopped()).await, StopReason::Removed);
-    world.kill(leader);
-    assert!(matches!(world.try_start(leader), Err(Ending::Removed)), "it cannot come back");
-    write(world.member(world.other_than(leader)), "a", "1").await;
-    world.assert_equal().await;
+async fn a_removed_leader_stops_and_another_one_is_elected() {
+    let (mut cluster, leader) = TestCluster::with_leader(3).await;
+    wait_until_all_published(&cluster).await;
+    change(&cluster, leader, MemberChange::Remove { id: leader }).await;
+    assert_eq!(within("its end", cluster.member(leader).stopped()).await, StopReason::Removed);
+    cluster.kill(leader);
+    assert!(matches!(cluster.try_start(leader), Err(Ending::Removed)), "it cannot come back");
+    write(cluster.member(cluster.other_than(leader)), "a", "1").await;
+    cluster.assert_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_that_could_cost_the_quorum_are_refused() {
-    let (mut world, leader) = World::with_leader(3).await;
-    all_are_known(&world).await;
-    let gone = world.other_than(leader);
-    world.kill(gone);
-    let stays = world.running().map(|(id, _)| id).find(|id| *id != leader).expect("three less one");
-    let removed = world.member(leader).change(MemberChange::Remove { id: stays }).await;
+    let (mut cluster, leader) = TestCluster::with_leader(3).await;
+    wait_until_all_published(&cluster).await;
+    let down = cluster.other_than(leader);
+    cluster.kill(down);
+    let survivor =
+        cluster.running().map(|(id, _)| id).find(|id| *id != leader).expect("three less one");
+    let removed = cluster.member(leader).change(MemberChange::Remove { id: survivor }).await;
     assert_eq!(removed.err(), Some(Error::Unhealthy));
-    let added = world.member(leader).change(MemberChange::Add(member(NEW))).await;
+    let added = cluster.member(leader).change(MemberChange::Add(member(NEW))).await;
     assert_eq!(added.err(), Some(Error::Unhealthy));
-    let promoted = world.member(leader).change(MemberChange::Promote { id: stays }).await;
+    let promoted = cluster.member(leader).change(MemberChange::Promote { id: survivor }).await;
     assert_eq!(promoted.err(), Some(Error::Refused(Refusal::MemberNotLearner)));
-    let promoted = in_time(|| world.member(stays).change(MemberChange::Promote { id: NEW })).await;
+    let promoted =
+        retry_on_timeout(|| cluster.member(survivor).change(MemberChange::Promote { id: NEW }))
+            .await;
     assert_eq!(promoted.err(), Some(Error::Refused(Refusal::MemberNotFound)));
     // A member that is disconnected can be removed.
-    change(&world, leader, MemberChange::Remove { id: gone }).await;
+    change(&cluster, leader, MemberChange::Remove { id: down }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_transferred_to_the_named_voter() {
-    let (world, leader) = World::with_leader(3).await;
-    let next = world.other_than(leader);
-    assert_eq!(world.member(next).transfer(next).await, Err(Error::NotLeader));
-    assert_eq!(world.member(leader).transfer(NEW).await, Err(Error::BadTransferee));
-    within("a transfer", world.member(leader).transfer(next)).await.expect("it is a voter");
-    assert_eq!(world.leader().await, next);
+    let (cluster, leader) = TestCluster::with_leader(3).await;
+    let next = cluster.other_than(leader);
+    assert_eq!(cluster.member(next).transfer(next).await, Err(Error::NotLeader));
+    assert_eq!(cluster.member(leader).transfer(NEW).await, Err(Error::BadTransferee));
+    within("a transfer", cluster.member(leader).transfer(next)).await.expect("it is a voter");
+    assert_eq!(cluster.leader().await, next);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_that_has_stopped_or_hangs_is_not_promoted_automatically() {
     let [leader, stopped, hanging, healthy] = [1, 2, 3, 4].map(NodeId);
-    let mut world = World::with(1, |config| config.state.learners_max = 3);
-    write(world.member(leader), "a", "1").await;
-    world.adjust(|config| {
+    let mut cluster = TestCluster::with_config(1, |config| config.state.learners_max = 3);
+    write(cluster.member(leader), "a", "1").await;
+    cluster.adjust(|config| {
         config.state.learners_max = 3;
         config.checks.learners = Some(Duration::from_millis(100));
         config.request_timeout = Duration::from_secs(1);
@@ -166,18 +171,18 @@ async fn a_learner_that_has_stopped_or_hangs_is_not_promoted_automatically() {
         config.inline.apply = false;
     });
     for id in [stopped, hanging, healthy] {
-        change(&world, leader, learner(id)).await;
-        world.join(id);
-        within("it to be known", world.member(id).ready()).await.expect("it runs");
+        change(&cluster, leader, add_learner(id)).await;
+        cluster.join(id);
+        within("it to be known", cluster.member(id).ready()).await.expect("it runs");
     }
     // The leader promotes only after this restart, and looks at the healthy learner last.
-    world.stop(leader).await;
-    world.stop(stopped).await;
-    world.seats[&hanging].stall.begin();
-    world.start(leader);
-    until(world.member(leader), "a promotion", |seen| seen.members.voters() > 1).await;
-    let members = world.member(leader).published().members.clone();
-    world.seats[&hanging].stall.end();
+    cluster.stop(leader).await;
+    cluster.stop(stopped).await;
+    cluster.slots[&hanging].stall.begin();
+    cluster.start(leader);
+    until(cluster.member(leader), "a promotion", |state| state.members.voters() > 1).await;
+    let members = cluster.member(leader).published().members.clone();
+    cluster.slots[&hanging].stall.end();
     let learners = [stopped, hanging, healthy].map(|id| members.current[&id].is_learner);
     assert_eq!(learners, [true, true, false]);
 }

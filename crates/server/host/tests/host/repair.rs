@@ -6,17 +6,17 @@ use backend::{MemBackend, MemDisk};
 use host::{Config, OpenEngine, Scratch, Unrepaired};
 use tokio::sync::Notify;
 
+use crate::cluster::{TestCluster, within, write};
 use crate::stall::Stall;
-use crate::world::{World, within, write};
 
-/// Is notified when a repair creates the engine for its copy. The repair then waits for [`COPY`].
-static MARKED: Notify = Notify::const_new();
-static COPY: LazyLock<Stall> = LazyLock::new(Stall::default);
+/// Is notified when a repair creates the engine for its copy. The repair then waits for [`COPY_STALL`].
+static COPY_STARTED: Notify = Notify::const_new();
+static COPY_STALL: LazyLock<Stall> = LazyLock::new(Stall::default);
 
 fn with_slow_copy(config: &mut Config) {
     let open: OpenEngine = Arc::new(|_| {
-        MARKED.notify_one();
-        COPY.wait();
+        COPY_STARTED.notify_one();
+        COPY_STALL.wait();
         Ok(Arc::new(MemBackend::open(&MemDisk::new()).expect("the disk is new")))
     });
     config.scratch = Some(Scratch { directory: config.spool.with_file_name("copy"), open });
@@ -24,41 +24,41 @@ fn with_slow_copy(config: &mut Config) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_is_not_trimmed_during_a_repair() {
-    let world = World::with(3, with_slow_copy);
-    let id = world.other_than(world.leader().await);
-    let member = world.member(id);
+    let cluster = TestCluster::with_config(3, with_slow_copy);
+    let id = cluster.other_than(cluster.leader().await);
+    let member = cluster.member(id);
     write(member, "a", "0").await;
-    COPY.begin();
+    COPY_STALL.begin();
     let repair = async {
         // An election can make an attempt fail for other reasons.
-        while let Err(why) = member.repair_member(id).await {
-            let why = why.to_string();
-            assert!(!why.contains("has replaced entry"), "{why}");
+        while let Err(message) = member.repair_member(id).await {
+            let message = message.to_string();
+            assert!(!message.contains("has replaced entry"), "{message}");
         }
     };
     let writes = async {
-        MARKED.notified().await;
+        COPY_STARTED.notified().await;
         // These are several times the entries and the syncs after which the log is trimmed.
         let (mut count, mut syncs, mut before) = (0, 0, 0);
         while count < 300 || syncs < 10 {
             count += 1;
             write(member, "a", &count.to_string()).await;
-            let unsynced = world.seats[&id].engine.unsynced();
+            let unsynced = cluster.slots[&id].engine.unsynced();
             syncs += usize::from(unsynced <= before);
             before = unsynced;
         }
-        COPY.end();
+        COPY_STALL.end();
     };
     within("the repair", async { tokio::join!(repair, writes) }).await;
-    world.assert_equal().await;
+    cluster.assert_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_without_a_second_engine_refuses_its_repair() {
     // A repair that had begun would fail for another reason, because there is no other voter.
-    let world = World::with(1, |_| {});
-    let id = world.leader().await;
+    let cluster = TestCluster::with_config(1, |_| {});
+    let id = cluster.leader().await;
     #[expect(deprecated, reason = "the released method must keep working")]
-    let Unrepaired(why) = world.member(id).repair(id).await.unwrap_err();
-    assert!(why.ends_with(&host::Error::NotCapable.to_string()), "{why}");
+    let Unrepaired(message) = cluster.member(id).repair(id).await.unwrap_err();
+    assert!(message.ends_with(&host::Error::NotCapable.to_string()), "{message}");
 }

@@ -5,32 +5,32 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use host::{Disk, Room};
+use host::{DataDisk, Room};
 
 /// Small, so that the reserve, an eighth of it, is created quickly. The rest has room for two
 /// copies of all that a test writes between two checks.
-const TOTAL: u64 = 32 << 20;
+const TOTAL_BYTES: u64 = 32 << 20;
 
 /// A disk on which only the test and the reserve take space.
 pub(crate) struct SmallDisk {
     reserve: PathBuf,
-    taken: Arc<AtomicU64>,
+    used_bytes: Arc<AtomicU64>,
 }
 
 impl SmallDisk {
-    pub(crate) fn new(folder: &Path) -> Self {
-        Self { reserve: folder.join("reserve"), taken: Arc::default() }
+    pub(crate) fn new(directory: &Path) -> Self {
+        Self { reserve: directory.join("reserve"), used_bytes: Arc::default() }
     }
 
     /// The disk as a member sees it.
-    pub(crate) fn disk(&self) -> Disk {
-        let (reserve, taken) = (self.reserve.clone(), Arc::clone(&self.taken));
-        let look = move || {
+    pub(crate) fn disk(&self) -> DataDisk {
+        let (reserve, used_bytes) = (self.reserve.clone(), Arc::clone(&self.used_bytes));
+        let measure = move || {
             let reserved = fs::metadata(&reserve).map_or(0, |file| file.len());
-            let used = reserved + taken.load(Ordering::Relaxed);
-            Ok(Room { free: TOTAL.saturating_sub(used), total: TOTAL })
+            let used = reserved + used_bytes.load(Ordering::Relaxed);
+            Ok(Room { free: TOTAL_BYTES.saturating_sub(used), total: TOTAL_BYTES })
         };
-        Disk { reserve: self.reserve.clone(), look: Box::new(look) }
+        DataDisk { reserve: self.reserve.clone(), measure: Box::new(measure) }
     }
 
     pub(crate) fn has_reserve(&self) -> bool {
@@ -40,19 +40,19 @@ impl SmallDisk {
     /// Takes all free space.
     pub(crate) fn fill(&self) {
         let reserved = fs::metadata(&self.reserve).map_or(0, |file| file.len());
-        self.take(TOTAL - reserved);
+        self.set_used(TOTAL_BYTES - reserved);
     }
 
     /// Takes all free space, and the space of the reserve once it is removed.
-    pub(crate) fn fill_wholly(&self) {
-        self.take(TOTAL);
+    pub(crate) fn fill_including_reserve(&self) {
+        self.set_used(TOTAL_BYTES);
     }
 
-    pub(crate) fn make_room(&self) {
-        self.take(0);
+    pub(crate) fn free_all(&self) {
+        self.set_used(0);
     }
 
-    fn take(&self, bytes: u64) {
-        self.taken.store(bytes, Ordering::Relaxed);
+    fn set_used(&self, bytes: u64) {
+        self.used_bytes.store(bytes, Ordering::Relaxed);
     }
 }

@@ -8,9 +8,9 @@ use state::Command;
 use units::{NodeId, Revision};
 use watch::{Body, Create, Filters, WatchId};
 
-use crate::world::{World, until, value_in, within, write};
+use crate::cluster::{TestCluster, until, value_in, within, write};
 
-fn everything(start: i64) -> Create {
+fn watch_all_keys(start: i64) -> Create {
     Create {
         id: WatchId(0),
         key: Bytes::from_static(b"\0"),
@@ -26,7 +26,7 @@ fn everything(start: i64) -> Create {
 /// Opens a stream with a watcher of all keys from this revision on.
 async fn watch(member: &Handle, start: i64) -> WatchStream {
     let mut stream = member.watch().expect("it runs");
-    stream.create(everything(start)).expect("there is room");
+    stream.create(watch_all_keys(start)).expect("there is room");
     let created = within("the watcher", stream.next()).await.expect("it runs");
     assert!(matches!(created.body, Body::Created), "{created:?}");
     stream
@@ -35,7 +35,7 @@ async fn watch(member: &Handle, start: i64) -> WatchStream {
 /// The revisions that a stream delivers, up to `last`.
 async fn revisions(stream: &mut WatchStream, last: i64) -> Vec<i64> {
     let mut revisions = Vec::new();
-    while revisions.last().is_none_or(|told| *told < last) {
+    while revisions.last().is_none_or(|delivered| *delivered < last) {
         let response = within("a response", stream.next()).await.expect("it runs");
         match response.body {
             Body::Events(delivery) => {
@@ -49,39 +49,39 @@ async fn revisions(stream: &mut WatchStream, last: i64) -> Vec<i64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_change_is_delivered_once_and_in_order() {
-    let (world, leader) = World::with_leader(3).await;
-    let follower = world.other_than(leader);
-    write(world.member(leader), "before", "1").await;
-    until(world.member(follower), "the write", |seen| value_in(seen, "before").is_some()).await;
-    let mut live = watch(world.member(follower), 0).await;
+    let (cluster, leader) = TestCluster::with_leader(3).await;
+    let follower = cluster.other_than(leader);
+    write(cluster.member(leader), "before", "1").await;
+    until(cluster.member(follower), "the write", |state| value_in(state, "before").is_some()).await;
+    let mut live = watch(cluster.member(follower), 0).await;
     for number in 0..300 {
-        write(world.member(leader), "a", &format!("{number}")).await;
+        write(cluster.member(leader), "a", &format!("{number}")).await;
     }
     assert_eq!(revisions(&mut live, 302).await, Vec::from_iter(3..=302));
     // The ring of recent changes does not reach back this far, so these come from the engine.
-    let mut late = watch(world.member(follower), 2).await;
+    let mut late = watch(cluster.member(follower), 2).await;
     assert_eq!(revisions(&mut late, 302).await, Vec::from_iter(2..=302));
-    let mut ahead = watch(world.member(follower), 304).await;
-    write(world.member(leader), "a", "not delivered").await;
-    write(world.member(leader), "a", "delivered").await;
+    let mut ahead = watch(cluster.member(follower), 304).await;
+    write(cluster.member(leader), "a", "not delivered").await;
+    write(cluster.member(leader), "a", "delivered").await;
     assert_eq!(revisions(&mut ahead, 304).await, [304]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_reader_loses_nothing() {
-    let (world, one) = World::with_leader(1).await;
-    let mut stream = watch(world.member(one), 0).await;
+    let (cluster, one) = TestCluster::with_leader(1).await;
+    let mut stream = watch(cluster.member(one), 0).await;
     let value = "x".repeat(100_000);
     for _ in 0..100 {
-        write(world.member(one), "a", &value).await;
+        write(cluster.member(one), "a", &value).await;
     }
     assert_eq!(revisions(&mut stream, 101).await, Vec::from_iter(2..=101));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_events_of_a_large_revision_are_read_unless_the_caller_is_lazy() {
-    let world = World::new(1);
-    let member = world.member(world.leader().await);
+    let cluster = TestCluster::new(1);
+    let member = cluster.member(cluster.leader().await);
     let mut txn = TxnRequest::default();
     for key in ["a", "b", "c", "d", "e"] {
         write(member, key, &"x".repeat(1 << 20)).await;
@@ -97,54 +97,55 @@ async fn the_events_of_a_large_revision_are_read_unless_the_caller_is_lazy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn watchers_outlive_a_snapshot() {
-    let (mut world, leader) = World::with_leader(3).await;
-    let away = world.other_than(leader);
-    write(world.member(leader), "a", "1").await;
-    until(world.member(away), "the write", |seen| value_in(seen, "a").is_some()).await;
-    let mut stream = watch(world.member(away), 0).await;
-    let others: Vec<_> = world.running().map(|(id, _)| id).filter(|id| *id != away).collect();
+async fn watchers_survive_a_snapshot_install() {
+    let (mut cluster, leader) = TestCluster::with_leader(3).await;
+    let partitioned = cluster.other_than(leader);
+    write(cluster.member(leader), "a", "1").await;
+    until(cluster.member(partitioned), "the write", |state| value_in(state, "a").is_some()).await;
+    let mut stream = watch(cluster.member(partitioned), 0).await;
+    let others: Vec<_> =
+        cluster.running().map(|(id, _)| id).filter(|id| *id != partitioned).collect();
     for id in &others {
-        world.network.cut(*id, away);
-        world.network.cut(away, *id);
+        cluster.network.cut(*id, partitioned);
+        cluster.network.cut(partitioned, *id);
     }
-    let last = 2 + world.write_until_trimmed(&others).await;
-    world.network.mend();
+    let last = 2 + cluster.write_until_trimmed(&others).await;
+    cluster.network.mend();
     assert_eq!(revisions(&mut stream, last).await, Vec::from_iter(3..=last));
     // The engine installs a snapshot before the log does. A new entry is applied after both.
-    write(world.member(away), "a", "after").await;
+    write(cluster.member(partitioned), "a", "after").await;
     // The changes cannot come from the log, because it begins later.
-    world.kill(away);
-    assert!(world.marker(away).index.0 > 100, "{:?}", world.marker(away));
+    cluster.kill(partitioned);
+    assert!(cluster.marker(partitioned).index.0 > 100, "{:?}", cluster.marker(partitioned));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_is_sent_to_watchers_before_it_can_be_read() {
-    let world = World::new(1);
-    let member = world.member(NodeId(1)).clone();
+    let cluster = TestCluster::new(1);
+    let member = cluster.member(NodeId(1)).clone();
     let mut stream = watch(&member, 0).await;
     for number in 2..100 {
         write(&member, "a", "value").await;
         assert!(member.published().snapshot.revision() >= Revision(number));
         // The response was sent before the revision could be read.
-        let told = revisions(&mut stream, number).await;
-        assert_eq!(told, [number]);
+        let delivered = revisions(&mut stream, number).await;
+        assert_eq!(delivered, [number]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_ends_with_its_member() {
-    let mut world = World::new(1);
-    let mut stream = watch(world.member(NodeId(1)), 0).await;
-    world.stop(NodeId(1)).await;
+async fn a_watch_stream_ends_when_its_member_stops() {
+    let mut cluster = TestCluster::new(1);
+    let mut stream = watch(cluster.member(NodeId(1)), 0).await;
+    cluster.stop(NodeId(1)).await;
     assert!(within("the end", stream.next()).await.is_none());
-    assert!(stream.create(everything(0)).is_err());
+    assert!(stream.create(watch_all_keys(0)).is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watchers_catch_up_while_ranges_take_all_threads() {
-    let world = World::new(1);
-    let member = world.member(world.leader().await).clone();
+    let cluster = TestCluster::new(1);
+    let member = cluster.member(cluster.leader().await).clone();
     // The ring of recent changes has no room for this one.
     write(&member, "a", &"x".repeat(2 * member.config().watch.ring_bytes_max)).await;
     let (began, mut running) = tokio::sync::mpsc::unbounded_channel();

@@ -83,7 +83,7 @@ impl FrontEnds {
         #[cfg(feature = "profile")]
         let api = api.with_metrics(debug::show_allocations);
 
-        let port = port.with_router(api.pages());
+        let port = port.with_router(api.http());
         (api, port)
     }
 }

@@ -1,6 +1,6 @@
 //! Makes the API of a member from its configuration.
 
-use api::{Api, Feature, Logins, ProgramInfo};
+use api::{Api, BuildInfo, FeatureGate, Logins};
 use config::build_info::GO_VERSION;
 use config::{Config, Error};
 use host::Handle;
@@ -34,8 +34,8 @@ pub(super) fn api_of(
 ) -> (Api, ClientPort) {
     let (config, limits) = (&plan.config, api_options(plan));
     let (gates, release) = (config.features().into_iter(), plan.release);
-    let features = gates.map(|(name, stage, is_on)| Feature { name, stage, is_on }).collect();
-    let facts = ProgramInfo { features, runtime: GO_VERSION, release };
+    let features = gates.map(|(name, stage, is_on)| FeatureGate { name, stage, is_on }).collect();
+    let facts = BuildInfo { features, runtime: GO_VERSION, release };
     let mut introduction = host::Introduction::default();
     introduction.release = release.to_owned();
     introduction.is_replica = config.cluster.learner_serves;

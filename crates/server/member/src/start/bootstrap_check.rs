@@ -39,7 +39,7 @@ pub(super) async fn run(mut machine: BootstrapCheck, plan: Arc<Plan>, handle: Ha
                 event =
                     Event::Probed(peer_client::programs(members, &expected, &plan.reach()).await);
             }
-            Effect::OpenForEtcd(version) => handle.open_for_founder(version),
+            Effect::OpenForEtcd(version) => handle.bootstrap_as_mixed(version),
             Effect::Stop(reason) => return handle.abort(reason),
         }
     }

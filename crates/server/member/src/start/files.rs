@@ -6,7 +6,7 @@ use std::sync::Arc;
 use config::Error;
 use datadir::etcd::former_files;
 use datadir::{LocalCopy, shell_word};
-use host::Space;
+use host::SpaceMonitor;
 use lifecycle::fencing::{DataExtent, TimelineRecord};
 use lifecycle::{Directory, Effect, Event, LogSummary, RepairNote};
 use raftlog::Opened;
@@ -24,7 +24,7 @@ use crate::serving::log_lines;
 pub(super) struct Files {
     engine: Option<Engine>,
     log: Option<Opened>,
-    copy: Option<(LocalCopy, Space)>,
+    copy: Option<(LocalCopy, SpaceMonitor)>,
 }
 
 impl Files {

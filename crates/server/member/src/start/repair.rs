@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use config::Error;
 use datadir::DataDir;
-use host::Rescue;
+use host::OfflineRepairDriver;
 use listen::Bound;
 use raftlog::{Identity, Marker, Opened};
 use tracing::info;
@@ -34,7 +34,8 @@ pub(crate) async fn run(plan: &Arc<Plan>, peers: Bound) -> Result<(), Error> {
         let copy = copy.and_then(|copy| check_history(&plan.data, &log, &copy).map(|()| copy));
         if let Ok(copy) = &copy {
             info!("index" = copy.position.index.0, "replacing the data with the verified copy");
-            let fit_log = || host::fit_log(&mut log, copy).map_err(datadir::Error::Raftlog);
+            let fit_log =
+                || host::reset_log_to_copy(&mut log, copy).map_err(datadir::Error::Raftlog);
             plan.data.adopt_copy(fit_log)?;
         }
         // After a failure, the next start tries the old engine. The cluster may need its vote.
@@ -53,12 +54,12 @@ async fn fetch(plan: &Arc<Plan>, mut peers: Bound, identity: Identity) -> Result
     let record = plan.recovery_files().timeline()?;
     timelines::check_repair(plan, &record).await?;
     let (workers, among_peers) = among_peers(&mut peers)?;
-    let rescue = Arc::new(Rescue::on(&record.timeline));
+    let rescue = Arc::new(OfflineRepairDriver::for_timeline(&record.timeline));
     let (transport, peer_services) =
         plan.transport(identity, among_peers, Arc::clone(&rescue) as _)?;
     let serving = serve_peers(peers, peer_services, workers, plan)?;
     let config = state::Config { node: identity.node, ..plan.host_config().state };
-    let copy = rescue.fetch(&*transport, &plan.scratch(), config).await;
+    let copy = rescue.fetch_copy(&*transport, &plan.scratch(), config).await;
     drop(transport);
     serving.end().await;
     let engine = plan.data.engine.display();
@@ -87,7 +88,7 @@ async fn check_closed(plan: &Plan, identity: Identity) -> Result<(), Error> {
 /// Rejects a copy that cannot contain the log's committed entries. The refusal is stored, because
 /// the index and the term of another history pass those of this log sooner or later.
 fn check_history(data: &DataDir, log: &Opened, copy: &Marker) -> Result<(), Error> {
-    if let Some(evidence) = host::foreign_history(log, copy) {
+    if let Some(evidence) = host::find_history_conflict(log, copy) {
         data.refuse_repairs(&evidence)?;
     }
     Ok(data.check_repairable()?)

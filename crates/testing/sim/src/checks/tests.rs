@@ -286,7 +286,7 @@ fn users_and_renewals_that_differ_are_detected() {
     checks.has_users(NodeId(1), Index(0), &Auth::default()).unwrap();
     checks.has_users(NodeId(1), last, &Auth::default()).unwrap_err();
     let caller = Caller { user: "eve", revision: 1 };
-    let refused = Err(Refusal::Auth(auth::Refusal::Denied));
+    let refused = Err(Refusal::Auth(auth::AuthRefusal::Denied));
     checks.renewal(NodeId(1), (caller, 7), (last, &Ok(()))).unwrap();
     checks.renewal(NodeId(1), (caller, 7), (last, &refused)).unwrap_err();
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use scheduler::{DEFAULT_SLOWDOWN, Pacer, Priority, Scheduler, Signal, Turn};
+use scheduler::{DEFAULT_SLOWDOWN, LatencySignal, Pacer, Priority, Scheduler, Turn};
 use units::Time;
 
 /// The scheduler that ships. It protects the syncs of the log.
@@ -34,11 +34,15 @@ impl Pacing {
     }
 
     pub(super) fn end_sync(&mut self) {
-        self.scheduler.note_delay(self.now, Signal::Sync, self.now.since(self.sync_began));
+        self.scheduler.record_latency(
+            self.now,
+            LatencySignal::Sync,
+            self.now.since(self.sync_began),
+        );
     }
 
     fn turn(&mut self, priority: Priority, worked: Duration) -> Turn {
-        self.last = self.scheduler.turn(self.now, priority, worked + self.cost);
+        self.last = self.scheduler.next_slice(self.now, priority, worked + self.cost);
         self.last
     }
 }

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
-use pipeline::{Next, Owner, Queue, WorkQueue};
+use pipeline::{NextAction, Owner, OwnerQueue, WorkQueue};
 use units::Time;
 
 /// The work queue of a simulated thread.
@@ -22,8 +22,8 @@ impl<O: Owner> ThreadQueue<O> {
     pub(super) fn begin(&self, now: Time) -> Option<(O, VecDeque<O::Work>)> {
         let mut work = VecDeque::new();
         match self.0.borrow_mut().next(now, &mut work) {
-            Next::Run(owner) => Some((owner, work)),
-            Next::End(_) | Next::Wait(_) => None,
+            NextAction::Run(owner) => Some((owner, work)),
+            NextAction::Exit(_) | NextAction::Wait(_) => None,
         }
     }
 
@@ -38,7 +38,7 @@ impl<O: Owner> ThreadQueue<O> {
     }
 }
 
-impl<O: Owner> Queue<O> for ThreadQueue<O> {
+impl<O: Owner> OwnerQueue<O> for ThreadQueue<O> {
     fn push_all(&self, work: &mut Vec<O::Work>) {
         self.0.borrow_mut().push_all(work.drain(..));
     }

@@ -10,16 +10,16 @@ use bytes::Bytes;
 use consensus::{JournalEffect, JournalEvent, Limits, Role};
 use lifecycle::StopReason;
 use machine_etcd::{
-    Context, Effect as MachineEffect, EtcdMachine, Request, run_upkeep, upkeep_event,
+    Effect as MachineEffect, EtcdMachine, MachineContext, MachineRequest, run_upkeep, upkeep_event,
 };
 use mvcc::Budget;
 use node::{Event, Node, SpoolTicket, Ticket, TrimPolicy};
 use pipeline::{
-    Answer, Applier, Effect, Environment, Inline, LogWork, LogWriter, OrderWork, Orderer, Owner,
-    Queue, StateWork, report_written, run_applier, run_orderer, submit,
+    Applier, Effect, Environment, Inline, LogWork, LogWriter, NodeResponse, OrderWork, Orderer,
+    Owner, OwnerQueue, StateWork, report_written, run_applier, run_orderer, submit,
 };
 use raftlog::{LogReader, Marker, Opened, ReadError};
-use state::{CommonVersion, Completion, Renewal};
+use state::{CommonVersion, Completion, RenewalOutcome};
 use units::{Entry, Index, LeaseId, NodeId, Revision, Term, Time};
 use upkeep::TaskError;
 use watch::Hub;
@@ -137,7 +137,7 @@ impl Running {
     pub(super) fn new(
         now: Time,
         (opened, (machine, state)): (Opened, (Machine, state::Machine)),
-        (start, begin): (consensus::Start, node::Start),
+        (start, begin): (consensus::Start, node::StartPositions),
         options: &Options<'_>,
     ) -> Self {
         let ((id, incarnation), parameters) = (options.name, options.parameters);
@@ -171,7 +171,7 @@ impl Running {
         let node = if options.distrusts { node.distrusting() } else { node };
         let mut node = if options.binds { node } else { node.without_binding() };
         if let Some(position) = state.published().floor() {
-            node.handle(now, Event::Floor { position });
+            node.handle(now, Event::ReplicationFloor { position });
         }
         let upkeep = parameters.upkeep.as_ref().map(|upkeep| {
             RunningUpkeep::new(now, (id, options.program, seed), upkeep, state.published())
@@ -186,7 +186,7 @@ impl Running {
             stalls: lifecycle::Stalls::new(consensus_config(id, seed, parameters).heartbeat),
             // In these runs, a short absence ends with entries, and a long one with a snapshot.
             catch_up_bytes: if parameters.kept_entries == 5 { 16 << 10 } else { 0 },
-            orderer: ThreadQueue::new(Orderer::new(node).gathering_after(Duration::ZERO)),
+            orderer: ThreadQueue::new(Orderer::new(node).batch_applies_after(Duration::ZERO)),
             log_writer: ThreadQueue::new(LogWriter::new(Box::new(log))),
             applier: ThreadQueue::new(Applier::new(applied_to)),
             syncing: None,
@@ -422,23 +422,24 @@ impl Running {
     /// Renews a lease for a client.
     pub(crate) fn keep_alive(&mut self, ticket: Ticket, lease: i64) {
         self.outside().renewing.insert(ticket, lease);
-        self.applier.push(StateWork::Request(Request::KeepAlive { ticket, id: LeaseId(lease) }));
+        self.applier
+            .push(StateWork::Request(MachineRequest::KeepAlive { ticket, id: LeaseId(lease) }));
     }
 
     /// Passes an event to the watch hub.
     pub(crate) fn watch(&mut self, event: watch::Event) {
-        self.ask_machine(Request::Watch(event));
+        self.ask_machine(MachineRequest::Watch(event));
     }
 
     /// Queues a request for the state machine.
-    pub(crate) fn ask_machine(&mut self, request: Request) {
+    pub(crate) fn ask_machine(&mut self, request: MachineRequest) {
         self.applier.push(StateWork::Request(request));
     }
 
     /// Whether watchers may still receive responses.
     pub(crate) fn has_watch_responses(&self) -> bool {
         let queue = self.applier.0.borrow();
-        queue.has_work() || queue.owner().is_some_and(|it| it.machine().is_behind())
+        queue.has_work() || queue.owner().is_some_and(|it| it.machine().has_lagging_watchers())
     }
 
     /// Shuts the member down cleanly: finishes the work that waits, and syncs the log and the
@@ -494,7 +495,7 @@ impl Running {
         self.outside().effects.push(effect);
     }
 
-    fn applied(&self, entries: &[Entry], applied: &state::Applied) -> Result<(), MemberStop> {
+    fn applied(&self, entries: &[Entry], applied: &state::AppliedGroup) -> Result<(), MemberStop> {
         let (events, completions) = (all_events(applied)?, applied.completions.clone());
         let (entries, before) = (self.distorter.originals(entries), self.machine.revision());
         let (now, published) = (self.now(), Arc::clone(&applied.published));
@@ -522,9 +523,9 @@ impl Running {
         self.request(MemberEffect::Completed(completions));
     }
 
-    fn renewed(&self, ticket: Ticket, renewal: Renewal) {
+    fn renewed(&self, ticket: Ticket, renewal: RenewalOutcome) {
         let Some(lease) = self.outside().renewing.remove(&ticket) else { return };
-        if let Renewal::Renewed { ttl_s } = renewal {
+        if let RenewalOutcome::Renewed { ttl_s } = renewal {
             self.facts.note(Fact::Note("lease renewed"));
             self.facts.note(Fact::LeaseRenewed { at: self.moment(), lease, ttl_s });
             let (now, leads) = (self.now(), self.leads_term());
@@ -554,7 +555,7 @@ impl Environment for Running {
         &self.applier
     }
 
-    fn machine_context(&self) -> &(dyn Context<MemberStop> + 'static) {
+    fn machine_context(&self) -> &(dyn MachineContext<MemberStop> + 'static) {
         self
     }
 
@@ -580,11 +581,11 @@ impl Environment for Running {
             self.notify_upkeep(event);
         }
         match effect {
-            Effect::Answer { ticket, answer } => match answer {
-                Answer::Readable => {
+            Effect::Respond { ticket, response: answer } => match answer {
+                NodeResponse::Readable => {
                     self.request(MemberEffect::ReadDone(ticket, self.machine.read_point()))
                 }
-                Answer::Rejected(why) => self.request(MemberEffect::Refused(ticket, why)),
+                NodeResponse::Rejected(why) => self.request(MemberEffect::Refused(ticket, why)),
                 answer => unreachable!("no request leads to {answer:?}"),
             },
             Effect::DiscardSnapshot { spool } => drop(self.outside().spooled.remove(&spool)),
@@ -657,20 +658,20 @@ impl Environment for Running {
     }
 }
 
-impl Context<MemberStop> for Running {
+impl MachineContext<MemberStop> for Running {
     fn time(&self) -> Time {
         self.now()
     }
 
-    fn carry_out(&self, effect: MachineEffect<'_>) -> Result<(), MemberStop> {
+    fn execute(&self, effect: MachineEffect<'_>) -> Result<(), MemberStop> {
         let now = self.now();
         match effect {
-            MachineEffect::Answer { ticket, answer } => match answer {
-                machine_etcd::Answer::Renewal(renewal) => self.renewed(ticket, renewal),
+            MachineEffect::Respond { ticket, response: answer } => match answer {
+                machine_etcd::MachineResponse::Renewal(renewal) => self.renewed(ticket, renewal),
                 answer => unreachable!("no request leads to {answer:?}"),
             },
             MachineEffect::Applied { entries, applied, .. } => self.applied(entries, applied)?,
-            MachineEffect::CompactionScheduled { published, former } => {
+            MachineEffect::CompactionScheduled { published, previous: former } => {
                 self.hash_compaction(published, former)?
             }
             MachineEffect::Completed(completions) => self.completed(completions),
@@ -680,7 +681,7 @@ impl Context<MemberStop> for Running {
                 };
                 self.request(MemberEffect::Tell { stream, response })
             }
-            MachineEffect::Propose { command, by_leader_of } => {
+            MachineEffect::Propose { command, leader_term: by_leader_of } => {
                 if let Some(revoke) = &command.lease_revoke {
                     self.facts.note(Fact::LeaseExpired { at: self.moment(), lease: revoke.id });
                 }
@@ -715,7 +716,7 @@ impl Context<MemberStop> for Running {
         self.request(MemberEffect::Upkeep(effect));
     }
 
-    fn replace_with_copy(
+    fn install_repaired_copy(
         &self,
         current: &Marker,
     ) -> Result<Result<state::Machine, TaskError>, MemberStop> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raftlog::{LogReader, Marker, Opened};
 use state::read::hash_compaction;
-use state::{CommonVersion, Export, Published};
+use state::{CommonVersion, Published, StateExport};
 use units::{NodeId, Revision, Time};
 use upkeep::question::Hashed;
 use upkeep::{COMPACTION_HASHES_MAX, OfflineRepair, TaskError, Upkeep};
@@ -93,7 +93,7 @@ impl RunningUpkeep {
         machine: &Machine,
     ) -> Result<Result<state::Machine, TaskError>, MemberStop> {
         let copy = self.copy.take().expect("a repair installs only a stored copy");
-        match machine.replace(&gather(&mut Export::new(copy.published()))?) {
+        match machine.replace(&gather(&mut StateExport::new(copy.published()))?) {
             Err(state::Halt::Fault(full @ backend::Fault::Full { .. })) => Ok(Err(full.into())),
             replaced => {
                 self.compactions.borrow_mut().clear();

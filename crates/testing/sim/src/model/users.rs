@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::authpb::Permission;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{AuthRoleGrantPermissionRequest, AuthenticateResponse};
-use state::auth::{Auth, Caller, ROOT, Refusal};
+use state::auth::{Auth, AuthRefusal, Caller, ROOT};
 use state::{Command, Verdict};
 use units::Index;
 
@@ -38,13 +38,13 @@ impl Default for Users {
 
 impl Users {
     /// Executes a login, or a change of users or roles.
-    pub(super) fn run(&mut self, index: Index, command: &Command) -> Result<Verdict, Refusal> {
+    pub(super) fn run(&mut self, index: Index, command: &Command) -> Result<Verdict, AuthRefusal> {
         if let Some(request) = &command.authenticate {
             if !self.is_enabled {
-                return Err(Refusal::NotEnabled);
+                return Err(AuthRefusal::NotEnabled);
             }
             let known = self.users.get(&request.name).filter(|user| user.has_password);
-            known.ok_or(Refusal::LoginFailed)?;
+            known.ok_or(AuthRefusal::LoginFailed)?;
             let token = format!("{}.{index}", request.simple_token);
             let response = AuthenticateResponse { token, ..AuthenticateResponse::default() };
             return Ok(Verdict::Authenticate(response));
@@ -95,33 +95,33 @@ impl Users {
         caller: Caller<'_>,
         access: Type,
         keys: (&[u8], &[u8]),
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), AuthRefusal> {
         match caller.revision {
             _ if !self.is_enabled => Ok(()),
-            0 => Err(Refusal::UserEmpty),
-            revision if revision < self.revision => Err(Refusal::OldRevision),
+            0 => Err(AuthRefusal::UserEmpty),
+            revision if revision < self.revision => Err(AuthRefusal::OldRevision),
             _ if self.permit(caller.user, access, keys) => Ok(()),
-            _ => Err(Refusal::Denied),
+            _ => Err(AuthRefusal::Denied),
         }
     }
 
     /// Checks that a user has the role `root`.
-    pub(super) fn check_root(&self, name: &str) -> Result<(), Refusal> {
+    pub(super) fn check_root(&self, name: &str) -> Result<(), AuthRefusal> {
         match self.users.get(name) {
             _ if !self.is_enabled => Ok(()),
-            _ if name.is_empty() => Err(Refusal::UserEmpty),
-            None => Err(Refusal::UserNotFound),
+            _ if name.is_empty() => Err(AuthRefusal::UserEmpty),
+            None => Err(AuthRefusal::UserNotFound),
             Some(user) if user.roles.contains(ROOT) => Ok(()),
-            Some(_) => Err(Refusal::Denied),
+            Some(_) => Err(AuthRefusal::Denied),
         }
     }
 
     /// Returns whether there is something new to store.
-    fn change(&mut self, command: &Command) -> Result<bool, Refusal> {
+    fn change(&mut self, command: &Command) -> Result<bool, AuthRefusal> {
         if command.auth_enable.is_some() {
-            let root = self.users.get(ROOT).ok_or(Refusal::RootUserMissing)?;
+            let root = self.users.get(ROOT).ok_or(AuthRefusal::RootUserMissing)?;
             if !root.roles.contains(ROOT) {
-                return Err(Refusal::RootRoleMissing);
+                return Err(AuthRefusal::RootRoleMissing);
             }
             return Ok(!std::mem::replace(&mut self.is_enabled, true));
         }
@@ -130,18 +130,18 @@ impl Users {
         }
         if let Some(request) = &command.auth_user_add {
             if request.name.is_empty() {
-                return Err(Refusal::UserEmpty);
+                return Err(AuthRefusal::UserEmpty);
             }
             if self.users.contains_key(&request.name) {
-                return Err(Refusal::UserExists);
+                return Err(AuthRefusal::UserExists);
             }
             let has_password = !request.options.unwrap_or_default().no_password;
             self.users.insert(request.name.clone(), User { has_password, roles: BTreeSet::new() });
         } else if let Some(request) = &command.auth_user_delete {
             if self.is_enabled && request.name == ROOT {
-                return Err(Refusal::InvalidManagement);
+                return Err(AuthRefusal::InvalidManagement);
             }
-            self.users.remove(&request.name).ok_or(Refusal::UserNotFound)?;
+            self.users.remove(&request.name).ok_or(AuthRefusal::UserNotFound)?;
         } else if let Some(request) = &command.auth_user_change_password {
             self.user(&request.name)?;
         } else if let Some(request) = &command.auth_user_grant_role {
@@ -150,14 +150,14 @@ impl Users {
             return if is_role {
                 Ok(user.roles.insert(request.role.clone()))
             } else {
-                Err(Refusal::RoleNotFound)
+                Err(AuthRefusal::RoleNotFound)
             };
         } else if let Some(request) = &command.auth_user_revoke_role {
             if self.is_enabled && (&request.name[..], &request.role[..]) == (ROOT, ROOT) {
-                return Err(Refusal::InvalidManagement);
+                return Err(AuthRefusal::InvalidManagement);
             }
             if !self.user(&request.name)?.roles.remove(&request.role) {
-                return Err(Refusal::RoleNotGranted);
+                return Err(AuthRefusal::RoleNotGranted);
             }
         } else {
             self.change_role(command)?;
@@ -165,32 +165,32 @@ impl Users {
         Ok(true)
     }
 
-    fn change_role(&mut self, command: &Command) -> Result<(), Refusal> {
+    fn change_role(&mut self, command: &Command) -> Result<(), AuthRefusal> {
         if let Some(request) = &command.auth_role_add {
             if request.name.is_empty() {
-                return Err(Refusal::RoleEmpty);
+                return Err(AuthRefusal::RoleEmpty);
             }
             if self.roles.contains_key(&request.name) {
-                return Err(Refusal::RoleExists);
+                return Err(AuthRefusal::RoleExists);
             }
             self.roles.insert(request.name.clone(), Vec::new());
         } else if let Some(request) = &command.auth_role_delete {
             if self.is_enabled && request.role == ROOT {
-                return Err(Refusal::InvalidManagement);
+                return Err(AuthRefusal::InvalidManagement);
             }
-            self.roles.remove(&request.role).ok_or(Refusal::RoleNotFound)?;
+            self.roles.remove(&request.role).ok_or(AuthRefusal::RoleNotFound)?;
             for user in self.users.values_mut() {
                 user.roles.remove(&request.role);
             }
         } else if let Some(request) = &command.auth_role_grant_permission {
             self.grant(request)?;
         } else if let Some(request) = &command.auth_role_revoke_permission {
-            let permissions = self.roles.get_mut(&request.role).ok_or(Refusal::RoleNotFound)?;
+            let permissions = self.roles.get_mut(&request.role).ok_or(AuthRefusal::RoleNotFound)?;
             let before = permissions.len();
             permissions
                 .retain(|one| (&one.key, &one.range_end) != (&request.key, &request.range_end));
             if permissions.len() == before {
-                return Err(Refusal::PermissionNotGranted);
+                return Err(AuthRefusal::PermissionNotGranted);
             }
         } else {
             unreachable!("clients and members send no other commands");
@@ -198,13 +198,13 @@ impl Users {
         Ok(())
     }
 
-    fn grant(&mut self, request: &AuthRoleGrantPermissionRequest) -> Result<(), Refusal> {
-        let new = request.perm.clone().ok_or(Refusal::PermissionMissing)?;
+    fn grant(&mut self, request: &AuthRoleGrantPermissionRequest) -> Result<(), AuthRefusal> {
+        let new = request.perm.clone().ok_or(AuthRefusal::PermissionMissing)?;
         let is_empty = !within(&new.key, &new.key, &new.range_end);
         if new.key.is_empty() || is_empty {
-            return Err(Refusal::InvalidManagement);
+            return Err(AuthRefusal::InvalidManagement);
         }
-        let permissions = self.roles.get_mut(&request.name).ok_or(Refusal::RoleNotFound)?;
+        let permissions = self.roles.get_mut(&request.name).ok_or(AuthRefusal::RoleNotFound)?;
         // etcd compares only the first permission that begins with this key.
         match permissions.iter_mut().find(|one| one.key == new.key) {
             Some(first) if first.range_end == new.range_end => first.perm_type = new.perm_type,
@@ -213,8 +213,8 @@ impl Users {
         Ok(())
     }
 
-    fn user(&mut self, name: &str) -> Result<&mut User, Refusal> {
-        self.users.get_mut(name).ok_or(Refusal::UserNotFound)
+    fn user(&mut self, name: &str) -> Result<&mut User, AuthRefusal> {
+        self.users.get_mut(name).ok_or(AuthRefusal::UserNotFound)
     }
 }
 

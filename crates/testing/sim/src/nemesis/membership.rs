@@ -77,6 +77,6 @@ impl World {
         self.log.add(self.now, || format!("{by} is asked for {change:?}"));
         let ticket = self.clients.ticket();
         let change = change.to_conf_change(ticket.0);
-        self.send_to_node(by, Event::ProposeChange { ticket, change, by_leader_of: None })
+        self.send_to_node(by, Event::ProposeChange { ticket, change, required_term: None })
     }
 }

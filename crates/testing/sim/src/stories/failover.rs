@@ -58,7 +58,7 @@ impl Story {
         self.asks(follower, put("b", "forwarded"));
         self.until("the put is forwarded", |world| count(world, "proposal forwarded") > before);
         let mut taken = self.0.withdraw(|event| match event {
-            WorldEvent::Frame { frame, .. } => frame::proposes(frame),
+            WorldEvent::Frame { frame, .. } => frame::is_proposal(frame),
             _ => false,
         });
         let Some(WorldEvent::Frame { from, to, frame }) = taken.pop() else {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use node::{Event, Refusal, Ticket, Urgency};
+use node::{Event, NodeRejection, ProposalPriority, Ticket};
 use proto::etcdserverpb::RequestHeader;
 use state::Completion;
 use state::auth::Caller;
@@ -97,10 +97,10 @@ impl World {
                     auth_revision: revision,
                 });
                 let command = self.encode(node, &command);
-                let urgency = Urgency::Ordinary;
+                let urgency = ProposalPriority::Normal;
                 self.send_to_node(
                     node,
-                    Event::Propose { ticket, command, urgency, by_leader_of: None },
+                    Event::Propose { ticket, command, priority: urgency, required_term: None },
                 )
             }
             ClientRequest::Read(_) => self.send_to_node(node, Event::Read { ticket }),
@@ -235,9 +235,13 @@ impl World {
     }
 
     /// A node has refused a request.
-    pub(crate) fn node_refuses(&mut self, ticket: Ticket, why: Refusal) -> Result<(), Violation> {
+    pub(crate) fn node_refuses(
+        &mut self,
+        ticket: Ticket,
+        why: NodeRejection,
+    ) -> Result<(), Violation> {
         self.log.add(self.now, || format!("{ticket:?} is refused: {why}"));
-        if why == Refusal::OutcomeUnknown {
+        if why == NodeRejection::OutcomeUnknown {
             self.note("outcome unknown");
             return self.gives_up(ticket);
         }

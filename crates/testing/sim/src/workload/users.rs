@@ -157,9 +157,9 @@ impl World {
     pub(super) fn note_refusal(&mut self, refusal: Refusal) {
         let Refusal::Auth(refusal) = refusal else { return };
         self.note(match refusal {
-            auth::Refusal::Denied => "refused without permission",
-            auth::Refusal::OldRevision => "refused with an old login",
-            auth::Refusal::UserEmpty => "refused without a user",
+            auth::AuthRefusal::Denied => "refused without permission",
+            auth::AuthRefusal::OldRevision => "refused with an old login",
+            auth::AuthRefusal::UserEmpty => "refused without a user",
             _ => "refused login or change of users",
         });
     }

@@ -230,7 +230,7 @@ impl World {
         if more {
             self.next_take(id);
         }
-        self.send_to_hub(node, watch::Event::Taken { stream: id, cost })
+        self.send_to_hub(node, watch::Event::Dequeued { stream: id, cost })
     }
 
     /// Checks the values before the changes, if the watcher requested them.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use state::{Export, Published};
+use state::{Published, StateExport};
 use transport::CallError;
 use units::NodeId;
 use upkeep::question::{Answer, Question};
@@ -36,7 +36,7 @@ impl World {
         header: Bytes,
         state: &Arc<Published>,
     ) -> Result<(), Violation> {
-        let Some(records) = self.read(id, |_| gather(&mut Export::new(state)))? else {
+        let Some(records) = self.read(id, |_| gather(&mut StateExport::new(state)))? else {
             return Ok(());
         };
         // A transport sends each peer one snapshot at a time.

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use node::{Event, Intake, Lane, Urgency};
+use node::{Event, Intake, Lane, ProposalPriority};
 use state::{Command, Completion};
 use units::{ConfState, NodeId, Term};
 
@@ -160,8 +160,11 @@ impl World {
             let stored = request.checkpoints.iter().filter(|one| one.remaining_ttl > 0);
             self.renewals.checkpoint_proposed(id, ticket.0, stored.map(|one| one.id).collect());
         }
-        let (command, urgency) = (self.encode(id, &command), Urgency::Urgent);
-        self.send_to_node(id, Event::Propose { ticket, command, urgency, by_leader_of })
+        let (command, urgency) = (self.encode(id, &command), ProposalPriority::Urgent);
+        self.send_to_node(
+            id,
+            Event::Propose { ticket, command, priority: urgency, required_term: by_leader_of },
+        )
     }
 
     /// The duration of a sync that begins now, if it is stalled.

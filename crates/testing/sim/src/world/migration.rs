@@ -68,9 +68,10 @@ impl World {
     /// Takes a member out of service, as an entry does that it cannot apply.
     #[cfg(test)]
     pub(crate) fn leave_service(&mut self, id: NodeId) -> Result<(), Violation> {
-        use machine_etcd::Request;
+        use machine_etcd::MachineRequest;
         self.with_member(id, |running, _| {
-            running.ask_machine(Request::LeaveService(upkeep::TaskId(u64::MAX), String::new()));
+            running
+                .ask_machine(MachineRequest::LeaveService(upkeep::TaskId(u64::MAX), String::new()));
             Ok(())
         })
     }
@@ -86,7 +87,7 @@ impl World {
             Some(open) => {
                 admit(&open, ProposedWrite::Command(command, AvailableSpace::UNLIMITED)).is_ok()
             }
-            None => state::needed_by(command) <= self.level_at(id),
+            None => state::required_level(command) <= self.level_at(id),
         }
     }
 

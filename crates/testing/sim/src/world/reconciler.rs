@@ -44,7 +44,7 @@ impl World {
         self.wait_for_node((id, task), |ticket| node::Event::ProposeChange {
             ticket,
             change: change.to_conf_change(ticket.0),
-            by_leader_of: Some(term),
+            required_term: Some(term),
         })
     }
 

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use machine_etcd::Context;
+use machine_etcd::MachineContext;
 use node::{Event, Ticket};
 use scheduler::{Pacer, Priority};
-use state::read::{HashKv, former_hash_kv, hash_kv};
+use state::read::{HashKvFn, hash_kv, legacy_hash_kv};
 use state::{MemberChange, Refusal};
 use units::{NodeId, Revision, Term};
 use upkeep::{Digest, Effect, Output, RequestError, Task, TaskError, TaskId, TimeoutCause};
@@ -58,7 +58,7 @@ impl World {
                 }
             }
             Task::DiscardCopy => self.discard_copy(id, task),
-            Task::Hash(at) => self.hash((id, task), at, former_hash_kv)?,
+            Task::Hash(at) => self.hash((id, task), at, legacy_hash_kv)?,
             Task::HashAsEtcd(at) => self.hash((id, task), at, hash_kv)?,
             Task::HashOfCompaction(revision) => {
                 let running = self.members[&id].running.as_ref().and_then(|it| it.upkeep.as_ref());
@@ -78,7 +78,12 @@ impl World {
                 self.wait_for_node((id, task), |ticket| {
                     command.header.get_or_insert_default().id = ticket.0;
                     let command = state.encode(&command);
-                    Event::Propose { ticket, command, urgency, by_leader_of }
+                    Event::Propose {
+                        ticket,
+                        command,
+                        priority: urgency,
+                        required_term: by_leader_of,
+                    }
                 })?;
             }
             Task::ReceiveCopy { from, header } => {
@@ -117,7 +122,7 @@ impl World {
         &mut self,
         (id, task): (NodeId, TaskId),
         revision: Revision,
-        hash: HashKv,
+        hash: HashKvFn,
     ) -> Result<(), Violation> {
         let hashed = self.read(id, |running| {
             let state = running.machine.published();
@@ -156,7 +161,7 @@ impl World {
         self.note("automatic promotion");
         self.wait_for_node((id, task), |ticket| {
             let change = MemberChange::Promote { id: learner }.to_conf_change(ticket.0);
-            Event::ProposeChange { ticket, change, by_leader_of: Some(term) }
+            Event::ProposeChange { ticket, change, required_term: Some(term) }
         })
     }
 

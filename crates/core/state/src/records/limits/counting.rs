@@ -12,7 +12,7 @@ use mvcc::{Reader, RevisionKey};
 use proto::limits::PrefixQuota;
 use units::Revision;
 
-use super::{Limits, Used, keys_of, scan};
+use super::{Limits, QuotaUsage, prefix_interval, scan};
 
 /// If more keys have changed since the proposer's count, a whole count needs less memory.
 const CHANGED_KEYS_MAX: usize = if cfg!(test) { 3 } else { 100_000 };
@@ -26,20 +26,23 @@ impl Limits {
     pub fn counted(&self, reader: &Reader<'_>, quota: &PrefixQuota) -> Result<PrefixQuota, Fault> {
         let mut quota = PrefixQuota::new(quota.prefix.clone(), quota.bytes_max, quota.keys_max);
         if self.find(&quota.prefix).is_err() {
-            let Used { keys, bytes } = Self::count_usage(reader, &quota)?;
+            let QuotaUsage { keys, bytes } = Self::count_usage(reader, &quota)?;
             (quota.keys, quota.bytes, quota.counted_at) = (keys, bytes, reader.newest().0);
         }
         Ok(quota)
     }
 
     /// The usage of a quota's prefix at the newest revision.
-    pub(super) fn count_usage(reader: &Reader<'_>, quota: &PrefixQuota) -> Result<Used, Fault> {
-        if let Some(used) = continued(reader, quota)? {
+    pub(super) fn count_usage(
+        reader: &Reader<'_>,
+        quota: &PrefixQuota,
+    ) -> Result<QuotaUsage, Fault> {
+        if let Some(used) = catch_up_count(reader, quota)? {
             return Ok(used);
         }
-        let mut used = Used::default();
-        scan(reader, &keys_of(&quota.prefix), &mut |_, one| {
-            used = used.plus(one);
+        let mut used = QuotaUsage::default();
+        scan(reader, &prefix_interval(&quota.prefix), &mut |_, key_usage| {
+            used = used.plus(key_usage);
             ControlFlow::Continue(())
         })?;
         Ok(used)
@@ -47,7 +50,7 @@ impl Limits {
 }
 
 /// `None` if there is no count to continue, or if its revision has been compacted.
-fn continued(reader: &Reader<'_>, quota: &PrefixQuota) -> Result<Option<Used>, Fault> {
+fn catch_up_count(reader: &Reader<'_>, quota: &PrefixQuota) -> Result<Option<QuotaUsage>, Fault> {
     let at = Revision(quota.counted_at);
     if at.0 <= 0 || reader.resolve(at).is_err() {
         return Ok(None);
@@ -63,10 +66,10 @@ fn continued(reader: &Reader<'_>, quota: &PrefixQuota) -> Result<Option<Used>, F
     if changed.len() > CHANGED_KEYS_MAX {
         return Ok(None);
     }
-    let mut used = Used { keys: quota.keys, bytes: quota.bytes };
+    let mut used = QuotaUsage { keys: quota.keys, bytes: quota.bytes };
     for key in changed {
-        let before = reader.get(&key, at)?.map(|record| Used::of(&key, &record.value()));
-        used = used.minus(before.unwrap_or_default()).plus(Used::stored(reader, &key)?);
+        let before = reader.get(&key, at)?.map(|record| QuotaUsage::of(&key, &record.value()));
+        used = used.minus(before.unwrap_or_default()).plus(QuotaUsage::stored(reader, &key)?);
     }
     Ok(Some(used))
 }

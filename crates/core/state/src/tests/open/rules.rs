@@ -10,13 +10,13 @@ use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AuthStatusRequest, RangeRequest};
 use units::{EntryKind, Index, NodeId, Time};
 
-use super::{beside, plain_version, secured_beside, seeded, txn, url, v2_request};
+use super::{mixed, mixed_with_auth, seeded, set_etcd_version, txn, url, v2_request};
 use crate::open::{Forbidden, read_store};
 use crate::tables::AUTH_USERS;
 use crate::tests::alarms::alarm_command;
-use crate::tests::users::{of, user_add, written};
+use crate::tests::users::{put_command, user_add, with_user};
 use crate::tests::v2::set;
-use crate::tests::world::{CONFIG, World, all, member, op, put, range};
+use crate::tests::world::{CONFIG, World, member, op, put, range, txn_of};
 use crate::{
     Command, Config, Halt, Level, Member, MemberChange, Refusal, TokenChange, Verdict, Version,
     decode, downgrade_to, encode, read, v2,
@@ -31,23 +31,23 @@ fn learner(id: u64) -> MemberChange {
 }
 
 #[test]
-fn marked_commands_are_skipped_at_the_first_level_unless_the_cluster_is_open() {
-    let mut closed = World::new();
-    assert_eq!(closed.run(user_add("ann")), Err(Refusal::Unsupported));
-    assert_eq!(closed.run_unmarked(user_add("ann")), Ok(Verdict::Done));
-    let mut open = beside(6);
+fn commands_that_need_a_level_are_skipped_at_level_0_unless_the_cluster_is_mixed() {
+    let mut etcdd_only = World::new();
+    assert_eq!(etcdd_only.run(user_add("ann")), Err(Refusal::Unsupported));
+    assert_eq!(etcdd_only.run_from_etcd(user_add("ann")), Ok(Verdict::Done));
+    let mut open = mixed(6);
     assert_eq!(open.run(user_add("ann")), Ok(Verdict::Done));
-    assert_eq!(open.run_unmarked(downgrade_to(Some(Version::etcd(5)))), Ok(Verdict::Done));
+    assert_eq!(open.run_from_etcd(downgrade_to(Some(Version::etcd(5)))), Ok(Verdict::Done));
     assert_eq!(open.published().downgrade, Some(Version::etcd(5)));
     let write = v2::command(&set("/k", "v"));
     assert_eq!(open.run(write.clone()), Err(Refusal::Unsupported));
-    assert_eq!(open.run_unmarked(write), Err(Refusal::Unsupported));
+    assert_eq!(open.run_from_etcd(write), Err(Refusal::Unsupported));
     // A command that was proposed just before the cluster was opened halts no member.
-    assert_eq!(beside(4).run(auth_enable()), Err(Refusal::Unsupported));
+    assert_eq!(mixed(4).run(auth_enable()), Err(Refusal::Unsupported));
 }
 
 #[test]
-fn v2_requests_publish_names_and_versions() {
+fn v2_requests_set_member_attributes_and_the_cluster_version() {
     let mut world = seeded(5);
     world.change(&MemberChange::Add(member(0xab, &url(1)))).unwrap();
     let json = r#"{"name":"one","clientURLs":["http://m1:2379"]}"#;
@@ -68,7 +68,7 @@ fn v2_requests_publish_names_and_versions() {
 }
 
 #[test]
-fn a_member_leaves_service_at_an_entry_that_it_would_apply_differently() {
+fn a_member_goes_out_of_service_at_an_entry_that_it_cannot_apply_as_etcd_does() {
     let mut plain = Command::default();
     let request = plain.auth_user_add.get_or_insert_default();
     (request.name, request.password) = ("ann".into(), "secret".repeat(13));
@@ -84,15 +84,15 @@ fn a_member_leaves_service_at_an_entry_that_it_would_apply_differently() {
         b"\xff".to_vec(),
     ];
     for data in entries {
-        let mut world = beside(4);
+        let mut world = mixed(4);
         assert!(!world.published().admits_proposal(&data.clone().into()));
         // A conversion halts before the entry.
-        let entry = beside(4).entry(EntryKind::Normal, data.clone());
-        let halt = beside(4).machine.apply(Time::ZERO, &[entry]).unwrap_err();
+        let entry = mixed(4).entry(EntryKind::Normal, data.clone());
+        let halt = mixed(4).machine.apply(Time::ZERO, &[entry]).unwrap_err();
         assert!(matches!(halt, Halt::Incompatible { index: Index(2), .. }), "{halt}");
 
         world.apply_bytes(data).unwrap();
-        assert!(world.apply(written(put("a", "1"))).completions.is_empty());
+        assert!(world.apply(put_command(put("a", "1"))).completions.is_empty());
         world.change(&MemberChange::Add(member(7, "http://seven"))).unwrap();
         let world = world.restart(usize::MAX);
         let reason = world.published().out_of_service().unwrap();
@@ -100,21 +100,21 @@ fn a_member_leaves_service_at_an_entry_that_it_would_apply_differently() {
         assert!(world.keys().is_empty() && world.published().members.current.len() == 1);
     }
     let sync = Bytes::from(v2_request("SYNC", "", ""));
-    assert!(beside(4).published().admits_proposal(&sync));
+    assert!(mixed(4).published().admits_proposal(&sync));
     assert!(!World::new().published().admits_proposal(&sync));
 }
 
 #[test]
-fn a_password_in_plain_text_gets_the_same_hash_on_each_member() {
+fn a_plaintext_password_gets_the_same_hash_on_each_member() {
     let (mut add, mut change) = (Command::default(), Command::default());
     let request = add.auth_user_add.get_or_insert_default();
     (request.name, request.password) = ("ann".into(), "secret".into());
     change.auth_user_change_password.get_or_insert_default().name = "ann".into();
-    let (mut one, mut other) = (beside(4), beside(4));
+    let (mut one, mut other) = (mixed(4), mixed(4));
     for (command, password, revision) in [(add, "secret", 2), (change, "", 3)] {
         assert!(one.published().admits_proposal(&command.encode_to_vec().into()));
         for world in [&mut one, &mut other] {
-            assert_eq!(world.run_unmarked(command.clone()), Ok(Verdict::Done));
+            assert_eq!(world.run_from_etcd(command.clone()), Ok(Verdict::Done));
         }
         assert_eq!(read::hash_all(one.published()), read::hash_all(other.published()));
         assert_eq!(one.published().auth.revision(), revision);
@@ -125,39 +125,39 @@ fn a_password_in_plain_text_gets_the_same_hash_on_each_member() {
 }
 
 #[test]
-fn top_level_ranges_decide_a_transaction_from_version_3_7_on() {
+fn a_failed_top_level_range_aborts_a_transaction_only_from_etcd_3_7() {
     let future = || op(RangeRequest { revision: 99, ..range("a", "") });
     for minor in 4..=7 {
-        let mut world = beside(minor);
-        let nested = txn(all([op(put("a", "1")), op(all([future()]))]));
+        let mut world = mixed(minor);
+        let nested = txn(txn_of([op(put("a", "1")), op(txn_of([future()]))]));
         assert_eq!(world.run(nested), Err(Refusal::Future));
-        let result = world.run(txn(all([op(put("a", "1")), future()])));
+        let result = world.run(txn(txn_of([op(put("a", "1")), future()])));
         let expected = if minor < 7 { (Ok(Verdict::Done), 2) } else { (Err(Refusal::Future), 1) };
         assert_eq!((result, world.revision()), expected);
-        let sound = world.txn(all([op(put("b", "1")), op(range("b", ""))])).unwrap();
-        assert_eq!(sound.responses.len(), 2);
+        let valid = world.txn(txn_of([op(put("b", "1")), op(range("b", ""))])).unwrap();
+        assert_eq!(valid.responses.len(), 2);
     }
-    let denied = Refusal::Auth(auth::Refusal::Denied);
+    let denied = Refusal::Auth(auth::AuthRefusal::Denied);
     for minor in 5..=7 {
-        let mut world = secured_beside(minor);
-        let reading = |key| txn(all([op(put(key, "1")), op(range("a", ""))]));
-        assert_eq!(world.run(world.by("ann", reading("z"))), Err(denied));
+        let mut world = mixed_with_auth(minor);
+        let reading = |key| txn(txn_of([op(put(key, "1")), op(range("a", ""))]));
+        assert_eq!(world.run(world.as_user("ann", reading("z"))), Err(denied));
         let expected = if minor < 7 { Ok(Verdict::Done) } else { Err(denied) };
-        assert_eq!(world.run(world.by("ann", reading("a"))), expected);
+        assert_eq!(world.run(world.as_user("ann", reading("a"))), expected);
         assert_eq!(world.get("a").is_some(), minor < 7);
     }
     // A cluster of etcdd that is downgraded keeps its rules.
     let mut world = World::new();
-    world.raise(Level::NEWEST);
-    world.run(plain_version(6)).unwrap();
-    assert_eq!(world.run(txn(all([op(put("a", "1")), future()]))), Err(Refusal::Future));
+    world.raise_level(Level::NEWEST);
+    world.run(set_etcd_version(6)).unwrap();
+    assert_eq!(world.run(txn(txn_of([op(put("a", "1")), future()]))), Err(Refusal::Future));
 }
 
 #[test]
 fn versions_before_3_6_allow_one_learner() {
     for minor in 4..=7 {
         let mut world = World::with(Config { learners_max: 3, ..CONFIG });
-        world.run(plain_version(minor)).unwrap();
+        world.run(set_etcd_version(minor)).unwrap();
         world.change(&learner(1)).unwrap();
         let expected = if minor < 6 { Err(Refusal::TooManyLearners) } else { Ok(()) };
         assert_eq!(world.change(&learner(2)), expected);
@@ -165,14 +165,14 @@ fn versions_before_3_6_allow_one_learner() {
 }
 
 #[test]
-fn a_token_has_the_index_before_its_entry_and_both_numbers_are_valid() {
-    let mut world = secured_beside(5);
+fn a_login_returns_a_token_with_the_previous_index_and_accepts_both_indexes() {
+    let mut world = mixed_with_auth(5);
     let mut log_in = Command::default();
     let request = log_in.authenticate.get_or_insert_default();
     (request.name, request.simple_token) = ("ann".into(), "abc".into());
-    let mut applied = world.apply_unmarked(log_in).unwrap();
+    let mut applied = world.apply_from_etcd(log_in).unwrap();
     let granted = |token: &str| TokenChange::Granted { user: "ann".into(), token: token.into() };
-    assert_eq!(applied.tokens, [granted("abc.9"), granted("abc.8")]);
+    assert_eq!(applied.token_changes, [granted("abc.9"), granted("abc.8")]);
     let result = applied.completions.remove(0).result;
     assert!(matches!(result, Ok(Verdict::Authenticate(response)) if response.token == "abc.8"));
 }
@@ -182,8 +182,8 @@ fn a_member_that_replays_old_versions_keeps_its_open_version_and_gets_the_same_s
     let (mut joiner, mut unseeded) = (seeded(5), World::new());
     for (minor, reported) in [(4, 5), (5, 5), (6, 6)] {
         for world in [&mut joiner, &mut unseeded] {
-            world.run_unmarked(plain_version(minor)).unwrap();
-            world.run_unmarked(user_add(&minor.to_string())).unwrap();
+            world.run_from_etcd(set_etcd_version(minor)).unwrap();
+            world.run_from_etcd(user_add(&minor.to_string())).unwrap();
         }
         assert_eq!(joiner.published().open_version(), Some(Version::etcd(reported)));
         assert_eq!(joiner.published().agreed(&[None]), None);
@@ -192,34 +192,34 @@ fn a_member_that_replays_old_versions_keeps_its_open_version_and_gets_the_same_s
     assert_eq!(unseeded.published().open_version(), None);
     let mut joiner = joiner.restart(0);
     assert_eq!(joiner.published().open_version(), Some(Version::etcd(6)));
-    joiner.raise(Level(1));
+    joiner.raise_level(Level(1));
     assert_eq!(joiner.restart(usize::MAX).published().open_version(), None);
 }
 
 #[test]
-fn an_open_cluster_forbids_what_etcd_cannot_apply() {
-    let (closed, mut oldest, newer) = (World::new(), beside(4), beside(5));
+fn a_mixed_cluster_forbids_proposals_that_etcd_cannot_apply() {
+    let (etcdd_only, mut oldest, newer) = (World::new(), mixed(4), mixed(5));
     let cases = [
         (v2::command(&set("/k", "v")), Forbidden::V2Api, true),
         (downgrade_to(None), Forbidden::Downgrade, true),
-        (plain_version(4), Forbidden::ClusterVersion, true),
+        (set_etcd_version(4), Forbidden::ClusterVersion, true),
         (auth_enable(), Forbidden::Authentication, false),
         (alarm_command(AlarmAction::Activate, 1, 9), Forbidden::AlarmType, true),
         (alarm_command(AlarmAction::Activate, 1, 0), Forbidden::AlarmType, false),
         (user_add("ann"), Forbidden::Password, false),
     ];
-    for (command, why, is_always) in cases {
+    for (command, why, is_forbidden_on_3_5) in cases {
         assert!(why.to_string().contains("etcdctl migrate finish"));
-        assert_eq!(closed.published().forbids(&command), None);
-        assert_eq!(newer.published().forbids(&command).is_some(), is_always);
+        assert_eq!(etcdd_only.published().forbids(&command), None);
+        assert_eq!(newer.published().forbids(&command).is_some(), is_forbidden_on_3_5);
         assert_eq!(oldest.published().forbids(&command), Some(why));
     }
-    assert_eq!(oldest.published().forbids(&written(put("a", "1"))), None);
+    assert_eq!(oldest.published().forbids(&put_command(put("a", "1"))), None);
     assert!(!oldest.published().admits_proposal(&encode(&user_add("ann"))));
     for (text, is_usable) in [("quic://m:1", false), ("unix:///m", false), ("unix://m:1", true)] {
         let change = MemberChange::Add(member(2, text));
         assert_eq!(oldest.published().forbids_change(&change).is_none(), is_usable);
-        assert_eq!(closed.published().forbids_change(&change), None);
+        assert_eq!(etcdd_only.published().forbids_change(&change), None);
     }
     oldest.change(&learner(1)).unwrap();
     let update = MemberChange::Update { id: NodeId(1), peer_urls: alloc::vec![url(2)] };
@@ -227,19 +227,19 @@ fn an_open_cluster_forbids_what_etcd_cannot_apply() {
 }
 
 #[test]
-fn commands_are_encoded_for_the_version_of_etcd() {
-    let (closed, mut oldest, newer) = (World::new(), beside(4), beside(5));
+fn commands_are_encoded_for_the_clusters_etcd_version() {
+    let (etcdd_only, mut oldest, newer) = (World::new(), mixed(4), mixed(5));
     let add = user_add("ann");
-    assert_eq!(closed.published().encode(&add), encode(&add));
+    assert_eq!(etcdd_only.published().encode(&add), encode(&add));
     assert_eq!(newer.published().level_for(&add), Ok(Ok(Level::FIRST)));
-    let unmarked = Command::decode(newer.published().encode(&add)).unwrap();
-    assert!(unmarked.header.is_some() && unmarked.auth_user_add.is_some());
+    let decoded = Command::decode(newer.published().encode(&add)).unwrap();
+    assert!(decoded.header.is_some() && decoded.auth_user_add.is_some());
 
     let expiry = Command { lease_revoke: Some(Default::default()), ..Command::default() };
-    let expiry = decode(newer.published().encode(&of("root", 0, expiry))).unwrap();
+    let expiry = decode(newer.published().encode(&with_user("root", 0, expiry))).unwrap();
     assert_eq!(expiry.header.unwrap().auth_revision, u64::MAX);
 
-    let mut publish = of("", 0, Command::default());
+    let mut publish = with_user("", 0, Command::default());
     let set = publish.cluster_member_attr_set.get_or_insert_default();
     set.member_id = 0xab;
     set.member_attributes.get_or_insert_default().name = "one".into();
@@ -253,8 +253,8 @@ fn commands_are_encoded_for_the_version_of_etcd() {
 }
 
 #[test]
-fn an_entry_that_is_admitted_does_not_halt_a_member() {
-    let (mut world, mut random) = (beside(4), Rng::with_seed(1));
+fn an_admitted_proposal_never_halts_a_member() {
+    let (mut world, mut random) = (mixed(4), Rng::with_seed(1));
     let samples = [
         v2_request("PUT", "/0/members/ab/attributes", r#"{"name":"one"}"#),
         v2_request("PUT", "/0/version", "3.4.0"),

@@ -8,10 +8,10 @@ use prost::Message;
 use proto::etcdserverpb::AlarmType;
 use units::LeaseId;
 
-use super::{beside, url, v2_request};
+use super::{mixed, url, v2_request};
 use crate::open::{ClusterTransition, finish, reopen, seed, transition};
 use crate::tests::leases::checkpoint;
-use crate::tests::users::secured;
+use crate::tests::users::with_auth;
 use crate::tests::v2::{remove, set};
 use crate::tests::world::{CONFIG, VERSION, World, member};
 use crate::{
@@ -19,15 +19,15 @@ use crate::{
     downgrade_to, encode, v2,
 };
 
-fn closed() -> World {
+fn etcdd_only() -> World {
     let mut world = World::with(Config { learners_max: 2, ..CONFIG });
     world.change(&MemberChange::Add(member(1, &url(1)))).unwrap();
-    world.raise(Level::MIGRATION);
+    world.raise_level(Level::MIGRATION);
     world
 }
 
 /// Asserts that one obstacle with this text prevents opening the cluster.
-fn assert_prevented(world: &mut World, minor: u16, text: &str) {
+fn assert_reopen_blocked(world: &mut World, minor: u16, text: &str) {
     let (version, level) = (Version::etcd(minor), world.published().level);
     let obstacles = world.published().obstacles_to_reopen(version).unwrap();
     assert!(obstacles.len() == 1 && obstacles[0].contains(text), "{obstacles:?}");
@@ -36,7 +36,7 @@ fn assert_prevented(world: &mut World, minor: u16, text: &str) {
 }
 
 #[test]
-fn both_commands_are_lists_of_alarms_without_a_mark() {
+fn finish_and_reopen_are_encoded_as_alarm_requests_without_the_level_marker() {
     let (members, version) = (Members::default(), Version::etcd(5));
     for (command, expected) in [
         (finish(&members), ClusterTransition::Finish),
@@ -50,8 +50,8 @@ fn both_commands_are_lists_of_alarms_without_a_mark() {
 }
 
 #[test]
-fn opening_a_cluster_ends_the_checkpoints_of_inherited_leases() {
-    let mut world = closed();
+fn reopening_stops_the_checkpoints_of_inherited_leases() {
+    let mut world = etcdd_only();
     world.grant(1, 60).unwrap();
     world.machine.promote(world.now);
     let first = world.machine.deadline().unwrap();
@@ -63,49 +63,49 @@ fn opening_a_cluster_ends_the_checkpoints_of_inherited_leases() {
 }
 
 /// The time that the member gives a lease if it is elected.
-fn given_s(world: &mut World, id: i64) -> i64 {
+fn ttl_after_election_s(world: &mut World, id: i64) -> i64 {
     world.machine.promote(world.now);
     world.machine.time_to_live(world.now, LeaseId(id)).unwrap().remaining_s
 }
 
 #[test]
-fn opening_a_cluster_removes_all_checkpoints_across_crashes() {
+fn reopening_removes_all_checkpoints_despite_crashes() {
     // One of these crashes comes between the two pieces of the command.
     for survivors in 0..12 {
-        let mut world = closed();
+        let mut world = etcdd_only();
         for id in [1, 2] {
             world.grant(id, 60).unwrap();
             world.run(checkpoint(id, 1)).unwrap();
         }
-        assert_eq!(given_s(&mut world, 1), 1);
+        assert_eq!(ttl_after_election_s(&mut world, 1), 1);
         world.machine = world.machine.with_batch_bytes_max(NonZeroUsize::MIN);
         assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Verdict::Done));
-        assert_eq!([1, 2].map(|id| given_s(&mut world, id)), [62, 62]);
+        assert_eq!([1, 2].map(|id| ttl_after_election_s(&mut world, id)), [62, 62]);
         // The second start reads from the engine what the first one has applied.
         let mut world = world.restart(survivors).restart(usize::MAX);
         assert_eq!(world.published().open_version(), Some(VERSION));
-        assert_eq!([1, 2].map(|id| given_s(&mut world, id)), [62, 62], "{survivors}");
+        assert_eq!([1, 2].map(|id| ttl_after_election_s(&mut world, id)), [62, 62], "{survivors}");
     }
 }
 
 #[test]
-fn a_checkpoint_from_before_the_opening_has_no_effect_but_one_of_etcd_has() {
-    let mut world = closed();
+fn a_checkpoint_proposed_before_reopening_is_ignored_but_one_from_etcd_applies() {
+    let mut world = etcdd_only();
     world.grant(1, 60).unwrap();
     world.machine.promote(world.now);
     let due = world.machine.deadline().unwrap();
     let late = world.machine.handle_timeout(due).remove(0);
     assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Verdict::Done));
     assert_eq!(world.run(late), Ok(Verdict::Done));
-    assert_eq!(given_s(&mut world, 1), 62);
+    assert_eq!(ttl_after_election_s(&mut world, 1), 62);
     assert_eq!(world.run(checkpoint(1, 30)), Ok(Verdict::Done));
-    assert_eq!(given_s(&mut world, 1), 30);
+    assert_eq!(ttl_after_election_s(&mut world, 1), 30);
 }
 
 #[test]
-fn a_cluster_is_opened_and_closed_across_crashes() {
+fn reopen_and_finish_survive_crashes() {
     for survivors in [0, 1, usize::MAX] {
-        let (mut world, version) = (closed(), Version::etcd(5));
+        let (mut world, version) = (etcdd_only(), Version::etcd(5));
         let members = Members::clone(&world.published().members);
         assert_eq!(world.run(finish(&members)), Err(Refusal::Unsupported));
         assert_eq!(world.run(reopen(&members, version)), Ok(Verdict::Done));
@@ -126,13 +126,13 @@ fn a_cluster_is_opened_and_closed_across_crashes() {
 }
 
 #[test]
-fn a_change_of_members_since_the_check_refuses_both_commands() {
-    let mut open = beside(6);
+fn finish_and_reopen_are_refused_after_a_membership_change() {
+    let mut open = mixed(6);
     let command = finish(&open.published().members);
     open.change(&MemberChange::Add(member(2, &url(2)))).unwrap();
     assert_eq!(open.run(command), Err(Refusal::Unsupported));
     assert!(open.published().open_version().is_some());
-    let mut world = closed();
+    let mut world = etcdd_only();
     let command = reopen(&world.published().members, VERSION);
     world.change(&MemberChange::Add(member(2, &url(2)))).unwrap();
     assert_eq!(world.run(command), Err(Refusal::Unsupported));
@@ -140,49 +140,49 @@ fn a_change_of_members_since_the_check_refuses_both_commands() {
 }
 
 #[test]
-fn a_level_that_was_proposed_before_the_opening_does_not_close_the_cluster() {
-    let mut world = closed();
+fn a_level_proposed_before_reopening_leaves_the_cluster_mixed() {
+    let mut world = etcdd_only();
     world.run(reopen(&world.published().members, VERSION)).unwrap();
     let late = crate::CommonVersion { version: VERSION, level: Level::NEWEST };
     let late = late.command_at(Level::MIGRATION);
     assert_eq!(world.run(late.clone()), Err(Refusal::Unsupported));
     // A member that was loaded from a file of etcd has no floor, and must decide the same.
-    assert_eq!(beside(7).run(late.clone()), Err(Refusal::Unsupported));
-    assert_eq!(closed().run(late), Ok(Verdict::Done));
+    assert_eq!(mixed(7).run(late.clone()), Err(Refusal::Unsupported));
+    assert_eq!(etcdd_only().run(late), Ok(Verdict::Done));
     assert_eq!(world.published().open_version(), Some(VERSION));
 }
 
 #[test]
-fn each_obstacle_prevents_opening() {
-    assert_prevented(&mut closed(), 3, "from 3.4 to 3.7");
-    assert_prevented(&mut closed(), 8, "from 3.4 to 3.7");
-    assert_prevented(&mut World::new(), 7, "needs level 7");
-    assert_prevented(&mut beside(6), 7, "etcdctl migrate finish");
-    assert_prevented(&mut secured(), 4, "authentication");
-    let mut world = closed();
+fn each_obstacle_prevents_reopening() {
+    assert_reopen_blocked(&mut etcdd_only(), 3, "from 3.4 to 3.7");
+    assert_reopen_blocked(&mut etcdd_only(), 8, "from 3.4 to 3.7");
+    assert_reopen_blocked(&mut World::new(), 7, "needs level 7");
+    assert_reopen_blocked(&mut mixed(6), 7, "etcdctl migrate finish");
+    assert_reopen_blocked(&mut with_auth(), 4, "authentication");
+    let mut world = etcdd_only();
     world.change(&MemberChange::Add(member(2, "quic://m2:2380"))).unwrap();
-    assert_prevented(&mut world, 7, "quic://m2:2380");
-    let mut world = closed();
+    assert_reopen_blocked(&mut world, 7, "quic://m2:2380");
+    let mut world = etcdd_only();
     for id in [2, 3] {
         let learner = Member { is_learner: true, ..member(id, &url(id)) };
         world.change(&MemberChange::Add(learner)).unwrap();
     }
-    assert_prevented(&mut world, 5, "one learner");
+    assert_reopen_blocked(&mut world, 5, "one learner");
     assert!(world.published().obstacles_to_reopen(Version::etcd(6)).unwrap().is_empty());
-    let mut world = closed();
+    let mut world = etcdd_only();
     world.run(downgrade_to(Some(Version::etcd(6)))).unwrap();
-    assert_prevented(&mut world, 7, "downgrade");
-    let mut world = closed();
+    assert_reopen_blocked(&mut world, 7, "downgrade");
+    let mut world = etcdd_only();
     world.raise_alarm(AlarmType::Corrupt);
-    assert_prevented(&mut world, 7, "CORRUPT");
+    assert_reopen_blocked(&mut world, 7, "CORRUPT");
 }
 
 #[test]
-fn opening_needs_an_empty_v2_store_and_removes_its_history() {
-    let mut world = closed();
+fn reopening_for_3_7_needs_an_empty_v2_store_and_removes_its_history() {
+    let mut world = etcdd_only();
     let unused = world.published().v2_summary();
     world.run(v2::command(&set("/k", "v"))).unwrap();
-    assert_prevented(&mut world, 7, "v2 API");
+    assert_reopen_blocked(&mut world, 7, "v2 API");
     world.run(v2::command(&remove("/k"))).unwrap();
     assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Verdict::Done));
     assert_eq!(world.published().v2_summary(), unused);
@@ -190,9 +190,9 @@ fn opening_needs_an_empty_v2_store_and_removes_its_history() {
 }
 
 #[test]
-fn a_program_without_the_level_halts_before_the_cluster_is_closed() {
+fn a_release_without_the_migration_level_halts_before_finish_applies() {
     let mut world = World::with(Config { level: Level::V2, ..CONFIG });
-    let halt = world.apply_unmarked(finish(&Members::default())).unwrap_err();
+    let halt = world.apply_from_etcd(finish(&Members::default())).unwrap_err();
     assert_eq!(halt, Halt::TooOld { level: Level::MIGRATION, known: Level::V2 });
 }
 

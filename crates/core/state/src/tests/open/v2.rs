@@ -9,8 +9,8 @@ use prost::Message;
 use proto::etcdserverpb::AlarmType;
 use units::NodeId;
 
-use super::files::{dumped, streamed};
-use super::{beside, plain_version, url, v2_request};
+use super::files::{dumped, load_from_etcd};
+use super::{mixed, set_etcd_version, url, v2_request};
 use crate::open::{Forbidden, V2Request, finish, reopen};
 use crate::tests::v2::set;
 use crate::tests::world::{World, bytes, member};
@@ -42,8 +42,8 @@ fn paths(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn writes_get_the_index_of_etcd_which_also_counts_members_and_versions() {
-    let mut world = beside(5);
+fn v2_writes_follow_etcds_index_which_also_counts_member_and_version_changes() {
+    let mut world = mixed(5);
     world.change(&MemberChange::Add(member(1, &url(1)))).unwrap();
     world.change(&MemberChange::Add(member(2, &url(2)))).unwrap();
     world.change(&MemberChange::Add(member(2, &url(2)))).unwrap_err();
@@ -66,7 +66,7 @@ fn writes_get_the_index_of_etcd_which_also_counts_members_and_versions() {
 #[test]
 fn only_etcd_3_4_updates_a_directory() {
     for (minor, expected) in [(4, 3), (5, 2)] {
-        let mut world = beside(minor);
+        let mut world = mixed(minor);
         apply(&mut world, &request("PUT", "/1/d/k", "v"));
         let update = V2Request { prev_exist: Some(true), ..request("PUT", "/1/d", "") };
         assert_eq!(apply(&mut world, &update), expected);
@@ -74,18 +74,18 @@ fn only_etcd_3_4_updates_a_directory() {
 }
 
 #[test]
-fn an_expiry_is_proposed_as_a_request_of_etcd_and_counts_each_key_also_in_pieces() {
-    let mut world = beside(5);
+fn an_expiry_is_proposed_as_a_v2_sync_and_counts_each_key_across_chunks() {
+    let mut world = mixed(5);
     world.machine = world.machine.with_batch_bytes_max(NonZeroUsize::MIN);
     for number in 0..5 {
         let put = request("PUT", &format!("/1/{number}"), "v");
         apply(&mut world, &V2Request { expiry_ns: EXPIRY_NS + number, ..put });
     }
     let sync = Command { id: 7, ..v2::command(&Request::sync(EXPIRY_NS + 3)) };
-    assert_eq!(beside(6).published().forbids(&sync), Some(Forbidden::V2Api));
+    assert_eq!(mixed(6).published().forbids(&sync), Some(Forbidden::V2Api));
     assert_eq!(world.published().forbids(&sync), None);
     let data = world.published().encode(&sync);
-    assert!(!beside(6).published().admits_proposal(&data));
+    assert!(!mixed(6).published().admits_proposal(&data));
     let done = world.apply_bytes(data.to_vec()).unwrap().completions.remove(0);
     assert_eq!((done.request, done.result), (7, Ok(Verdict::Done)));
     assert_eq!(paths(&world), ["/1/4"]);
@@ -93,14 +93,14 @@ fn an_expiry_is_proposed_as_a_request_of_etcd_and_counts_each_key_also_in_pieces
 }
 
 #[test]
-fn a_member_that_has_loaded_a_snapshot_equals_the_others_also_when_the_cluster_is_closed() {
-    let mut original = beside(5);
+fn a_member_loaded_from_a_snapshot_still_matches_the_others_after_finish() {
+    let mut original = mixed(5);
     original.change(&MemberChange::Add(member(1, &url(1)))).unwrap();
     let directory = V2Request { is_directory: true, ..request("PUT", "/1/d", "") };
     apply(&mut original, &V2Request { expiry_ns: EXPIRY_NS, ..directory });
     apply(&mut original, &request("PUT", "/1/_hidden/k", ""));
     apply(&mut original, &request("PUT", "/2/users/root", "{}"));
-    let mut copy = streamed(&dumped(&original), &original, 5).unwrap();
+    let mut copy = load_from_etcd(&dumped(&original), &original, 5).unwrap();
     assert_eq!(copy.published().v2_content(), original.published().v2_content());
     for world in [&mut original, &mut copy] {
         assert_eq!(apply(world, &request("POST", "/1/d", "job")), 6);
@@ -113,18 +113,18 @@ fn a_member_that_has_loaded_a_snapshot_equals_the_others_also_when_the_cluster_i
 }
 
 #[test]
-fn version_3_6_drops_the_store() {
-    let mut world = beside(5);
+fn upgrading_to_3_6_drops_the_v2_store() {
+    let mut world = mixed(5);
     apply(&mut world, &request("PUT", "/1/k", "v"));
-    world.run_unmarked(plain_version(6)).unwrap();
+    world.run_from_etcd(set_etcd_version(6)).unwrap();
     assert!(!world.published().v2_summary().is_used);
 }
 
 #[test]
-fn a_cluster_is_opened_for_etcd_3_5_with_the_keys_that_fit_into_json() {
+fn reopening_for_etcd_3_5_keeps_v2_keys_if_json_can_hold_them() {
     let (mut world, version) = (World::new(), Version::etcd(5));
     world.change(&MemberChange::Add(member(1, &url(1)))).unwrap();
-    world.raise(Level::MIGRATION);
+    world.raise_level(Level::MIGRATION);
     let mut binary = Request::new(v2::Method::Put, &Path::key(b"/k"));
     binary.value = alloc::vec![0xff_u8].into();
     world.run(v2::command(&binary)).unwrap();
@@ -133,6 +133,6 @@ fn a_cluster_is_opened_for_etcd_3_5_with_the_keys_that_fit_into_json() {
     assert_eq!(world.run(reopen(&world.published().members, version)), Ok(Verdict::Done));
     assert_eq!(apply(&mut world, &request("PUT", "/1/other", "v")), 6);
     assert_eq!(paths(&world), ["/1/k", "/1/other"]);
-    let copy = streamed(&dumped(&world), &world, 5).unwrap();
+    let copy = load_from_etcd(&dumped(&world), &world, 5).unwrap();
     assert_eq!(read::hash_all(copy.published()), read::hash_all(world.published()));
 }

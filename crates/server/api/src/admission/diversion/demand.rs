@@ -11,63 +11,67 @@ use state::Command;
 
 /// A request that a member cannot always serve.
 #[derive(Clone, Copy)]
-pub(crate) struct Demand {
-    requirement: Requirement,
+pub(crate) struct RequestDemand {
+    requirement: ServingRequirement,
     /// It is equal for all attempts of a call.
     pub(super) digest: u64,
 }
 
 /// Each requirement includes the ones before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Requirement {
+enum ServingRequirement {
     Leader,
     CurrentState,
     WritableLog,
     FreeSpace,
 }
 
-impl Demand {
-    fn new(requirement: Requirement, request: &impl Message) -> Self {
+impl RequestDemand {
+    fn new(requirement: ServingRequirement, request: &impl Message) -> Self {
         let mut hasher = DefaultHasher::new();
         hasher.write(&request.encode_to_vec());
         Self { requirement, digest: hasher.finish() }
     }
 
-    pub(super) fn is_met_by(self, fitness: Fitness, failover: Failover) -> bool {
-        let missing = match fitness {
+    pub(super) fn is_met_by(self, health: Fitness, failover: Failover) -> bool {
+        let missing = match health {
             Fitness::Fit | Fitness::Drained => return true,
             // Refusals would add to the latency of a client with one endpoint.
             Fitness::Slow if failover != Failover::OtherEndpoint => return true,
-            Fitness::CutOff => Requirement::Leader,
-            Fitness::Slow | Fitness::Behind | Fitness::Full => Requirement::CurrentState,
-            Fitness::OutOfSpace => Requirement::WritableLog,
-            Fitness::LowOnSpace => Requirement::FreeSpace,
+            Fitness::CutOff => ServingRequirement::Leader,
+            Fitness::Slow | Fitness::Behind | Fitness::Full => ServingRequirement::CurrentState,
+            Fitness::OutOfSpace => ServingRequirement::WritableLog,
+            Fitness::LowOnSpace => ServingRequirement::FreeSpace,
         };
         self.requirement < missing
     }
 }
 
-pub(crate) fn read(request: &impl Message) -> Option<Demand> {
-    Some(Demand::new(Requirement::CurrentState, request))
+pub(crate) fn read(request: &impl Message) -> Option<RequestDemand> {
+    Some(RequestDemand::new(ServingRequirement::CurrentState, request))
 }
 
-pub(crate) fn write(request: &impl Message) -> Option<Demand> {
-    Some(Demand::new(Requirement::WritableLog, request))
+pub(crate) fn write(request: &impl Message) -> Option<RequestDemand> {
+    Some(RequestDemand::new(ServingRequirement::WritableLog, request))
 }
 
-pub(crate) fn space(request: &impl Message) -> Option<Demand> {
-    Some(Demand::new(Requirement::FreeSpace, request))
+pub(crate) fn space(request: &impl Message) -> Option<RequestDemand> {
+    Some(RequestDemand::new(ServingRequirement::FreeSpace, request))
 }
 
-pub(crate) fn time_to_live(request: &LeaseTimeToLiveRequest) -> Option<Demand> {
-    if request.keys { read(request) } else { Some(Demand::new(Requirement::Leader, request)) }
+pub(crate) fn time_to_live(request: &LeaseTimeToLiveRequest) -> Option<RequestDemand> {
+    if request.keys {
+        read(request)
+    } else {
+        Some(RequestDemand::new(ServingRequirement::Leader, request))
+    }
 }
 
-pub(crate) fn range(request: &RangeRequest) -> Option<Demand> {
+pub(crate) fn range(request: &RangeRequest) -> Option<RequestDemand> {
     read(request).filter(|_| !request.serializable)
 }
 
-pub(crate) fn txn(request: &TxnRequest) -> Option<Demand> {
+pub(crate) fn txn(request: &TxnRequest) -> Option<RequestDemand> {
     if state::is_read_only(request) {
         read(request).filter(|_| !state::is_serializable(request))
     } else if state::cost(&Command { txn: Some(request.clone()), ..Command::default() }) > 0 {
@@ -77,7 +81,7 @@ pub(crate) fn txn(request: &TxnRequest) -> Option<Demand> {
     }
 }
 
-pub(crate) fn members(request: &MemberListRequest) -> Option<Demand> {
+pub(crate) fn members(request: &MemberListRequest) -> Option<RequestDemand> {
     read(request).filter(|_| request.linearizable)
 }
 
@@ -86,10 +90,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_go_client_is_refused_only_what_the_member_cannot_do() {
+    fn the_go_client_is_diverted_only_for_requests_that_the_member_cannot_serve() {
         let request = LeaseTimeToLiveRequest::default();
         let demands = [time_to_live(&request), read(&request), write(&request), space(&request)];
-        for (fitness, served) in [
+        for (health, served) in [
             (Fitness::Drained, [true; 4]),
             (Fitness::Slow, [true; 4]),
             (Fitness::LowOnSpace, [true, true, true, false]),
@@ -97,8 +101,8 @@ mod tests {
             (Fitness::Behind, [true, false, false, false]),
             (Fitness::CutOff, [false; 4]),
         ] {
-            let found = demands.map(|it| it.unwrap().is_met_by(fitness, Failover::NextEndpoint));
-            assert_eq!(found, served, "{fitness:?}");
+            let found = demands.map(|it| it.unwrap().is_met_by(health, Failover::NextEndpoint));
+            assert_eq!(found, served, "{health:?}");
         }
     }
 }

@@ -6,9 +6,9 @@ use proto::Method;
 use services::Caller;
 use tonic::{Code, Status};
 
-use crate::calls::need;
+use crate::calls::requirements;
 
-const LEADING: Condition = Condition {
+const HEALTHY: Condition = Condition {
     is_out_of_service: false,
     is_limited_learner: false,
     journal_refusal: None,
@@ -17,7 +17,7 @@ const LEADING: Condition = Condition {
 
 fn admit(method: Method, headers: &HeaderMap, condition: Condition) -> Result<(), Status> {
     let caller = Caller::new(&Arc::default(), headers);
-    super::admit(method, headers, condition.obstacle(need(method, &caller)))
+    super::admit(method, headers, condition.obstacle(requirements(method, &caller)))
 }
 
 fn headers(name: &'static str, value: &[u8]) -> HeaderMap {
@@ -26,42 +26,42 @@ fn headers(name: &'static str, value: &[u8]) -> HeaderMap {
 }
 
 #[test]
-fn a_learner_answers_few_calls() {
-    let learner = Condition { is_limited_learner: true, ..LEADING };
-    let none = HeaderMap::new();
-    let answered = Method::all().filter(|method| admit(*method, &none, learner).is_ok());
+fn a_learner_serves_only_a_few_methods() {
+    let learner = Condition { is_limited_learner: true, ..HEALTHY };
+    let no_headers = HeaderMap::new();
+    let admitted = Method::all().filter(|method| admit(*method, &no_headers, learner).is_ok());
     // Only serializable ranges are answered, and only the actions of `Downgrade` that examine a
     // migration. Their handlers check that.
-    let own = [
+    let expected = [
         Method::KvRange,
         Method::MaintenanceStatus,
         Method::MaintenanceSnapshot,
         Method::MaintenanceDowngrade,
         Method::InspectTop,
     ];
-    assert_eq!(answered.collect::<Vec<_>>(), own);
-    let status = admit(Method::KvPut, &none, learner).expect_err("it is a learner");
+    assert_eq!(admitted.collect::<Vec<_>>(), expected);
+    let status = admit(Method::KvPut, &no_headers, learner).expect_err("it is a learner");
     assert_eq!(status.code(), Code::FailedPrecondition);
     assert_eq!(status.message(), "etcdserver: rpc not supported for learner");
-    assert!(Method::all().all(|method| admit(method, &none, LEADING).is_ok()));
+    assert!(Method::all().all(|method| admit(method, &no_headers, HEALTHY).is_ok()));
 }
 
 #[test]
-fn a_leader_can_be_required() {
-    let leaderless = Condition { lacks_leader: true, ..LEADING };
+fn the_hasleader_header_rejects_calls_without_a_leader() {
+    let leaderless = Condition { lacks_leader: true, ..HEALTHY };
     let put = Method::KvPut;
     let required = headers("hasleader", b"true");
     let status = admit(put, &required, leaderless).expect_err("there is no leader");
     assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: no leader"));
-    assert!(admit(put, &required, LEADING).is_ok());
+    assert!(admit(put, &required, HEALTHY).is_ok());
     assert!(admit(put, &headers("hasleader", b"1"), leaderless).is_ok());
     assert!(admit(put, &HeaderMap::new(), leaderless).is_ok());
 }
 
 #[test]
-fn a_version_is_text() {
+fn the_client_api_version_header_must_be_utf8() {
     let version = |value| headers("client-api-version", value);
-    let status = admit(Method::KvPut, &version(b"\xff"), LEADING).expect_err("it is none");
+    let status = admit(Method::KvPut, &version(b"\xff"), HEALTHY).expect_err("it is none");
     assert_eq!(status.code(), Code::InvalidArgument);
-    assert!(admit(Method::KvPut, &version(b"3.7"), LEADING).is_ok());
+    assert!(admit(Method::KvPut, &version(b"3.7"), HEALTHY).is_ok());
 }

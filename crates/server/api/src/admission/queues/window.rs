@@ -11,12 +11,12 @@ use std::time::Duration;
 const BYTES_PER_MICROSECOND: usize = 100;
 
 /// The bytes by which a window is wider than its least size.
-pub(super) struct Widening {
+pub(super) struct AdaptiveWindow {
     bytes: AtomicUsize,
     bytes_max: usize,
 }
 
-impl Widening {
+impl AdaptiveWindow {
     pub(super) fn up_to(bytes_max: usize) -> Self {
         Self { bytes: AtomicUsize::new(0), bytes_max }
     }
@@ -25,15 +25,15 @@ impl Widening {
         self.bytes.load(Relaxed)
     }
 
-    /// Learns from a committed proposal of this weight, which began behind the load `ahead`.
+    /// Learns from a committed proposal of this weight, which began behind the load `load_ahead`.
     ///
     /// Any fast proposal narrows the window. Only one that had none ahead of it can widen it,
     /// because the delay of a queue would otherwise lengthen that queue.
-    pub(super) fn learn(&self, weight: usize, ahead: usize, took: Duration) {
-        let micros = usize::try_from(took.as_micros()).unwrap_or(usize::MAX);
-        let idle = micros.saturating_mul(BYTES_PER_MICROSECOND).saturating_sub(weight);
-        if ahead == 0 || idle < self.bytes() {
-            self.bytes.store(idle.min(self.bytes_max), Relaxed);
+    pub(super) fn record_commit(&self, weight: usize, load_ahead: usize, latency: Duration) {
+        let micros = usize::try_from(latency.as_micros()).unwrap_or(usize::MAX);
+        let idle_bytes = micros.saturating_mul(BYTES_PER_MICROSECOND).saturating_sub(weight);
+        if load_ahead == 0 || idle_bytes < self.bytes() {
+            self.bytes.store(idle_bytes.min(self.bytes_max), Relaxed);
         }
     }
 }
@@ -43,11 +43,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_window_follows_the_delay_of_links_and_not_that_of_its_own_queue() {
-        let widening = Widening::up_to(7_000_000);
-        let after = |weight, ahead, millis| {
-            widening.learn(weight, ahead, Duration::from_millis(millis));
-            widening.bytes()
+    fn the_window_grows_with_link_latency_but_not_with_queueing_delay() {
+        let window = AdaptiveWindow::up_to(7_000_000);
+        let after = |weight, load_ahead, millis| {
+            window.record_commit(weight, load_ahead, Duration::from_millis(millis));
+            window.bytes()
         };
         assert_eq!(after(1_000_000, 0, 10), 0, "its size explains the delay");
         assert_eq!(after(1_000, 1_000_000, 500), 0);

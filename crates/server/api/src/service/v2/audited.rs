@@ -9,15 +9,15 @@ use services::v2::{
 };
 use services::{Caller, async_trait};
 
-use super::rights::V2Login;
+use super::permissions::V2Login;
 use crate::audit::AuditLog;
-use crate::audit::subject::{AuditClass, KeyOperation, Subject};
-use crate::shared::Shared;
+use crate::audit::subject::{AuditClass, AuditSubject, KeyOperation};
+use crate::shared::ApiContext;
 use crate::shared::audit_record::AuditRecord;
 
 pub(super) struct AuditedSession {
     log: Arc<AuditLog>,
-    shared: Shared,
+    shared: ApiContext,
     caller: Caller,
     session: Box<dyn Session>,
     user: String,
@@ -27,13 +27,18 @@ impl AuditedSession {
     /// Each v2 request logs in anew, so only a failed login is recorded.
     pub(super) fn start(
         log: &Arc<AuditLog>,
-        shared: &Shared,
+        shared: &ApiContext,
         caller: &Caller,
         login: V2Login,
         session: Result<impl Session + 'static, Failure>,
     ) -> Result<Self, Failure> {
-        let mut record =
-            AuditRecord::new(log, shared, caller, "v2/Login", Subject::new(AuditClass::IfDenied));
+        let mut record = AuditRecord::new(
+            log,
+            shared,
+            caller,
+            "v2/Login",
+            AuditSubject::new(AuditClass::IfDenied),
+        );
         record.set_user(&login.user);
         record.finish_v2(if login.has_failed {
             Some(&Failure::Denied)
@@ -50,7 +55,7 @@ impl AuditedSession {
         })
     }
 
-    fn record(&self, name: &'static str, subject: Subject) -> Box<AuditRecord<'_>> {
+    fn record(&self, name: &'static str, subject: AuditSubject) -> Box<AuditRecord<'_>> {
         let mut record = AuditRecord::new(&self.log, &self.shared, &self.caller, name, subject);
         record.set_user(&self.user);
         record
@@ -63,8 +68,11 @@ impl AuditedSession {
         operation: KeyOperation,
         path: &Path,
     ) -> Box<AuditRecord<'_>> {
-        let mut subject =
-            Subject::new(if operation.is_write() { AuditClass::Always } else { AuditClass::Read });
+        let mut subject = AuditSubject::new(if operation.is_write() {
+            AuditClass::Always
+        } else {
+            AuditClass::Read
+        });
         match *path == Path::key(path.relative()) {
             true => subject.key(operation, &Bytes::copy_from_slice(path.relative())),
             false => subject.text("account", path.relative()),
@@ -99,7 +107,7 @@ impl Session for AuditedSession {
 
     async fn statistics(&self) -> Result<Statistics, Failure> {
         finish(
-            self.record("v2/Stats", Subject::new(AuditClass::IfDenied)),
+            self.record("v2/Stats", AuditSubject::new(AuditClass::IfDenied)),
             self.session.statistics().await,
         )
     }
@@ -110,7 +118,7 @@ impl Session for AuditedSession {
 
     fn check_root(&self) -> Result<(), Failure> {
         finish(
-            self.record("v2/Auth", Subject::new(AuditClass::IfDenied)),
+            self.record("v2/Auth", AuditSubject::new(AuditClass::IfDenied)),
             self.session.check_root(),
         )
     }
@@ -121,7 +129,7 @@ impl Session for AuditedSession {
 
     async fn administrator(&self) -> Result<Caller, Failure> {
         finish(
-            self.record("v2/Members", Subject::new(AuditClass::Always)),
+            self.record("v2/Members", AuditSubject::new(AuditClass::Always)),
             self.session.administrator().await,
         )
     }

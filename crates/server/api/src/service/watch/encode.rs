@@ -19,22 +19,22 @@ use services::refusal::{self, NO_WATCHER};
 use state::{Fault, Published, Snapshot};
 use tonic::Status;
 use units::Revision;
-use watch::{Body, Delivery, KeyEvent, PendingResponse, Refusal, StoredEvents};
+use watch::{Body, Delivery, KeyEvent, PendingResponse, StoredEvents, WatchRejection};
 
 /// The tag of `prev_kv` in `mvccpb.Event`: field 3, preceded by its length.
-const PREV_KV: u8 = 0x1a;
+const PREV_KV_TAG: u8 = 0x1a;
 
 /// The sizes at which responses are split.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+pub(super) struct EncodeLimits {
     /// A fragment is smaller than this, unless it consists of a single event.
     pub(super) fragment_bytes_max: usize,
     /// A piece ends after the event that reaches this size.
-    pub(super) piece_bytes: usize,
+    pub(super) chunk_bytes: usize,
 }
 
 /// The part of a response that is not encoded yet.
-pub(super) struct Encoding {
+pub(super) struct WatchEncoder {
     /// The fields of each message besides its events.
     envelope: WatchResponse,
     delivery: Delivery,
@@ -42,34 +42,36 @@ pub(super) struct Encoding {
     /// The position of the next event: that of its revision in the delivery, and its own there.
     next: (usize, usize),
     /// The number of events that the current message lacks, and their bytes.
-    missing: (usize, usize),
+    remaining: (usize, usize),
 }
 
 /// A piece, and the rest of its response. `None` if the message cannot be completed, because a
 /// compaction has removed its events, or previous values since it was measured.
-pub(super) type Encoded = Option<(WatchPiece, Option<Encoding>)>;
+pub(super) type EncodedChunk = Option<(WatchPiece, Option<WatchEncoder>)>;
 
 /// An event that is not encoded yet, after the position that follows it and its revision.
-type Pending<'a> = ((usize, usize), Revision, Cow<'a, KeyEvent>);
+type PendingEvent<'a> = ((usize, usize), Revision, Cow<'a, KeyEvent>);
 
-impl Encoding {
+impl WatchEncoder {
     pub(super) fn new(pending: PendingResponse, header: ResponseHeader) -> Self {
         let PendingResponse { response, stored } = pending;
         let header = Some(ResponseHeader { revision: response.revision.0, ..header });
         let message = WatchResponse { header, watch_id: response.id.0, ..WatchResponse::default() };
-        Self::of(match response.body {
+        Self::without_events(match response.body {
             Body::Canceled => WatchResponse { canceled: true, ..message },
             Body::Compacted { revision } => {
                 WatchResponse { canceled: true, compact_revision: revision.0, ..message }
             }
             Body::Created => WatchResponse { created: true, ..message },
-            Body::Events(delivery) => return Self { delivery, stored, ..Self::of(message) },
+            Body::Events(delivery) => {
+                return Self { delivery, stored, ..Self::without_events(message) };
+            }
             Body::Progress => message,
             Body::Refused(refusal) => WatchResponse {
                 watch_id: NO_WATCHER,
                 created: true,
                 canceled: true,
-                cancel_reason: reason(refusal).to_owned(),
+                cancel_reason: cancel_reason(refusal).to_owned(),
                 ..message
             },
         })
@@ -77,7 +79,7 @@ impl Encoding {
 
     /// A resume point: a progress response for all watchers, marked by its cancel reason.
     pub(super) fn resume_point(revision: Revision, header: ResponseHeader) -> Self {
-        Self::of(WatchResponse {
+        Self::without_events(WatchResponse {
             header: Some(ResponseHeader { revision: revision.0, ..header }),
             watch_id: NO_WATCHER,
             cancel_reason: proto::RESUME_POINT.to_owned(),
@@ -86,9 +88,9 @@ impl Encoding {
     }
 
     /// A response without events.
-    pub(super) fn of(envelope: WatchResponse) -> Self {
+    pub(super) fn without_events(envelope: WatchResponse) -> Self {
         let delivery = Delivery { picked: Vec::new(), previous: false, fragment: false };
-        Self { envelope, delivery, stored: None, next: (0, 0), missing: (0, 0) }
+        Self { envelope, delivery, stored: None, next: (0, 0), remaining: (0, 0) }
     }
 
     /// The id of the watcher.
@@ -98,78 +100,83 @@ impl Encoding {
 
     /// Whether the remaining events may need more than so many reads of the engine.
     pub(super) fn reads_more_than(&self, count: usize) -> bool {
-        self.stored.is_some() || self.delivery.previous && self.picked().nth(count).is_some()
+        self.stored.is_some()
+            || self.delivery.previous && self.in_memory_events().nth(count).is_some()
     }
 
     /// Encodes the next piece. Previous values are read from the published state, unless they were
     /// compacted.
-    pub(super) fn piece(mut self, limits: Limits, published: &Published) -> Result<Encoded, Fault> {
+    pub(super) fn next_chunk(
+        mut self,
+        limits: EncodeLimits,
+        published: &Published,
+    ) -> Result<EncodedChunk, Fault> {
         let newest = &published.snapshot;
-        let kept = match self.stored.as_ref().map(|stored| stored.source(newest)) {
+        let retained = match self.stored.as_ref().map(|stored| stored.source(newest)) {
             Some(None) => return Ok(None),
-            kept => kept.flatten(),
+            retained => retained.flatten(),
         };
-        let source = kept.as_ref().unwrap_or(newest);
+        let source = retained.as_ref().unwrap_or(newest);
         let (mut events, mut bytes) = (Vec::new(), 0);
-        let is_begun = self.missing.0 > 0;
+        let is_continuation = self.remaining.0 > 0;
         // The events of the message that are found here, and their bytes.
         let (mut count, mut length, mut fragment) = (0, 0, false);
         let empty_fragment = || WatchResponse { fragment: true, ..self.envelope.clone() };
         let overhead = if self.delivery.fragment { empty_fragment().encoded_len() } else { 0 };
         let mut next = self.next;
-        for pending in self.picked().map(Ok).chain(self.stored(source)) {
+        for pending in self.in_memory_events().map(Ok).chain(self.stored(source)) {
             let (after, revision, event) = pending?;
-            let is_full = !events.is_empty() && bytes >= limits.piece_bytes;
-            if is_begun && (is_full || count == self.missing.0) {
+            let is_full = !events.is_empty() && bytes >= limits.chunk_bytes;
+            if is_continuation && (is_full || count == self.remaining.0) {
                 break;
             }
-            let former = match self.delivery.previous {
+            let previous = match self.delivery.previous {
                 true => source.previous(revision, &event)?,
                 false => None,
             };
             let field = field_len(
-                event.encoded.len() + former.as_ref().map_or(0, |it| field_len(it.len())),
+                event.encoded.len() + previous.as_ref().map_or(0, |it| field_len(it.len())),
             );
             let exceeds = overhead + length + field >= limits.fragment_bytes_max;
-            fragment = self.delivery.fragment && !is_begun && count > 0 && exceeds;
+            fragment = self.delivery.fragment && !is_continuation && count > 0 && exceeds;
             if fragment {
                 break;
             }
             (count, length) = (count + 1, length + field);
             if !is_full {
-                events.push(with_previous(&event.encoded, former.as_deref()));
+                events.push(with_previous(&event.encoded, previous.as_deref()));
                 (bytes, next) = (bytes + field, after);
             }
         }
-        let (count, length) = if is_begun { self.missing } else { (count, length) };
-        let (lacking, Some(lacking_bytes)) = (count - events.len(), length.checked_sub(bytes))
+        let (count, length) = if is_continuation { self.remaining } else { (count, length) };
+        let (events_left, Some(bytes_left)) = (count - events.len(), length.checked_sub(bytes))
         else {
             return Ok(None);
         };
-        if lacking == 0 && lacking_bytes > 0 || events.is_empty() && self.has_rest() {
+        if events_left == 0 && bytes_left > 0 || events.is_empty() && self.has_more_events() {
             return Ok(None);
         }
-        (self.next, self.missing) = (next, (lacking, lacking_bytes));
-        let piece = if is_begun {
+        (self.next, self.remaining) = (next, (events_left, bytes_left));
+        let chunk = if is_continuation {
             WatchPiece::new(WatchResponse { events, ..WatchResponse::default() }, None)
         } else {
             let fields = WatchResponse { events, fragment, ..self.envelope.clone() };
-            let bytes = fields.encoded_len() + lacking_bytes;
+            let bytes = fields.encoded_len() + bytes_left;
             WatchPiece::new(fields, Some(bytes))
         };
-        Ok(Some((piece, self.has_rest().then_some(self))))
+        Ok(Some((chunk, self.has_more_events().then_some(self))))
     }
 
-    fn has_rest(&self) -> bool {
+    fn has_more_events(&self) -> bool {
         self.stored.as_ref().is_some_and(|stored| stored.reaches(self.next.1))
-            || self.picked().next().is_some()
+            || self.in_memory_events().next().is_some()
     }
 
     /// Reads the remaining events that are in the engine.
     fn stored<'a>(
         &'a self,
         source: &'a Snapshot,
-    ) -> impl Iterator<Item = Result<Pending<'a>, Fault>> {
+    ) -> impl Iterator<Item = Result<PendingEvent<'a>, Fault>> {
         self.stored.iter().flat_map(move |stored| {
             stored.read(source, self.next.1).map(move |read| {
                 let (after, mut event) = read?;
@@ -182,20 +189,23 @@ impl Encoding {
     }
 
     /// The remaining events that are in memory.
-    fn picked(&self) -> impl Iterator<Item = Pending<'_>> {
+    fn in_memory_events(&self) -> impl Iterator<Item = PendingEvent<'_>> {
         let (current, done) = self.next;
-        self.delivery.picked.iter().enumerate().skip(current).flat_map(move |(at, picked)| {
-            let first = if at == current { done } else { 0 };
-            let (revision, events) = (picked.changes.revision, picked.events_from(first));
-            events
-                .zip(first + 1..)
-                .map(move |(event, next)| ((at, next), revision, Cow::Borrowed(event)))
-        })
+        self.delivery.picked.iter().enumerate().skip(current).flat_map(
+            move |(at, revision_events)| {
+                let first = if at == current { done } else { 0 };
+                let (revision, events) =
+                    (revision_events.changes.revision, revision_events.events_from(first));
+                events
+                    .zip(first + 1..)
+                    .map(move |(event, next)| ((at, next), revision, Cow::Borrowed(event)))
+            },
+        )
     }
 }
 
 /// The response to a watcher that the caller may not create.
-pub(super) fn denied(status: &Status, header: ResponseHeader) -> WatchResponse {
+pub(super) fn denied_response(status: &Status, header: ResponseHeader) -> WatchResponse {
     WatchResponse {
         header: Some(header),
         watch_id: NO_WATCHER,
@@ -206,11 +216,11 @@ pub(super) fn denied(status: &Status, header: ResponseHeader) -> WatchResponse {
     }
 }
 
-fn reason(refusal: Refusal) -> &'static str {
+fn cancel_reason(refusal: WatchRejection) -> &'static str {
     match refusal {
-        Refusal::DuplicateId => refusal::DUPLICATE_ID,
-        Refusal::EmptyRange => refusal::EMPTY_RANGE,
-        Refusal::NegativeStart => Reason::Compacted.message().unwrap_or_default(),
+        WatchRejection::DuplicateId => refusal::DUPLICATE_ID,
+        WatchRejection::EmptyRange => refusal::EMPTY_RANGE,
+        WatchRejection::NegativeStart => Reason::Compacted.message().unwrap_or_default(),
     }
 }
 
@@ -219,14 +229,14 @@ fn field_len(bytes: usize) -> usize {
     1 + encoded_len_varint(bytes as u64) + bytes
 }
 
-fn with_previous(event: &Bytes, former: Option<&[u8]>) -> Bytes {
-    let Some(former) = former else { return event.clone() };
-    let mut bytes = BytesMut::with_capacity(event.len() + field_len(former.len()));
+fn with_previous(event: &Bytes, previous: Option<&[u8]>) -> Bytes {
+    let Some(previous) = previous else { return event.clone() };
+    let mut bytes = BytesMut::with_capacity(event.len() + field_len(previous.len()));
     // `prev_kv` is the last field of an event, so it can follow the encoded ones.
     bytes.put_slice(event);
-    bytes.put_u8(PREV_KV);
-    encode_varint(former.len() as u64, &mut bytes);
-    bytes.put_slice(former);
+    bytes.put_u8(PREV_KV_TAG);
+    encode_varint(previous.len() as u64, &mut bytes);
+    bytes.put_slice(previous);
     bytes.freeze()
 }
 

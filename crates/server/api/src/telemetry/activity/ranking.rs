@@ -10,16 +10,16 @@ const NAMES_MAX: usize = 2_048;
 /// Longer names are cut. They would not fit into a line of a terminal.
 const NAME_BYTES_MAX: usize = 256;
 /// The names that a full ranking keeps for each measure. More than half of it becomes free.
-const KEPT: usize = 256;
+const RETAINED_PER_MEASURE: usize = 256;
 
 /// Keeps the names with the most traffic, and the sum of all others.
 #[derive(Default)]
-pub(super) struct Ranking {
+pub(super) struct TrafficRanking {
     named: HashMap<Vec<u8>, Traffic>,
     others: Traffic,
 }
 
-impl Ranking {
+impl TrafficRanking {
     pub(super) fn add(&mut self, name: &[u8], traffic: Traffic) {
         let name = &name[..name.len().min(NAME_BYTES_MAX)];
         if let Some(sum) = self.named.get_mut(name) {
@@ -43,8 +43,10 @@ impl Ranking {
         let measures: [fn(&Traffic) -> u64; 3] =
             [|traffic| traffic.requests, Traffic::bytes, |traffic| traffic.watchers];
         for measure in measures {
-            rest.select_nth_unstable_by_key(KEPT, |(_, traffic)| Reverse(measure(traffic)));
-            self.named.extend(rest.drain(..KEPT));
+            rest.select_nth_unstable_by_key(RETAINED_PER_MEASURE, |(_, traffic)| {
+                Reverse(measure(traffic))
+            });
+            self.named.extend(rest.drain(..RETAINED_PER_MEASURE));
         }
         for (_, traffic) in rest {
             self.others += traffic;
@@ -58,8 +60,8 @@ mod tests {
     use crate::telemetry::activity::{received, sent};
 
     #[test]
-    fn a_flood_of_names_displaces_no_busy_name_and_loses_no_traffic() {
-        let mut ranking = Ranking::default();
+    fn a_flood_of_names_evicts_no_busy_name_and_loses_no_traffic() {
+        let mut ranking = TrafficRanking::default();
         ranking.add(&[b'x'; 1_000], sent(9_999));
         for number in 0..20_000_u32 {
             ranking.add(&number.to_be_bytes(), received(10));

@@ -11,34 +11,34 @@ use parking_lot::Mutex;
 use services::Connection;
 use watch::{Body, WatchId};
 
-use super::{Activity, sent};
+use super::{ActivityTracker, sent};
 
 /// The watchers of one stream. Reports include them until this value is dropped.
-pub(crate) struct Watchers {
-    activity: Arc<Activity>,
+pub(crate) struct StreamWatchers {
+    activity: Arc<ActivityTracker>,
     id: u64,
-    listed: Arc<Listed>,
+    watched: Arc<WatchedKeys>,
     /// The keys of the watchers that are neither created nor refused. The hub answers in order.
     requested: VecDeque<Bytes>,
 }
 
 /// The state that a stream shares with reports.
-pub(super) struct Listed {
+pub(super) struct WatchedKeys {
     pub(super) connection: Arc<Connection>,
     keys: Mutex<BTreeMap<WatchId, Bytes>>,
 }
 
-impl Watchers {
-    pub(crate) fn new(activity: &Arc<Activity>, connection: &Arc<Connection>) -> Self {
+impl StreamWatchers {
+    pub(crate) fn new(activity: &Arc<ActivityTracker>, connection: &Arc<Connection>) -> Self {
         let id = activity.next_id.fetch_add(1, Ordering::Relaxed);
         let connection = Arc::clone(connection);
-        let listed = Arc::new(Listed { connection, keys: Mutex::default() });
-        activity.streams.lock().insert(id, Arc::clone(&listed));
-        Self { activity: Arc::clone(activity), id, listed, requested: VecDeque::new() }
+        let watched = Arc::new(WatchedKeys { connection, keys: Mutex::default() });
+        activity.streams.lock().insert(id, Arc::clone(&watched));
+        Self { activity: Arc::clone(activity), id, watched, requested: VecDeque::new() }
     }
 
     /// The number of watchers that are requested, and neither created nor refused.
-    pub(crate) fn creating(&self) -> usize {
+    pub(crate) fn pending_count(&self) -> usize {
         self.requested.len()
     }
 
@@ -48,14 +48,14 @@ impl Watchers {
     }
 
     /// Notes a response of the hub.
-    pub(crate) fn answered(&mut self, id: WatchId, body: &Body) {
+    pub(crate) fn handle_response(&mut self, id: WatchId, body: &Body) {
         match body {
             Body::Created => {
                 let key = self.requested.pop_front().expect("the hub answers each request once");
-                self.listed.keys.lock().insert(id, key);
+                self.watched.keys.lock().insert(id, key);
             }
             Body::Refused(_) => drop(self.requested.pop_front()),
-            Body::Canceled | Body::Compacted { .. } => drop(self.listed.keys.lock().remove(&id)),
+            Body::Canceled | Body::Compacted { .. } => drop(self.watched.keys.lock().remove(&id)),
             Body::Events(_) | Body::Progress => {}
         }
     }
@@ -63,20 +63,20 @@ impl Watchers {
     /// Counts a message for the prefix of its watcher.
     pub(crate) fn count_sent(&self, id: WatchId, bytes: usize) {
         if self.activity.is_recording()
-            && let Some(key) = self.listed.keys.lock().get(&id)
+            && let Some(key) = self.watched.keys.lock().get(&id)
         {
             self.activity.count_key(key, || sent(bytes));
         }
     }
 }
 
-impl Drop for Watchers {
+impl Drop for StreamWatchers {
     fn drop(&mut self) {
         self.activity.streams.lock().remove(&self.id);
     }
 }
 
-impl Listed {
+impl WatchedKeys {
     /// The first key of each watcher. The lock is released after each, so that a report does not
     /// delay a stream with many watchers.
     pub(super) fn keys(&self) -> impl Iterator<Item = Bytes> {

@@ -132,7 +132,7 @@ fn a_ttl_that_has_overflowed_expires_only_after_an_update() {
         [(None, -5, 0), (None, 5, 0), (Some(true), -5, 1), (Some(true), 0, 0)]
     {
         let put = V2Request { prev_exist, expiry_ns, ..request("PUT", "/1/a", "") };
-        assert_eq!(put.for_store().unwrap().expiry_ns, expected, "{put:?}");
+        assert_eq!(put.to_store_request().unwrap().expiry_ns, expected, "{put:?}");
     }
 }
 

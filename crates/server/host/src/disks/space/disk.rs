@@ -11,7 +11,7 @@ use rustix::io::retry_on_intr;
 const MODE: u32 = 0o600;
 
 /// The name of the reserve.
-const RESERVE: &str = "reserve";
+const RESERVE_FILE_NAME: &str = "reserve";
 
 /// A reserve is written in blocks of this size if the file system cannot allocate space otherwise.
 const FILL_BYTES: usize = 1 << 20;
@@ -29,44 +29,47 @@ pub struct DiskSpace {
 pub type MeasureSpace = Box<dyn FnMut() -> io::Result<DiskSpace> + Send>;
 
 /// A disk that a member writes to.
-pub struct Disk {
+pub struct DataDisk {
     /// The path of the reserve. Its directory must exist when the member starts.
     pub reserve: PathBuf,
     /// Returns the room on this disk.
-    pub look: MeasureSpace,
+    pub measure: MeasureSpace,
 }
 
 /// The disks that the directories are on.
-pub(super) fn of_directories(directories: &[PathBuf]) -> Vec<Disk> {
+pub(super) fn for_directories(directories: &[PathBuf]) -> Vec<DataDisk> {
     let mut devices = Vec::new();
     let mut disks = Vec::new();
     for directory in directories {
         // A directory whose device is unknown counts as a disk of its own.
-        let device = fs::metadata(existing(directory)).ok().map(|metadata| metadata.dev());
+        let device = fs::metadata(nearest_existing(directory)).ok().map(|metadata| metadata.dev());
         if device.is_some() && devices.contains(&device) {
             continue;
         }
         devices.push(device);
-        let (reserve, at) = (directory.join(RESERVE), directory.clone());
-        disks.push(Disk { reserve, look: Box::new(move || room(existing(&at))) });
+        let (reserve, path) = (directory.join(RESERVE_FILE_NAME), directory.clone());
+        disks.push(DataDisk {
+            reserve,
+            measure: Box::new(move || measure_space(nearest_existing(&path))),
+        });
     }
     disks
 }
 
 /// The directory, or the closest parent that exists.
-fn existing(directory: &Path) -> &Path {
-    let there = directory.ancestors().find(|path| path.is_dir());
-    there.unwrap_or(Path::new("."))
+fn nearest_existing(directory: &Path) -> &Path {
+    let found = directory.ancestors().find(|path| path.is_dir());
+    found.unwrap_or(Path::new("."))
 }
 
-fn room(path: &Path) -> io::Result<DiskSpace> {
+fn measure_space(path: &Path) -> io::Result<DiskSpace> {
     let disk = retry_on_intr(|| rustix::fs::statvfs(path))?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
     // `f_bfree` would include blocks that only root can use.
     Ok(DiskSpace { free: bytes(disk.f_bavail), total: bytes(disk.f_blocks) })
 }
 
-impl Disk {
+impl DataDisk {
     /// The size of the reserve; 0 if there is none. A sparse or smaller one is removed.
     pub(super) fn reserve_bytes(&self, bytes_min: u64) -> u64 {
         let Ok(found) = fs::metadata(&self.reserve) else { return 0 };
@@ -79,11 +82,11 @@ impl Disk {
 
     /// Creates or replaces the reserve. If that fails, nothing of it remains.
     pub(super) fn create_reserve(&self, bytes: u64) -> io::Result<()> {
-        let made = self.allocate(bytes);
-        if made.is_err() {
+        let created = self.allocate(bytes);
+        if created.is_err() {
             self.remove_reserve();
         }
-        made
+        created
     }
 
     /// Removes the reserve. A failure is ignored, because it leaves the disk as it was.
@@ -113,12 +116,12 @@ impl Disk {
                 allocated => return Ok(allocated?),
             }
         }
-        fill(&mut file, bytes)
+        write_random(&mut file, bytes)
     }
 }
 
 /// Writes random bytes, which no file system can compress or deduplicate.
-fn fill(file: &mut File, bytes: u64) -> io::Result<()> {
+fn write_random(file: &mut File, bytes: u64) -> io::Result<()> {
     let (mut random, mut block) =
         (fastrand::Rng::with_seed(hosting::entropy()), vec![0; FILL_BYTES]);
     for written in (0..bytes).step_by(FILL_BYTES) {

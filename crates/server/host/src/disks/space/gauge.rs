@@ -27,7 +27,7 @@ impl SpaceLevel {
     /// The next level of a disk with these free and reserved bytes. It rises when the free space
     /// falls below a limit, and falls only when there is clearly more. Otherwise requests would be
     /// accepted and refused in turns.
-    pub(super) fn after(self, limits: SpaceLimits, free: u64, reserved: u64) -> Self {
+    pub(super) fn next(self, limits: SpaceLimits, free: u64, reserved: u64) -> Self {
         let full = if self == Self::Full { 2 * limits.full } else { limits.full };
         let low = if self == Self::Ample { limits.low } else { limits.ample };
         // Without a reserve, space counts as low, because committed entries could meet a full disk.
@@ -43,14 +43,14 @@ impl SpaceLevel {
 
 impl ReserveAction {
     /// What to do on a disk with these free and reserved bytes. This precedes the level.
-    pub(super) fn of(limits: SpaceLimits, free: u64, reserved: u64) -> Self {
+    pub(super) fn choose(limits: SpaceLimits, free: u64, reserved: u64) -> Self {
         // The reserve itself must not make space low. One that is too large shrinks only then.
         let is_affordable = free.saturating_add(reserved) >= limits.to_begin();
-        let is_wrong =
+        let has_wrong_size =
             reserved < limits.reserve || reserved > limits.reserve && free < limits.ample;
         if reserved > 0 && free < limits.full {
             Self::Remove
-        } else if is_wrong && is_affordable {
+        } else if has_wrong_size && is_affordable {
             Self::Create
         } else {
             Self::Nothing

@@ -10,14 +10,14 @@ use proto::mvccpb;
 use services::WatchPiece;
 use state::{Command, Machine, Published};
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
-use watch::{Body, Delivery, PendingResponse, Refusal, Response, RevisionEvents, WatchId};
+use watch::{Body, Delivery, PendingResponse, Response, RevisionEvents, WatchId, WatchRejection};
 
-use super::{Encoding, Limits};
+use super::{EncodeLimits, WatchEncoder};
 
 mod stored;
 
 /// The state of an empty store.
-fn nothing() -> Arc<Published> {
+fn empty_state() -> Arc<Published> {
     machine().published().clone()
 }
 
@@ -46,36 +46,36 @@ fn response(body: Body) -> PendingResponse {
     Response { id: WatchId(7), revision: Revision(9), body }.into()
 }
 
-fn encoding(response: PendingResponse) -> Encoding {
+fn encoding(response: PendingResponse) -> WatchEncoder {
     let header = ResponseHeader { cluster_id: 1, member_id: 2, revision: 0, raft_term: 3 };
-    Encoding::new(response, header)
+    WatchEncoder::new(response, header)
 }
 
 /// The messages that a client decodes from a response. They do not depend on the size of pieces.
-fn read(body: Body, fragment_bytes_max: usize) -> Vec<WatchResponse> {
-    read_in(&nothing(), &response(body), fragment_bytes_max)
+fn decode_all(body: Body, fragment_bytes_max: usize) -> Vec<WatchResponse> {
+    decode_all_in(&empty_state(), &response(body), fragment_bytes_max)
 }
 
-fn read_in(
+fn decode_all_in(
     published: &Published,
     pending: &PendingResponse,
     fragment_bytes_max: usize,
 ) -> Vec<WatchResponse> {
-    let [whole, in_pieces] = [usize::MAX, 1].map(|piece_bytes| {
-        let limits = Limits { fragment_bytes_max, piece_bytes };
+    let [whole, chunked] = [usize::MAX, 1].map(|chunk_bytes| {
+        let limits = EncodeLimits { fragment_bytes_max, chunk_bytes };
         let (mut messages, mut rest) = (Vec::new(), Some(encoding(pending.clone())));
         while let Some(encoding) = rest {
-            let encoded = encoding.piece(limits, published).expect("memory has no faults");
+            let encoded = encoding.next_chunk(limits, published).expect("memory has no faults");
             let (fields, begins);
             (WatchPiece { fields, begins, .. }, rest) = encoded.expect("nothing is compacted");
-            assert!(fields.events.len() <= piece_bytes);
+            assert!(fields.events.len() <= chunk_bytes);
             messages.extend(begins.map(|length| (length, Vec::new())));
             messages.last_mut().expect("a message has begun").1.extend(fields.encode_to_vec());
         }
         assert!(messages.iter().all(|(length, bytes)| *length == bytes.len()));
         messages
     });
-    assert_eq!(whole, in_pieces);
+    assert_eq!(whole, chunked);
     let decode = |bytes: &[u8]| WatchResponse::decode(bytes).expect("the encodings are equal");
     whole.iter().map(|(_, bytes)| decode(bytes)).collect()
 }
@@ -85,9 +85,9 @@ fn event(kind: EventKind, value: &[u8]) -> Event {
     let number = i32::from(kind == EventKind::Delete);
     let kv = Some(mvccpb::KeyValue { key: key.clone(), value, ..Default::default() });
     let encoded = mvccpb::Event { r#type: number, kv, prev_kv: None }.encode_to_vec().into();
-    let former = mvccpb::KeyValue { value: Bytes::from_static(b"old"), ..Default::default() };
+    let previous_kv = mvccpb::KeyValue { value: Bytes::from_static(b"old"), ..Default::default() };
     let previous = match kind {
-        EventKind::Delete => Previous::Record(former.encode_to_vec().into()),
+        EventKind::Delete => Previous::Record(previous_kv.encode_to_vec().into()),
         EventKind::Put => Previous::None,
     };
     Event { key, kind, create: false, encoded, previous }
@@ -101,7 +101,7 @@ fn events(events: Vec<Event>, previous: bool, fragment: bool) -> Body {
 
 #[test]
 fn responses_without_events_are_encoded() {
-    let one = |body| read(body, usize::MAX).remove(0);
+    let one = |body| decode_all(body, usize::MAX).remove(0);
     let created = one(Body::Created);
     let header = created.header.expect("every response has one");
     assert_eq!((header.cluster_id, header.member_id, header.revision), (1, 2, 9));
@@ -117,53 +117,55 @@ fn responses_without_events_are_encoded() {
 }
 
 #[test]
-fn refusals_have_etcds_words() {
-    for (refusal, words) in [
-        (Refusal::DuplicateId, "mvcc: duplicate watch ID provided on the WatchStream"),
-        (Refusal::EmptyRange, "mvcc: watcher range is empty"),
-        (Refusal::NegativeStart, "etcdserver: mvcc: required revision has been compacted"),
+fn rejections_use_etcds_messages() {
+    for (refusal, message) in [
+        (WatchRejection::DuplicateId, "mvcc: duplicate watch ID provided on the WatchStream"),
+        (WatchRejection::EmptyRange, "mvcc: watcher range is empty"),
+        (WatchRejection::NegativeStart, "etcdserver: mvcc: required revision has been compacted"),
     ] {
-        let refused = read(Body::Refused(refusal), usize::MAX).remove(0);
+        let refused = decode_all(Body::Refused(refusal), usize::MAX).remove(0);
         assert!(refused.created && refused.canceled && refused.compact_revision == 0);
-        assert_eq!((refused.watch_id, refused.cancel_reason.as_str()), (-1, words));
+        assert_eq!((refused.watch_id, refused.cancel_reason.as_str()), (-1, message));
     }
 }
 
 #[test]
 fn previous_values_are_sent_only_on_request() {
     let changed = || vec![event(EventKind::Put, b"new"), event(EventKind::Delete, b"")];
-    let plain = read(events(changed(), false, false), usize::MAX).remove(0);
+    let plain = decode_all(events(changed(), false, false), usize::MAX).remove(0);
     assert!(plain.events.iter().all(|event| event.prev_kv.is_none()));
-    let told = read(events(changed(), true, false), usize::MAX).remove(0);
-    assert_eq!(told.events.len(), 2);
-    assert_eq!(told.events[0].prev_kv, None);
-    let former = told.events[1].prev_kv.as_ref().map(|former| former.value.clone());
-    assert_eq!(former, Some(Bytes::from_static(b"old")));
-    assert_eq!(told.events[1].r#type, 1);
+    let with_previous = decode_all(events(changed(), true, false), usize::MAX).remove(0);
+    assert_eq!(with_previous.events.len(), 2);
+    assert_eq!(with_previous.events[0].prev_kv, None);
+    let previous_kv =
+        with_previous.events[1].prev_kv.as_ref().map(|previous_kv| previous_kv.value.clone());
+    assert_eq!(previous_kv, Some(Bytes::from_static(b"old")));
+    assert_eq!(with_previous.events[1].r#type, 1);
 }
 
 #[test]
-fn large_responses_are_sent_in_parts_if_they_may_be() {
+fn large_responses_are_fragmented_if_the_client_allows_it() {
     let large = || (0..10).map(|_| event(EventKind::Put, &[7; 100])).collect::<Vec<_>>();
-    assert_eq!(read(events(large(), false, false), 300).len(), 1);
-    let fragments = read(events(large(), false, true), 300);
+    assert_eq!(decode_all(events(large(), false, false), 300).len(), 1);
+    let fragments = decode_all(events(large(), false, true), 300);
     assert!(fragments.len() > 1);
     assert_eq!(fragments.iter().map(|one| one.events.len()).sum::<usize>(), 10);
     let (last, others) = fragments.split_last().expect("there are several");
     assert!(!last.fragment && others.iter().all(|one| one.fragment));
     assert!(fragments.iter().all(|one| one.watch_id == 7 && one.encoded_len() < 300));
     // A large event is sent alone, and a single event is not split.
-    let fragments = read(events(large(), false, true), 50);
+    let fragments = decode_all(events(large(), false, true), 50);
     assert!(fragments.len() == 10 && fragments.iter().all(|one| one.events.len() == 1));
-    let one = read(events(vec![event(EventKind::Put, &[7; 100])], false, true), 50);
+    let one = decode_all(events(vec![event(EventKind::Put, &[7; 100])], false, true), 50);
     assert!(one.len() == 1 && !one[0].fragment);
 }
 
 #[test]
 fn a_message_is_not_completed_after_its_previous_values_are_compacted() {
-    let limits = Limits { fragment_bytes_max: usize::MAX, piece_bytes: 1 };
+    let limits = EncodeLimits { fragment_bytes_max: usize::MAX, chunk_bytes: 1 };
     let body = events(vec![event(EventKind::Delete, b""); 2], true, false);
-    let first = encoding(response(body)).piece(limits, &nothing()).expect("memory has no faults");
+    let first =
+        encoding(response(body)).next_chunk(limits, &empty_state()).expect("memory has no faults");
     let rest = first.and_then(|(_, rest)| rest).expect("the second event is left");
     let put = Some(PutRequest { key: "k".into(), ..PutRequest::default() });
     let mut commands = vec![Command { put, ..Command::default() }; 8];
@@ -174,5 +176,5 @@ fn a_message_is_not_completed_after_its_previous_values_are_compacted() {
         Entry { kind: EntryKind::Normal, term: Term(1), index: Index(index), data }
     });
     let applied = machine().apply(Time::ZERO, &Vec::from_iter(entries)).expect("no faults");
-    assert!(rest.piece(limits, &applied.published).expect("memory has no faults").is_none());
+    assert!(rest.next_chunk(limits, &applied.published).expect("memory has no faults").is_none());
 }

@@ -7,14 +7,14 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest,
 };
-use state::{Applied, Budget, Command, Machine};
+use state::{AppliedGroup, Budget, Command, Machine};
 use units::{Entry, EntryKind, Revision, Term, Time};
 use watch::{
     Config, Create, Effect, Event, Filters, Hub, PendingResponse, ReadRequest, StreamId,
     StreamItem, WatchId,
 };
 
-use super::{Limits, encoding, machine, read_in};
+use super::{EncodeLimits, decode_all_in, encoding, machine};
 
 const STREAM: StreamId = StreamId(1);
 
@@ -23,13 +23,13 @@ fn put(key: &str, value: &str) -> Request {
     Request::RequestPut(PutRequest { key, value, ..PutRequest::default() })
 }
 
-fn apply(machine: &mut Machine, command: &Command) -> Applied {
+fn apply(machine: &mut Machine, command: &Command) -> AppliedGroup {
     let (index, data) = (machine.published().applied.index.next(), state::encode(command));
     let entry = Entry { kind: EntryKind::Normal, term: Term(1), index, data };
     machine.apply(Time::ZERO, &[entry]).expect("memory has no faults")
 }
 
-fn txn(machine: &mut Machine, requests: impl Iterator<Item = Request>) -> Applied {
+fn txn(machine: &mut Machine, requests: impl Iterator<Item = Request>) -> AppliedGroup {
     let success = requests.map(|request| RequestOp { request: Some(request) }).collect();
     let txn = Some(TxnRequest { success, ..TxnRequest::default() });
     apply(machine, &Command { txn, ..Command::default() })
@@ -66,8 +66,8 @@ fn deliveries(
     let snapshot = &applied.published.snapshot;
     hub.handle(
         Time::ZERO,
-        match applied.unlisted {
-            Some(unlisted) => Event::Unlisted { unlisted, snapshot: snapshot.clone() },
+        match applied.large_revision {
+            Some(unlisted) => Event::ChangedLarge { summary: unlisted, snapshot: snapshot.clone() },
             None => Event::Changed { changes: applied.events },
         },
     );
@@ -100,14 +100,16 @@ fn the_events_of_a_large_revision_take_no_memory_until_they_are_sent() {
     let (machine, _hub, responses) = deliveries((NonZeroUsize::MIN, 500_000), |request| request);
     let sizes = responses.iter().map(|pending| (pending.events(), pending.response.events()));
     assert_eq!(Vec::from_iter(sizes), [(15, 0), (12, 0), (3, 0)]);
-    let messages = read_in(machine.published(), &responses[0], usize::MAX);
+    let messages = decode_all_in(machine.published(), &responses[0], usize::MAX);
     assert_eq!((messages.len(), messages[0].events.len()), (1, 15));
 }
 
 #[test]
 fn stored_events_are_encoded_like_those_in_memory_even_after_a_compaction() {
     let messages = |machine: &Machine, responses: &[PendingResponse]| {
-        Vec::from_iter(responses.iter().map(|pending| read_in(machine.published(), pending, 300)))
+        Vec::from_iter(
+            responses.iter().map(|pending| decode_all_in(machine.published(), pending, 300)),
+        )
     };
     let (machine, _hub, responses) = deliveries((NonZeroUsize::MAX, 20), small_limit);
     let expected = messages(&machine, &responses);
@@ -122,7 +124,7 @@ fn stored_events_are_encoded_like_those_in_memory_even_after_a_compaction() {
 
     // Without the hub's snapshot the events are gone, so the stream must end.
     hub.handle_timeout(hub.deadline().expect("the snapshot is kept"));
-    let limits = Limits { fragment_bytes_max: usize::MAX, piece_bytes: 1 };
-    let piece = encoding(responses[0].clone()).piece(limits, machine.published());
-    assert!(piece.expect("memory has no faults").is_none());
+    let limits = EncodeLimits { fragment_bytes_max: usize::MAX, chunk_bytes: 1 };
+    let chunk = encoding(responses[0].clone()).next_chunk(limits, machine.published());
+    assert!(chunk.expect("memory has no faults").is_none());
 }

@@ -1,0 +1,256 @@
+//! Commands that some releases of etcd refuse and others apply.
+//!
+//! A member checks such a command before it proposes it, so that the log does not get one that this
+//! program refuses. If the log has one anyway, the machine reports a [`DivergenceRisk`].
+//!
+//! During an alarm, a doubt is only a guess. etcd 3.4 and 3.5 follow the newest rules again when
+//! they restart or install a snapshot, and the log does not show that. The doubt is reported
+//! anyway, because it costs only a comparison of the members.
+
+use alloc::vec::Vec;
+use core::ops::ControlFlow;
+
+use auth::Auth;
+use backend::{Direction, Fault, Projection, View};
+use mvcc::{Interval, Reader, Walk};
+use proto::ApplyRule;
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{AlarmType, DeleteRangeRequest, RequestOp, TxnRequest};
+use units::LeaseId;
+
+use crate::Command;
+use crate::apply::command::{check_alarms, consumes_space};
+use crate::apply::context::ApplyContext;
+use crate::apply::keys::check_put_in_view;
+use crate::apply::txn::checked_operations;
+use crate::apply::users::change;
+use crate::codec::operation::CommandOp;
+use crate::codec::users::UserChange::GrantPermission;
+use crate::divergence::DivergenceRisk;
+use crate::level::{Level, Version};
+use crate::permit::{self, LeaseWriterCache, PermissionRules};
+use crate::published::Published;
+use crate::refusal::Refusal;
+use crate::tables::lease_exists;
+
+impl Published {
+    /// Whether [`precheck`](Self::precheck) has anything to check. This does not read the engine.
+    #[must_use]
+    pub fn needs_precheck(&self, command: &Command) -> bool {
+        // During an alarm, etcd 3.4 and 3.5 check no permissions at all, and can ignore the alarm.
+        if self.alarms.restrict_commands() {
+            return true;
+        }
+        let txn = match CommandOp::of(command) {
+            CommandOp::Txn(txn) => txn,
+            other => return matches!(other, CommandOp::ChangeUsers(GrantPermission(_))),
+        };
+        let user = command.header.as_ref().map_or("", |header| &header.username);
+        let may_differ = |op: &RequestOp| match &op.request {
+            Some(Request::RequestRange(range)) => range.revision != 0,
+            request => matches!(request, Some(Request::RequestTxn(_))),
+        };
+        self.auth.check_root(user).is_err() || operations(txn).any(may_differ)
+    }
+
+    /// Checks a command on this state as etcd 3.7 would when it applies it, at least for the rules
+    /// that other releases lack. Nothing is changed.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine. The inner error is the refusal.
+    pub fn precheck(&self, command: &Command) -> Result<Result<(), Refusal>, Fault> {
+        let (view, operation) = (&**self.snapshot.view(), CommandOp::of(command));
+        if let Err(refusal) = check_alarms(&self.alarms, operation) {
+            return Ok(Err(refusal));
+        }
+        if let Err(refusal) = check_permissions(&self.auth, self.open_version, view, command)? {
+            return Ok(Err(refusal));
+        }
+        Ok(match operation {
+            CommandOp::Txn(txn) => {
+                checked_operations(&self.snapshot.reader(), view, txn)?.map(drop)
+            }
+            CommandOp::ChangeUsers(grant @ GrantPermission(_)) => {
+                change(&mut Auth::clone(&self.auth), grant).map(drop).map_err(Refusal::from)
+            }
+            _ => Ok(()),
+        })
+    }
+}
+
+impl ApplyContext<'_> {
+    /// Whether the alarms NOSPACE and CORRUPT are active.
+    pub(super) fn active_alarms(&self) -> [bool; 2] {
+        [AlarmType::Nospace, AlarmType::Corrupt].map(|kind| self.alarms.any(kind))
+    }
+
+    /// Notes a change of the [active alarms](Self::active_alarms). When one of them begins or ends,
+    /// etcd 3.4 and 3.5 forget the other one. This member knows that only until it restarts.
+    pub(super) fn track_ignored_alarm(&mut self, [had_nospace, was_corrupt]: [bool; 2]) {
+        let [has_nospace, is_corrupt] = self.active_alarms();
+        if has_nospace != had_nospace {
+            *self.ignored_alarm = is_corrupt.then_some(AlarmType::Corrupt);
+        } else if is_corrupt != was_corrupt {
+            *self.ignored_alarm = has_nospace.then_some(AlarmType::Nospace);
+        }
+    }
+
+    /// The doubt that arises if this command is applied, and is a grant after which etcd may leave
+    /// the role with other access.
+    pub(super) fn grant_divergence_risk(&self, operation: CommandOp<'_>) -> Option<DivergenceRisk> {
+        let CommandOp::ChangeUsers(GrantPermission(grant)) = operation else { return None };
+        let risk = DivergenceRisk { index: self.position.index, rule: ApplyRule::PermissionOrder };
+        self.auth.grant_depends_on_order(&grant.name, grant.perm.as_ref()?).then_some(risk)
+    }
+
+    /// Notes each rule without which a refused command would have changed the state.
+    pub(super) fn report_divergence_risks(
+        &mut self,
+        command: &Command,
+        refusal: Refusal,
+    ) -> Result<(), Fault> {
+        let rules = match refusal {
+            Refusal::Auth(_) | Refusal::Corrupt | Refusal::NoSpace => {
+                self.refusing_rules(command, refusal)?
+            }
+            _ => return Ok(()),
+        };
+        let index = self.position.index;
+        self.divergence_risks.extend(rules.into_iter().map(|rule| DivergenceRisk { index, rule }));
+        Ok(())
+    }
+
+    fn refusing_rules(&self, command: &Command, refusal: Refusal) -> Result<Vec<ApplyRule>, Fault> {
+        let is_permitted = |command: &Command| {
+            check_permissions(&self.auth, self.open_version, self.group.tables(), command)
+                .map(|result| result.is_ok())
+        };
+        let (mut rules, operation) = (Vec::new(), CommandOp::of(command));
+        if check_alarms(&self.alarms, operation).is_err() {
+            let is_put = |op: &RequestOp| matches!(op.request, Some(Request::RequestPut(_)));
+            let has_only_nested_puts =
+                matches!(operation, CommandOp::Txn(txn) if !operations(txn).any(is_put));
+            // Older versions check no permissions during an alarm that they do not ignore.
+            let is_before_3_6 = self.cluster_version < Some(Version::etcd(6));
+            let is_nospace = refusal == Refusal::NoSpace;
+            if is_nospace && has_only_nested_puts && (is_before_3_6 || is_permitted(command)?) {
+                rules.push(ApplyRule::NestedPutsNeedSpace);
+            }
+            let alarm = if is_nospace { AlarmType::Nospace } else { AlarmType::Corrupt };
+            if is_before_3_6 && *self.ignored_alarm == Some(alarm) {
+                let has_both = self.active_alarms() == [true; 2];
+                let passes =
+                    if has_both { !consumes_space(operation) } else { is_permitted(command)? };
+                rules.extend(passes.then_some(ApplyRule::SeparateAlarms));
+            }
+        } else if !is_permitted(command)? {
+            if self.alarms.restrict_commands() {
+                rules.push(ApplyRule::PermissionsDuringAlarms);
+            }
+            if let CommandOp::Txn(txn) = operation {
+                let command_for = |txn: &TxnRequest| Command {
+                    header: command.header.clone(),
+                    txn: Some(txn.clone()),
+                    ..Command::default()
+                };
+                let mut txn = txn.clone();
+                clear_put_options(&mut txn);
+                if is_permitted(&command_for(&txn))? {
+                    rules.push(ApplyRule::PermissionsInTransactions);
+                } else {
+                    txn.success.retain(|op| !is_txn(op));
+                    txn.failure.retain(|op| !is_txn(op));
+                    if is_permitted(&command_for(&txn))? {
+                        rules.push(ApplyRule::NestedPermissions);
+                    }
+                }
+            }
+        } else if let CommandOp::ChangeUsers(GrantPermission(grant)) = operation
+            && refusal == Refusal::Auth(auth::AuthRefusal::InvalidManagement)
+            && self.auth.roles().any(|role| role == grant.name)
+        {
+            return Ok(alloc::vec![ApplyRule::GrantedRanges]);
+        }
+        // A doubt makes all members hash their keys, so it needs a command that changes something.
+        if !rules.is_empty() && !self.would_change(operation)? {
+            rules.clear();
+        }
+        Ok(rules)
+    }
+
+    /// Whether a command would change the state if alarms and permissions let it run.
+    fn would_change(&self, operation: CommandOp<'_>) -> Result<bool, Fault> {
+        let (reader, view) = (self.group.reader(), self.group.tables());
+        let txn = match operation {
+            CommandOp::Put(put) => return Ok(check_put_in_view(&reader, view, put)?.is_ok()),
+            CommandOp::DeleteRange(delete) => return deletes_any(&reader, delete),
+            CommandOp::Revoke(revoke) => return lease_exists(view, LeaseId(revoke.id)),
+            CommandOp::Grant(grant) => return Ok(!lease_exists(view, LeaseId(grant.id))?),
+            CommandOp::ChangeUsers(user_change) => {
+                let changes = change(&mut Auth::clone(&self.auth), user_change);
+                return Ok(changes.is_ok_and(|changes| !changes.is_empty()));
+            }
+            CommandOp::Txn(txn) => txn,
+            _ => return Ok(false),
+        };
+        let Ok(ops) = checked_operations(&reader, view, txn)? else { return Ok(false) };
+        for op in ops {
+            let writes = match &op.request {
+                Some(Request::RequestDeleteRange(delete)) => deletes_any(&reader, delete)?,
+                request => matches!(request, Some(Request::RequestPut(_))),
+            };
+            if writes {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// The top-level operations of both branches.
+fn operations(txn: &TxnRequest) -> impl Iterator<Item = &RequestOp> {
+    txn.success.iter().chain(&txn.failure)
+}
+
+fn check_permissions(
+    auth: &Auth,
+    open_version: Option<Version>,
+    view: &dyn View,
+    command: &Command,
+) -> Result<Result<(), Refusal>, Fault> {
+    permit::command(
+        auth,
+        PermissionRules::of(Level::FIRST, open_version),
+        command,
+        view,
+        &mut LeaseWriterCache::default(),
+    )
+}
+
+fn is_txn(op: &RequestOp) -> bool {
+    matches!(op.request, Some(Request::RequestTxn(_)))
+}
+
+/// Clears the options of puts for which older releases of etcd check no permission. The decoder of
+/// commands limits the depth.
+fn clear_put_options(txn: &mut TxnRequest) {
+    for op in txn.success.iter_mut().chain(&mut txn.failure) {
+        match &mut op.request {
+            Some(Request::RequestPut(put)) => (put.lease, put.prev_kv) = (0, false),
+            Some(Request::RequestTxn(nested)) => clear_put_options(nested),
+            _ => {}
+        }
+    }
+}
+
+fn deletes_any(reader: &Reader<'_>, request: &DeleteRangeRequest) -> Result<bool, Fault> {
+    let keys = Interval::new(request.key.clone(), request.range_end.clone());
+    let walk = Walk { order: Direction::Ascending, projection: Projection::Keys, ahead: 1 };
+    let mut any = false;
+    reader.scan(&keys, reader.newest(), walk, &mut |_| {
+        any = true;
+        ControlFlow::Break(())
+    })?;
+    Ok(any)
+}

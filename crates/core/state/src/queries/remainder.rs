@@ -1,0 +1,168 @@
+//! Long answers to ranges, which are read piece by piece while they are sent.
+//!
+//! A message begins with its length. So the beginning of an answer is collected, and the rest is
+//! first only measured. Both passes read the same snapshot.
+
+use alloc::boxed::Box;
+use core::ops::Range;
+
+use backend::Fault;
+use bytes::Bytes;
+use mvcc::{Interval, Reader, Snapshot};
+use prost::Message;
+use proto::etcdserverpb::RangeRequest;
+use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use proto::spliced::RangeResponse;
+use units::Revision;
+
+use crate::published::Published;
+use crate::queries::range::{
+    RangePage, RangeQuery, ReadBudget, RemainingRange, range_in_budget, range_start,
+};
+use crate::refusal::Refusal;
+
+/// A range with so many keys is read in two halves at once. Fewer keys take less than two
+/// milliseconds. With more, the first half alone would fill the beginning of the answer.
+const PARALLEL_KEYS: Range<u64> = if cfg!(test) { 100..2000 } else { 10_000..500_000 };
+
+/// Runs two functions, at the same time if that is possible.
+pub type JoinParallel = fn(&mut (dyn FnMut() + Send), &mut dyn FnMut());
+
+/// The part of an answer that is not read yet. It keeps a view of the engine.
+pub struct RangeRemainder {
+    snapshot: Snapshot,
+    /// The request for the remaining records, at a resolved revision.
+    request: RangeRequest,
+    /// The fields that follow the records.
+    trailer: RangeResponse,
+    records: usize,
+    bytes: usize,
+}
+
+/// A piece of an answer, and the rest if there is one. The encodings of all pieces together are the
+/// encoding of the answer.
+pub type RangeFragment = (RangeResponse, Option<Box<RangeRemainder>>);
+
+impl RangeRemainder {
+    /// Like [`read::range`](crate::read::range), but stops collecting records once they have
+    /// `bytes_max` bytes. A range that is not sorted by key is read as a whole.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine. The inner error is a revision that cannot be read.
+    pub fn start(
+        published: &Published,
+        request: &RangeRequest,
+        bytes_max: usize,
+        join_parallel: JoinParallel,
+    ) -> Result<Result<RangeFragment, Refusal>, Fault> {
+        let reader = published.snapshot.reader();
+        let first = match split_key(&reader, request) {
+            Some(split_key) => read_halves(&reader, request, split_key, bytes_max, join_parallel)?,
+            None => range_start(&reader, request, bytes_max)?,
+        };
+        let (RangeResponse { header, kvs, count, .. }, request) = match first {
+            Ok((response, Some(rest))) => (response, *rest),
+            all => return Ok(all.map(|(response, _)| (response, None))),
+        };
+        let (records, bytes, more) =
+            RangeQuery::new(&request).measure(&reader, Revision(request.revision))?;
+        let trailer = RangeResponse { more, count, ..RangeResponse::default() };
+        let (snapshot, bytes) = (published.snapshot.clone(), bytes + trailer.encoded_len());
+        let rest = Box::new(Self { snapshot, request, trailer, records, bytes });
+        Ok(Ok((RangeResponse { header, kvs, ..RangeResponse::default() }, Some(rest))))
+    }
+
+    /// Like [`start`](Self::start). Returns `None` if a short read, or a range that is not sorted
+    /// by key, needs more than the allowance.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine. The inner error is a revision that cannot be read.
+    pub fn start_within(
+        published: &Published,
+        request: &RangeRequest,
+        budget: ReadBudget,
+        join_parallel: JoinParallel,
+    ) -> Result<Result<Option<RangeFragment>, Refusal>, Fault> {
+        if budget.keys.is_none() && request.sort_target == i32::from(SortTarget::Key) {
+            return Ok(Self::start(published, request, budget.bytes, join_parallel)?.map(Some));
+        }
+        let result = range_in_budget(&published.snapshot.reader(), request, budget)?;
+        Ok(result.map(|result| result.map(|response| (response, None))))
+    }
+
+    /// The number of remaining records.
+    #[must_use]
+    pub fn records(&self) -> usize {
+        self.records
+    }
+
+    /// The length of the remaining encoding.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Reads the next piece, of about this size.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine, or records that differ from their heads.
+    pub fn read(self, bytes_max: usize) -> Result<RangeFragment, Fault> {
+        let (reader, at) = (self.snapshot.reader(), Revision(self.request.revision));
+        let RangePage { kvs, rest, .. } =
+            RangeQuery::new(&self.request).read_in_key_order(&reader, at, bytes_max)?;
+        let trailer = if rest.is_none() { self.trailer.clone() } else { RangeResponse::default() };
+        let fragment = RangeResponse { kvs, ..trailer };
+        match (rest, self.bytes.checked_sub(fragment.encoded_len())) {
+            (None, Some(0)) => Ok((fragment, None)),
+            (Some(request), Some(bytes)) => {
+                let records = self.records.saturating_sub(fragment.kvs.len());
+                Ok((fragment, Some(Box::new(Self { request: *request, records, bytes, ..self }))))
+            }
+            _ => Err(Fault::Corrupt {
+                file: "table heads".into(),
+                what: "the length of a version differs from that in its head".into(),
+            }),
+        }
+    }
+}
+
+/// The first key of the second half, if the range is worth reading in halves.
+fn split_key(reader: &Reader<'_>, request: &RangeRequest) -> Option<Bytes> {
+    let ascends = request.sort_target == i32::from(SortTarget::Key)
+        && request.sort_order != i32::from(SortOrder::Descend);
+    if request.range_end.is_empty() || request.limit > 0 || request.count_only || !ascends {
+        return None;
+    }
+    reader.middle(&Interval::new(request.key.clone(), request.range_end.clone()), PARALLEL_KEYS)
+}
+
+/// Like [`range_start`], but reads the keys below and from `split_key` at the same time.
+fn read_halves(
+    reader: &Reader<'_>,
+    request: &RangeRequest,
+    split_key: Bytes,
+    bytes_max: usize,
+    join_parallel: JoinParallel,
+) -> Result<Result<(RangeResponse, RemainingRange), Refusal>, Fault> {
+    let lower = RangeRequest { range_end: split_key.clone(), ..request.clone() };
+    let upper = RangeRequest { key: split_key, ..request.clone() };
+    let read = |half| Some(range_start(reader, half, bytes_max.div_ceil(2)));
+    let (mut low, mut high) = (None, None);
+    join_parallel(&mut || high = read(&upper), &mut || low = read(&lower));
+    let (low, high) = low.zip(high).expect("both functions have run");
+    let ((mut low, low_rest), (high, high_rest)) = match (low?, high?) {
+        (Ok(low), Ok(high)) => (low, high),
+        (Err(refusal), _) | (_, Err(refusal)) => return Ok(Err(refusal)),
+    };
+    low.count += high.count;
+    if let Some(mut rest) = low_rest {
+        // The second half does not follow yet, and is read again later.
+        rest.range_end = upper.range_end;
+        return Ok(Ok((low, Some(rest))));
+    }
+    low.kvs.append(high.kvs);
+    Ok(Ok((low, high_rest)))
+}

@@ -1,0 +1,91 @@
+//! Connects upkeep to the pipeline, and has the steps of a repair that use the log.
+
+use alloc::boxed::Box;
+use alloc::vec;
+
+use backend::Fault;
+use node::Marker;
+use pipeline::{Environment, OrderWork, OwnerQueue, StateWork};
+use raftlog::{LogReader, ReadError};
+use state::{Halt, Machine};
+use units::Time;
+use upkeep::{Effect, Event, Output, Task, TaskError, TaskId, Upkeep};
+
+use crate::apply::{EtcdMachine, marker};
+use crate::request::MachineRequest;
+
+/// How many bytes of entries a copy reads and applies at once. This limits the memory of a repair.
+const REPLAY_BYTES_MAX: usize = 4 << 20;
+
+/// The event that upkeep must receive before an effect of the pipeline is carried out.
+#[must_use]
+pub fn upkeep_event(effect: &pipeline::Effect<'_>) -> Option<Event> {
+    match *effect {
+        pipeline::Effect::LeaderReady { term } => Some(Event::Leading(Some(term))),
+        pipeline::Effect::Leadership(_) => Some(Event::Leading(None)),
+        pipeline::Effect::StatusReported { id, status } => {
+            let result = Ok(Output::Status(Box::new(status.clone())));
+            Some(Event::Finished { id: TaskId(id), result })
+        }
+        _ => None,
+    }
+}
+
+/// Runs on the thread for upkeep. Handles the queued events and the timers, and distributes the
+/// effects to the other owners and to the environment.
+pub fn run_upkeep<S, E>(
+    environment: &E,
+    upkeep: &mut Upkeep,
+    events: impl IntoIterator<Item = Event>,
+) where
+    S: From<Fault> + From<Halt> + 'static,
+    E: Environment<Machine = EtcdMachine<S>>,
+{
+    for event in events {
+        upkeep.handle(environment.now(), event);
+    }
+    upkeep.handle_timeout(environment.now());
+    let to_orderer = |work| environment.orderer().push_all(&mut vec![work]);
+    let to_applier = |request: MachineRequest| {
+        environment.applier().push_all(&mut vec![StateWork::Request(request)])
+    };
+    while let Some(effect) = upkeep.poll() {
+        match effect {
+            Effect::AwaitIndex(index) => to_applier(MachineRequest::AwaitIndex(index)),
+            Effect::HoldLog => to_orderer(OrderWork::HoldLog),
+            Effect::ReleaseLog => to_orderer(OrderWork::ReleaseLog),
+            Effect::Run { id, task: Task::LeaveService(reason) } => {
+                to_applier(MachineRequest::LeaveService(id, reason))
+            }
+            Effect::Run { id, task: Task::Replace } => to_applier(MachineRequest::Replace(id)),
+            Effect::Run { id, task: Task::ReportState } => {
+                to_applier(MachineRequest::ReportState(id))
+            }
+            Effect::Run { id, task: Task::Status } => to_orderer(OrderWork::ReportStatus(id.0)),
+            effect => environment.machine_context().perform_upkeep(effect),
+        }
+    }
+}
+
+/// Applies a member's log to the copy of a repair, up to a position that the member has applied.
+///
+/// # Errors
+///
+/// When the log lacks entries, or when the copy fails or does not reach that position.
+pub fn replay(
+    now: Time,
+    copy: &mut Machine,
+    log: &dyn LogReader,
+    to: &Marker,
+) -> Result<(), TaskError> {
+    let last = to.position.index;
+    while copy.published().applied.index < last {
+        let first = copy.published().applied.index.next();
+        let entries = log.read(first, last, REPLAY_BYTES_MAX).map_err(|error| match error {
+            ReadError::Fault(fault) => fault.into(),
+            ReadError::Trimmed { .. } | ReadError::Missing { .. } => TaskError::Trimmed(first),
+        })?;
+        copy.apply(now, &entries)?;
+    }
+    if marker(copy.published()) == *to { Ok(()) } else { Err(TaskError::Mismatch) }
+}

@@ -1,0 +1,86 @@
+//! Polls a source only after it has asked for that.
+//!
+//! A watch stream waits for events, for requests and for its end. Each event would otherwise poll
+//! the other two several times.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+
+use futures_util::task::AtomicWaker;
+
+/// A future or a stream that is polled more often than it is ready.
+pub(crate) struct PollOnWake<S> {
+    source: S,
+    signal: Arc<WakeSignal>,
+}
+
+struct WakeSignal {
+    is_set: AtomicBool,
+    task: AtomicWaker,
+}
+
+impl<S> PollOnWake<S> {
+    pub(crate) fn new(source: S) -> Self {
+        let signal = WakeSignal { is_set: AtomicBool::new(true), task: AtomicWaker::new() };
+        Self { source, signal: Arc::new(signal) }
+    }
+
+    /// Waits until `poll` is ready. Nothing is lost if the future is dropped.
+    pub(crate) fn next<T>(
+        &mut self,
+        poll: impl Fn(&mut S, &mut Context<'_>) -> Poll<T>,
+    ) -> impl Future<Output = T> {
+        std::future::poll_fn(move |context| self.poll(context, &poll))
+    }
+
+    /// Calls `poll`, unless it was pending and has not woken the task since.
+    pub(crate) fn poll<T>(
+        &mut self,
+        context: &Context<'_>,
+        poll: impl FnOnce(&mut S, &mut Context<'_>) -> Poll<T>,
+    ) -> Poll<T> {
+        self.signal.task.register(context.waker());
+        if !self.signal.is_set.swap(false, Ordering::AcqRel) {
+            return Poll::Pending;
+        }
+        let waker = Waker::from(Arc::clone(&self.signal));
+        let polled = poll(&mut self.source, &mut Context::from_waker(&waker));
+        // A source that is ready has not kept the waker.
+        if polled.is_ready() {
+            self.signal.is_set.store(true, Ordering::Release);
+        }
+        polled
+    }
+}
+
+impl Wake for WakeSignal {
+    fn wake(self: Arc<Self>) {
+        self.is_set.store(true, Ordering::Release);
+        self.task.wake();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use tokio::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn an_idle_source_is_polled_once_and_loses_no_messages() {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let mut woken = PollOnWake::new((receiver, 0));
+        let mut next = || {
+            let next = woken.next(|(receiver, polls), context| {
+                *polls += 1;
+                receiver.poll_recv(context)
+            });
+            (next.now_or_never().flatten(), woken.source.1)
+        };
+        assert_eq!([next(), next(), next()], [(None, 1); 3]);
+        "ab".chars().for_each(|letter| sender.send(letter).expect("it is open"));
+        assert_eq!([next(), next(), next()], [(Some('a'), 2), (Some('b'), 3), (None, 4)]);
+    }
+}

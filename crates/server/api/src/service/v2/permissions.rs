@@ -1,0 +1,266 @@
+//! Who may do what through the v2 API.
+//!
+//! | authentication | keys, users and roles | changes of members |
+//! |---|---|---|
+//! | none | all callers | all callers |
+//! | v2 | by the roles of v2 | the role `root` of v2 |
+//! | v3 | the role `root` of v3 | the role `root` of v3 |
+//! | both | the role `root` of v3, or by the roles of v2 | the role `root` of v3 |
+
+use identity::Password;
+use proto::etcdserverpb::RequestHeader;
+use services::Caller;
+use services::v2::{Basic, ENABLED, Failure, GUEST, Path, Query, ROOT, Role, Scope, Suffix, User};
+use state::v2::Store;
+use state::{Fault, Published, Refusal};
+use tonic::{Code, Status};
+use tracing::warn;
+
+use crate::shared::ApiContext;
+use crate::shared::identify;
+
+/// What a caller may do.
+pub(super) enum V2Permissions {
+    /// Everything. The caller is this root user of the v3 API.
+    V3Root {
+        name: String,
+        /// Whether it has sent a password, and no token or certificate.
+        has_password: bool,
+    },
+    /// Everything that the authentication of the v3 API permits to a caller without a name.
+    V2Root,
+    /// Only the keys of these roles.
+    Roles(Vec<Role>),
+}
+
+/// Who a caller is, for the audit log.
+#[derive(Default)]
+pub(super) struct V2Login {
+    /// A user that exists. It is not proven if the login has failed.
+    pub(super) user: String,
+    pub(super) has_failed: bool,
+}
+
+/// What a call does to a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum V2Access {
+    Read,
+    Write,
+}
+
+impl V2Permissions {
+    /// Checks the credentials of a caller.
+    pub(super) async fn authenticate(
+        shared: &ApiContext,
+        caller: &Caller,
+        basic: Option<&Basic>,
+        login: &mut V2Login,
+    ) -> Result<Self, Failure> {
+        if let Some(name) = v3_root_name(shared, caller, basic, login).await? {
+            if shared.has_user_limits() {
+                shared.check_rate(&name)?;
+            }
+            return Ok(Self::V3Root { name, has_password: basic.is_some() });
+        }
+        if !shared
+            .read_inline(|state| read_if_permitted(state, "", |store| store.is_auth_enabled()))?
+        {
+            return Ok(Self::V2Root);
+        }
+        let names = role_names(shared, caller, basic, login).await?;
+        if names.iter().any(|name| name == ROOT) {
+            return Ok(Self::V2Root);
+        }
+        let mut roles = Vec::new();
+        for name in &names {
+            let parse = |text: &[u8]| serde_json::from_slice::<Role>(text);
+            roles.extend(read_auth_record(shared, &Role::path(name), parse)?);
+        }
+        Ok(Self::Roles(roles))
+    }
+
+    /// The name of the caller in the v3 API; empty if it is not a root user there.
+    pub(super) fn v3_user(&self) -> &str {
+        match self {
+            Self::V3Root { name, .. } => name,
+            Self::V2Root | Self::Roles(_) => "",
+        }
+    }
+
+    /// The header of the caller's commands. All members check it when they apply a command.
+    pub(super) fn header(&self) -> Option<RequestHeader> {
+        let Self::V3Root { name, .. } = self else { return None };
+        Some(RequestHeader { username: name.clone(), ..RequestHeader::default() })
+    }
+
+    pub(super) fn check_root(&self) -> Result<(), Failure> {
+        if matches!(self, Self::Roles(_)) { Err(Failure::Denied) } else { Ok(()) }
+    }
+
+    /// Refuses the access to a node that the caller's roles do not cover.
+    pub(super) fn check(&self, access: V2Access, query: &Query) -> Result<(), Failure> {
+        let Self::Roles(roles) = self else { return Ok(()) };
+        let mut key = query.path.relative().to_vec();
+        let is_permitted = if query.path == Path::key(&key) {
+            key.extend((query.suffix == Suffix::Slash).then_some(b'/'));
+            roles.iter().any(|role| covers(role, access, &key, query.scope))
+        } else {
+            access == V2Access::Read && key == ENABLED.as_bytes()
+        };
+        if is_permitted { Ok(()) } else { Err(Failure::Denied) }
+    }
+
+    /// The caller for changes of members. The table of calls checks it again.
+    pub(super) async fn admin_caller(
+        &self,
+        shared: &ApiContext,
+        caller: &Caller,
+    ) -> Result<Caller, Failure> {
+        let (is_enabled, revision) =
+            shared.handle.peek(|state| (state.auth.is_enabled(), state.auth.revision()));
+        let mut caller = caller.clone();
+        match self {
+            Self::V3Root { name, has_password: true } => {
+                caller.token = Some(shared.create_token(&caller, name, revision).await?.into());
+            }
+            Self::V3Root { .. } => {}
+            Self::V2Root if !is_enabled => {}
+            Self::V2Root | Self::Roles(_) => return Err(Failure::Denied),
+        }
+        Ok(caller)
+    }
+}
+
+/// Reads the store, unless the authentication of the v3 API forbids that to this user of it.
+pub(super) fn read_if_permitted<T>(
+    state: &Published,
+    v3_user: &str,
+    read: impl FnOnce(&Store<'_>) -> Result<T, Fault>,
+) -> Result<Result<T, Refusal>, Fault> {
+    match state::v2::permit(state, v3_user)? {
+        Ok(()) => read(&state.v2()?).map(Ok),
+        Err(refusal) => Ok(Err(refusal)),
+    }
+}
+
+/// The caller's name, if the authentication of the v3 API is enabled and knows it as a root user.
+async fn v3_root_name(
+    shared: &ApiContext,
+    caller: &Caller,
+    basic: Option<&Basic>,
+    login: &mut V2Login,
+) -> Result<Option<String>, Status> {
+    if !shared.handle.peek(|state| state.auth.is_enabled()) {
+        return Ok(None);
+    }
+    let name = if let Some(Basic { name, password }) = basic {
+        match shared.check_password(caller, name, &Password::new(password.as_slice())).await {
+            Ok(()) => name.clone(),
+            Err(status) if status.code() == Code::Unavailable => return Err(status),
+            // The credentials may be those of a user of the v2 API.
+            Err(_) => return Ok(None),
+        }
+    } else {
+        let identity = shared.identify(caller).await?;
+        shared.read_inline(|state| Ok(identity.check_read(state)))?;
+        identity.user().to_owned()
+    };
+    login.user.clone_from(&name);
+    let is_root =
+        |state: &Published| state.auth.is_enabled() && state.auth.check_root(&name).is_ok();
+    Ok(shared.handle.peek(is_root).then_some(name))
+}
+
+/// The names of the caller's roles in the v2 API. Wrong credentials give none.
+async fn role_names(
+    shared: &ApiContext,
+    caller: &Caller,
+    basic: Option<&Basic>,
+    login: &mut V2Login,
+) -> Result<Vec<String>, Status> {
+    let Some(Basic { name, password }) = basic else {
+        if caller.token.is_some() {
+            return Ok(Vec::new());
+        }
+        let certified = caller.certified_user().filter(|_| shared.logins.by_certificate);
+        let user = certified.map(|name| user(shared, name)).transpose()?.flatten();
+        login.user = user.as_ref().map(|user| user.user.clone()).unwrap_or_default();
+        return Ok(user.map_or_else(|| vec![GUEST.to_owned()], roles_of));
+    };
+    let (passwords, password) = (&shared.logins.passwords, Password::new(password.as_slice()));
+    let user = user(shared, name)?;
+    let _permit = shared.login_permit(caller).await?;
+    let matches = match &user {
+        Some(user) => passwords.matches(&password, user.password.as_bytes()).await,
+        None => passwords.match_unknown_user(&password).await.map(|()| false),
+    };
+    if user.is_some() {
+        login.user.clone_from(name);
+    }
+    if !matches.map_err(identify::credential_error)? {
+        warn!("user" = name.as_str(), "invalid authentication was requested for the v2 API");
+        login.has_failed = true;
+        return Ok(Vec::new());
+    }
+    Ok(user.map(roles_of).unwrap_or_default())
+}
+
+fn roles_of(user: User) -> Vec<String> {
+    user.completed().roles.unwrap_or_default()
+}
+
+fn user(shared: &ApiContext, name: &str) -> Result<Option<User>, Status> {
+    let found =
+        read_auth_record(shared, &User::path(name), |text| serde_json::from_slice::<User>(text))?;
+    // A name such as `../roles/guest` leads to another record.
+    Ok(found.filter(|user| user.user == name))
+}
+
+/// The record of a user or a role. A malformed one permits nothing.
+fn read_auth_record<T>(
+    shared: &ApiContext,
+    path: &Path,
+    parse: impl FnOnce(&[u8]) -> serde_json::Result<T>,
+) -> Result<Option<T>, Status> {
+    let node = shared.read_inline(|state| Ok(Ok(state.v2()?.node(path)?)))?;
+    Ok(node.and_then(|node| parse(&node.value?).ok()))
+}
+
+/// Whether a role permits this access. Only a prefix covers the nodes below a key.
+fn covers(role: &Role, access: V2Access, key: &[u8], scope: Scope) -> bool {
+    let patterns = match access {
+        V2Access::Read => &role.permissions.kv.read,
+        V2Access::Write => &role.permissions.kv.write,
+    };
+    patterns.iter().flatten().any(|pattern| match pattern.strip_suffix('*') {
+        Some(prefix) => key.starts_with(prefix.as_bytes()),
+        None => scope == Scope::Node && key == pattern.as_bytes(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn roles_grant_access_to_keys_but_never_to_user_records() {
+        let role = r#"{"permissions":{"kv":{"read":["/one","/dir/*"],"write":["*"]}}}"#;
+        let permissions = V2Permissions::Roles(vec![serde_json::from_str(role).unwrap()]);
+        for (key, suffix, scope, expected) in [
+            ("/one", Suffix::Name, Scope::Node, true),
+            ("/one", Suffix::Name, Scope::Tree, false),
+            ("/one/below", Suffix::Name, Scope::Node, false),
+            ("/dir", Suffix::Name, Scope::Node, false),
+            ("/dir", Suffix::Slash, Scope::Tree, true),
+            ("/dir/../other", Suffix::Name, Scope::Node, false),
+        ] {
+            let mut query = Query::new(Path::key(key.as_bytes()));
+            (query.suffix, query.scope) = (suffix, scope);
+            assert_eq!(permissions.check(V2Access::Read, &query).is_ok(), expected, "{query:?}");
+        }
+        let enabled = Query::new(Path::auth(ENABLED.as_bytes()));
+        assert!(permissions.check(V2Access::Read, &enabled).is_ok());
+        assert!(permissions.check(V2Access::Write, &enabled).is_err());
+        assert!(permissions.check(V2Access::Write, &Query::new(User::path(ROOT))).is_err());
+    }
+}

@@ -1,0 +1,132 @@
+//! What the watchers of a stream take from the member's memory and from their user's limit.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use budget::{Grant, Memory, Purpose};
+use tonic::Status;
+use watch::{Body, WatchId};
+
+use crate::admission::tenants::WatcherSlot;
+
+/// The memory of a watcher besides its keys: its entries in the hub's maps and in those of its
+/// stream.
+const WATCHER_BYTES: usize = 768;
+
+/// New watchers are refused if watchers would take more than the memory for work divided by this.
+/// A watcher stays as long as its client wants, so the rest must remain for requests.
+const WORK_DIVISOR: usize = 2;
+
+/// The places of a stream's watchers. `P` counts a watcher for its user until it is dropped.
+pub(super) struct WatcherReservations<P = WatcherSlot> {
+    /// Those of watchers that are neither created nor refused. The hub answers in order.
+    requested: VecDeque<WatcherReservation<P>>,
+    created: BTreeMap<WatchId, WatcherReservation<P>>,
+}
+
+struct WatcherReservation<P> {
+    _memory: Grant,
+    /// `None` after the watcher has ended.
+    user_slot: Option<P>,
+}
+
+impl<P> Default for WatcherReservations<P> {
+    fn default() -> Self {
+        Self { requested: VecDeque::new(), created: BTreeMap::new() }
+    }
+}
+
+impl<P> WatcherReservations<P> {
+    /// Takes a place for a watcher that the hub is asked for next.
+    pub(super) fn reserve(
+        &mut self,
+        memory: &Memory,
+        key_bytes: usize,
+        user_slot: P,
+    ) -> Result<(), Status> {
+        // The index of ranges has a copy of the keys.
+        let grant = charge_watcher(memory, WATCHER_BYTES + 2 * key_bytes)?;
+        self.requested.push_back(WatcherReservation { _memory: grant, user_slot: Some(user_slot) });
+        Ok(())
+    }
+
+    /// Notes a response of the hub.
+    pub(super) fn handle_response(&mut self, id: WatchId, body: &Body) {
+        match body {
+            Body::Created => {
+                let reservation =
+                    self.requested.pop_front().expect("the hub answers each request once");
+                self.created.insert(id, reservation);
+            }
+            Body::Refused(_) => _ = self.requested.pop_front(),
+            Body::Canceled => _ = self.created.remove(&id),
+            // The hub keeps such a watcher until the client cancels it.
+            Body::Compacted { .. } => {
+                if let Some(reservation) = self.created.get_mut(&id) {
+                    drop(reservation.user_slot.take());
+                }
+            }
+            Body::Events(_) | Body::Progress => {}
+        }
+    }
+}
+
+/// Takes the memory of a watcher from the share of all watchers.
+pub(crate) fn charge_watcher(memory: &Memory, bytes: usize) -> Result<Grant, Status> {
+    let bytes_max = memory.shares().work / WORK_DIVISOR;
+    if memory.used(Purpose::Watcher) + bytes > bytes_max {
+        return Err(Status::resource_exhausted(format!(
+            "etcdserver: watchers would take more than {bytes_max} bytes, their share of \
+             --memory-limit"
+        )));
+    }
+    // Clients do not retry a refused watcher, so a burst of other work must not refuse one.
+    Ok(memory.charge(Purpose::Watcher, bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tonic::Code;
+    use units::Revision;
+    use watch::WatchRejection;
+
+    use super::*;
+
+    #[test]
+    fn a_watcher_counts_until_it_ends() {
+        let (memory, user) = (Memory::new(512 << 20), Arc::new(()));
+        let mut reservations = WatcherReservations::default();
+        for _ in 0..4 {
+            reservations.reserve(&memory, 0, Arc::clone(&user)).unwrap();
+        }
+        reservations.handle_response(WatchId(-1), &Body::Refused(WatchRejection::EmptyRange));
+        for id in 0..3 {
+            reservations.handle_response(WatchId(id), &Body::Created);
+        }
+        reservations.handle_response(WatchId(0), &Body::Canceled);
+        reservations.handle_response(WatchId(1), &Body::Compacted { revision: Revision(5) });
+        assert_eq!(
+            (Arc::strong_count(&user), memory.used(Purpose::Watcher)),
+            (2, 2 * WATCHER_BYTES)
+        );
+        drop(reservations);
+        assert_eq!((Arc::strong_count(&user), memory.used(Purpose::Watcher)), (1, 0));
+    }
+
+    #[test]
+    fn events_buffered_for_other_clients_do_not_cause_a_watcher_to_be_rejected() {
+        let memory = Memory::new(512 << 20);
+        let _waiting = memory.charge(Purpose::Watch, memory.shares().work);
+        assert!(WatcherReservations::default().reserve(&memory, 10, ()).is_ok());
+    }
+
+    #[test]
+    fn watchers_leave_memory_for_requests() {
+        let (memory, mut reservations) = (Memory::new(512 << 20), WatcherReservations::default());
+        let rejection =
+            (0..512).find_map(|_| reservations.reserve(&memory, 1 << 20, ()).err()).unwrap();
+        assert_eq!(rejection.code(), Code::ResourceExhausted);
+        assert!(memory.try_take(Purpose::Request, 1 << 20).is_ok());
+    }
+}

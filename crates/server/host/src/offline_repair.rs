@@ -1,0 +1,178 @@
+//! Runs [`OfflineRepair`] for a member that has no usable engine.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hosting::{Clock, Waiters, entropy};
+use node::{Marker, Ticket};
+use recovery::{Timeline, TimelineGate};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tracing::warn;
+use transport::{CallError, CallTicket, Lane, Sink, Source, Transport, UnreadableSnapshot};
+use units::NodeId;
+use upkeep::question::Question;
+use upkeep::{Effect, OfflineRepair, Output, RepairError, Task, TaskError, TaskId};
+
+use crate::disks::{Pace, Scratch, SecondEngine, thread_failure};
+use crate::error::Error;
+
+type RepairTasks = JoinSet<(TaskId, Result<Output, TaskError>)>;
+
+/// Receives what a transport delivers to a member without an engine.
+pub struct OfflineRepairDriver {
+    /// The peer that has last sent a frame or a request.
+    last_contact: watch::Sender<Option<NodeId>>,
+    calls: Waiters<Result<Bytes, CallError>>,
+    second_engine: Arc<SecondEngine>,
+    gate: TimelineGate,
+}
+
+impl Default for OfflineRepairDriver {
+    fn default() -> Self {
+        Self {
+            last_contact: watch::Sender::new(None),
+            calls: Waiters::new(),
+            second_engine: Arc::default(),
+            gate: TimelineGate::default(),
+        }
+    }
+}
+
+impl OfflineRepairDriver {
+    /// A rescue that takes no copy from another timeline.
+    #[must_use]
+    pub fn for_timeline(timeline: &Timeline) -> Self {
+        Self { gate: TimelineGate::new(timeline), ..Self::default() }
+    }
+
+    /// Leaves a closed engine with a verified copy in the scratch directory, for the member
+    /// `config.node`. Returns the copy's position. The transport must deliver to this value.
+    ///
+    /// # Errors
+    ///
+    /// The error of the last attempt, if all attempts within a minute have failed.
+    pub async fn fetch_copy(
+        &self,
+        transport: &dyn Transport,
+        scratch: &Scratch,
+        config: state::Config,
+    ) -> Result<Marker, RepairError> {
+        let (clock, mut tasks, mut last_contact) =
+            (Clock::start(), RepairTasks::new(), self.last_contact.subscribe());
+        let mut repair = OfflineRepair::new(clock.now(), config.node, entropy());
+        last_contact.mark_changed();
+        loop {
+            while let Some(effect) = repair.poll() {
+                self.execute(effect, &mut tasks, transport, (scratch, config))?;
+            }
+            if let Some(outcome) = repair.outcome() {
+                self.second_engine.close().await?;
+                return outcome.clone();
+            }
+            let pause = repair.deadline().map_or(Duration::MAX, |at| at.since(clock.now()));
+            tokio::select! {
+                () = sleep(pause) => repair.handle_timeout(clock.now()),
+                Ok(()) = last_contact.changed() => {
+                    let peer = *last_contact.borrow();
+                    peer.into_iter().for_each(|peer| repair.contacted(clock.now(), peer));
+                }
+                Some(finished) = tasks.join_next() => {
+                    let (id, result) = finished.map_err(thread_failure)?;
+                    repair.finished(clock.now(), id, result);
+                }
+            }
+        }
+    }
+
+    fn execute(
+        &self,
+        effect: Effect,
+        tasks: &mut RepairTasks,
+        transport: &dyn Transport,
+        (scratch, config): (&Scratch, state::Config),
+    ) -> Result<(), Error> {
+        let engine = Arc::clone(&self.second_engine);
+        match effect {
+            Effect::SetPeers(peers) => transport.set_peers(&peers),
+            Effect::Run { id, task: Task::Ask { to, question: peer_request } } => {
+                let response = self.calls.register(Ticket(id.0))?;
+                let request = [&peer_request.into_wire()[..], self.gate.tag()].concat();
+                transport.call(to, CallTicket(id.0), request.into());
+                let unreachable = Err(CallError::Unreachable);
+                tasks.spawn(
+                    async move { (id, Output::of_call(response.await.unwrap_or(unreachable))) },
+                );
+            }
+            Effect::Run { id, task: Task::ReceiveCopy { from, header } } => {
+                // No client is served and no log is written meanwhile, so the engine may use all
+                // time and all room.
+                let pace = Arc::new(Pace::new(0));
+                let copy =
+                    engine.receive((from, header), scratch.clone(), config, pace, || u64::MAX);
+                tasks.spawn(async move { (id, copy.await) });
+            }
+            Effect::Run { id, task: Task::StoreChunk(chunk) } => {
+                tasks.spawn(
+                    async move { (id, engine.store_chunk(chunk).await.map(|()| Output::Done)) },
+                );
+            }
+            Effect::Run { id, task: Task::DiscardCopy } => {
+                tasks.spawn(async move { (id, engine.discard().await.map(|()| Output::Done)) });
+            }
+            effect => unreachable!("an offline repair has no effect {effect:?}"),
+        }
+        Ok(())
+    }
+}
+
+impl Sink for OfflineRepairDriver {
+    fn frame(&self, from: NodeId, _: Lane, frame: Bytes) {
+        if self.gate.admits(&frame) {
+            self.last_contact.send_replace(Some(from));
+        }
+    }
+
+    fn call(&self, from: NodeId, request: Bytes, responder: Box<dyn transport::Answer>) {
+        if !self.gate.admits(&request) {
+            return;
+        }
+        self.last_contact.send_replace(Some(from));
+        if let Some(response) = Question::from_wire(&request).and_then(OfflineRepair::answer) {
+            responder.give(response.into_wire());
+        }
+    }
+
+    fn called(&self, ticket: CallTicket, result: Result<Bytes, CallError>) {
+        self.calls.answer(Ticket(ticket.0), result);
+    }
+
+    fn snapshot(
+        &self,
+        from: NodeId,
+        header: Bytes,
+        source: &mut dyn Source,
+    ) -> Result<(), UnreadableSnapshot> {
+        self.second_engine.accept(&(from, header), source)
+    }
+
+    // This member sends neither snapshots nor frames.
+    fn snapshot_sent(&self, _: NodeId, _: bool) {}
+
+    fn unreachable(&self, _: NodeId) {}
+
+    fn removed(&self, by: NodeId) {
+        warn!("remote-peer-id" = %by, "cannot repair: this member was removed from the cluster");
+    }
+}
+
+impl fmt::Debug for OfflineRepairDriver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Rescue")
+            .field("contact", &*self.last_contact.borrow())
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,185 @@
+//! Sends questions to other members.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use node::{Leadership, Ticket};
+use state::Version;
+use tokio::time::sleep;
+use transport::{CallError, CallTicket};
+use units::NodeId;
+use upkeep::question::{Answer, PeerFeatures, Question};
+
+use super::PeerNetwork;
+use crate::error::{Error, TimeoutCause};
+use crate::latest::LeaderStatus;
+
+/// The backoff before a connected leader is asked again that could not answer. etcd's value.
+const BACKOFF: Duration = Duration::from_millis(50);
+
+/// How long a promotion waits for a former leader's answer after another leader became known. A
+/// former leader that runs needs a few round trips to finish it.
+const DEPOSED_LEADER_WAIT: Duration = Duration::from_millis(300);
+
+/// A question that waits for its answer. Dropping it removes its ticket, and a late answer is
+/// ignored.
+struct PeerRpcGuard<'a> {
+    peers: &'a PeerNetwork,
+    ticket: Ticket,
+}
+
+impl Drop for PeerRpcGuard<'_> {
+    fn drop(&mut self) {
+        drop(self.peers.calls.take(self.ticket));
+    }
+}
+
+impl PeerNetwork {
+    /// Sends a question to a member, and waits for the answer. If there is none, the member may
+    /// still have done what the question asks for.
+    pub(crate) async fn request(
+        &self,
+        to: NodeId,
+        peer_request: Question,
+    ) -> Result<Answer, Error> {
+        decode(self.call(to, peer_request).await?)
+    }
+
+    /// Sends a question. The inner result is the transport's.
+    pub(crate) async fn call(
+        &self,
+        to: NodeId,
+        peer_request: Question,
+    ) -> Result<Result<Bytes, CallError>, Error> {
+        self.call_with_token(to, peer_request, None).await
+    }
+
+    async fn call_with_token(
+        &self,
+        to: NodeId,
+        peer_request: Question,
+        token: Option<&str>,
+    ) -> Result<Result<Bytes, CallError>, Error> {
+        let ticket = Ticket(self.ids.draw());
+        let receiver = self.calls.register(ticket)?;
+        let pending = PeerRpcGuard { peers: self, ticket };
+        let transport = self.transport().ok_or(Error::Stopped)?;
+        let call = CallTicket(ticket.0);
+        let request =
+            [&peer_request.into_wire()[..], self.latest.timeline_gate().tag()].concat().into();
+        match token {
+            Some(token) => transport.call_with_token(to, call, request, token),
+            None => transport.call(to, call, request),
+        }
+        drop(transport);
+        let response = receiver.await.map_err(|_| Error::Stopped);
+        drop(pending);
+        response
+    }
+
+    /// Sends a question to the leader. Repeats it, if necessary to a new leader, until there is an
+    /// answer. A promotion is repeated only if it had no effect. The caller limits the time. Fails
+    /// with [`Error::LeaderChanged`] if this member leads. `token` is that of the client for which
+    /// this member asks, if etcd would check it.
+    pub(crate) async fn request_from_leader(
+        &self,
+        peer_request: Question,
+        token: Option<&str>,
+    ) -> Result<Answer, Error> {
+        let is_idempotent = !matches!(peer_request, Question::Promote(_));
+        loop {
+            let leadership = self
+                .latest
+                .wait_for_leader_status(|status| status.leadership.leader.is_some())
+                .await;
+            let leadership = leadership.leadership;
+            let leader =
+                leadership.leader.filter(|id| *id != self.node).ok_or(Error::LeaderChanged)?;
+            // A leader that is frozen or cut off neither answers nor closes the connection.
+            let abandoned = async {
+                self.wait_for_new_leader(leadership).await;
+                if !is_idempotent {
+                    sleep(DEPOSED_LEADER_WAIT).await;
+                }
+            };
+            let result = tokio::select! {
+                biased;
+                () = abandoned => None,
+                result = self.call_with_token(leader, peer_request, token) => Some(result?),
+            };
+            let is_unsent = matches!(result, Some(Err(CallError::Unreachable)));
+            match result.map_or(Err(Error::TimedOut(TimeoutCause::LeaderFailed)), decode) {
+                // After these errors, another attempt or another leader can succeed. All other
+                // errors are final.
+                Err(
+                    Error::LeaderChanged
+                    | Error::NotLeader
+                    | Error::NotPrimary
+                    | Error::TooManyRequests,
+                ) => {}
+                Err(Error::NoLeader | Error::TimedOut(_)) if is_idempotent || is_unsent => {}
+                response => return response,
+            }
+            // No event tells this member when a leader that has refused can answer again.
+            let may_retry = async {
+                sleep(BACKOFF).await;
+                self.wait_for_connections(|| {
+                    self.is_connected(leader) || self.transport().is_none()
+                })
+                .await;
+            };
+            tokio::select! {
+                () = self.wait_for_new_leader(leadership) => {}
+                () = may_retry => {}
+            }
+        }
+    }
+
+    /// Waits until this member knows the leader of a later term.
+    async fn wait_for_new_leader(&self, previous: Leadership) {
+        let is_replaced = |status: &LeaderStatus| {
+            status.leadership.leader.is_some() && status.leadership.term > previous.term
+        };
+        self.latest.wait_for_leader_status(is_replaced).await;
+    }
+
+    /// A member's features; `None` if it does not report any.
+    pub(crate) async fn features_of(&self, id: NodeId) -> Result<Option<PeerFeatures>, CallError> {
+        let call = async || {
+            self.call(id, Question::Features(())).await.unwrap_or(Err(CallError::Unreachable))
+        };
+        let response = match call().await {
+            // The first call after the peer's restart can fail on the old connection.
+            Err(CallError::Unreachable) => call().await,
+            response => response,
+        };
+        let features = match response.map(|bytes| Answer::from_wire(&bytes)) {
+            Ok(Some(Answer::Features(features))) => Some(features),
+            Ok(_) | Err(CallError::NoAnswer) => None,
+            Err(error) => return Err(error),
+        };
+        let mut cache = self.features.lock();
+        cache.retain(|id, _| self.latest.peek(|state| state.conf_state.contains(*id)));
+        cache.insert(id, features.clone());
+        Ok(features)
+    }
+
+    /// The last result of [`features_of`](Self::features_of) that was no error.
+    pub(crate) fn last_features_of(&self, id: NodeId) -> Option<PeerFeatures> {
+        self.features.lock().get(&id).cloned()?
+    }
+
+    /// The version of etcd that a member implements; `None` if it does not answer.
+    pub(crate) async fn version_of(&self, id: NodeId) -> Option<Version> {
+        match self.request(id, Question::Version(())).await {
+            Ok(Answer::Version(text)) => text.parse().ok(),
+            _ => None,
+        }
+    }
+}
+
+/// The answer or the error in the transport's result.
+fn decode(result: Result<Bytes, CallError>) -> Result<Answer, Error> {
+    let bytes = result.map_err(|_| Error::TimedOut(TimeoutCause::ConnectionLost))?;
+    Answer::from_wire(&bytes).ok_or(Error::TimedOut(TimeoutCause::Unknown))?.into_result()
+}

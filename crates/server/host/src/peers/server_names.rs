@@ -1,0 +1,76 @@
+//! Finds out which program each member runs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use proto::ApplyRule;
+use tokio::task::JoinSet;
+use transport::{CallError, PeerProgram};
+use units::NodeId;
+use upkeep::question::{Answer, Question};
+
+use super::PeerNetwork;
+
+const ETCDD: &str = "etcdd";
+const UNREACHABLE: &str = "unreachable";
+
+impl PeerNetwork {
+    /// The release of etcd that a peer ran when it last answered; `None` if it ran another program,
+    /// or if that is not known.
+    pub(crate) fn etcd_release(&self, peer: NodeId) -> Option<[u16; 3]> {
+        match self.transport()?.program(peer)? {
+            PeerProgram::Etcd(release) => Some(release),
+            _ => None,
+        }
+    }
+
+    /// A current member whose last known program is a release of etcd without the rule.
+    pub(crate) fn find_etcd_without(&self, rule: ApplyRule) -> Option<(NodeId, [u16; 3])> {
+        let members = self.latest.peek(|state| Arc::clone(&state.members));
+        let others = members.current.keys().filter(|id| **id != self.node);
+        others
+            .filter_map(|id| Some((*id, self.etcd_release(*id)?)))
+            .find(|(_, release)| !rule.is_in(*release))
+    }
+
+    /// Asks all members at once, and names their programs in the order of their ids.
+    pub(crate) async fn server_names(self: &Arc<Self>) -> Vec<(NodeId, String)> {
+        let members = self.latest.peek(|state| Arc::clone(&state.members));
+        let (mut names, mut requests) = (BTreeMap::new(), JoinSet::new());
+        for &id in members.current.keys() {
+            names.insert(id, UNREACHABLE.to_owned());
+            let peers = Arc::clone(self);
+            requests.spawn(async move { (id, peers.server_name_of(id).await) });
+        }
+        while let Some(result) = requests.join_next().await {
+            if let Ok((id, Some(name))) = result {
+                names.insert(id, name);
+            }
+        }
+        names.into_iter().collect()
+    }
+
+    /// The name of a member's program; `None` if the member does not answer.
+    async fn server_name_of(&self, id: NodeId) -> Option<String> {
+        if id == self.node {
+            return Some(ETCDD.to_owned());
+        }
+        match self.call(id, Question::Standing(())).await.ok()? {
+            Ok(bytes)
+                if matches!(
+                    Answer::from_wire(&bytes),
+                    Some(Answer::Standing(_) | Answer::OutOfService(_))
+                ) =>
+            {
+                return Some(ETCDD.to_owned());
+            }
+            Err(CallError::TimedOut) => return None,
+            // Neither etcd nor older versions of etcdd know that question.
+            _ => {}
+        }
+        // The transport keeps the last program of a peer that is down, so the peer must answer.
+        self.request(id, Question::Version(())).await.ok()?;
+        let etcd = self.etcd_release(id).map(PeerProgram::Etcd);
+        Some(etcd.map_or_else(|| ETCDD.to_owned(), |etcd| etcd.to_string()))
+    }
+}

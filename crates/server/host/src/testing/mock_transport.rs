@@ -1,0 +1,138 @@
+//! A transport in memory that claims to speak etcd's protocol, and names the programs of peers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use transport::memory::Memory;
+use transport::{
+    CallTicket, Lane, Peer, PeerProgram, Source, Standing, Traffic, Transport, UnreadableSnapshot,
+};
+use units::NodeId;
+use upkeep::question::Question;
+
+use crate::Inbox;
+
+/// What the transports of a cluster claim, and what they were given.
+#[derive(Default)]
+pub struct MockTransportState {
+    /// The members that count as etcd, with their releases.
+    pub etcd_releases: Mutex<BTreeMap<NodeId, [u16; 3]>>,
+    /// The program of each peer that `etcd` does not list.
+    pub unlisted_peers: Option<PeerProgram>,
+    /// Whether the transports deny that they speak etcd's protocol.
+    pub lacks_etcd_protocol: AtomicBool,
+    /// The standing that each member has set last.
+    pub statuses: Mutex<BTreeMap<NodeId, Standing>>,
+    /// The inbox of each member.
+    pub inboxes: Mutex<BTreeMap<NodeId, Arc<Inbox>>>,
+    /// The header and the content of the last snapshot that was sent to its end.
+    pub last_snapshot: Mutex<Option<(Bytes, Vec<u8>)>>,
+    /// The last token that was sent with a call.
+    pub last_token: Mutex<Option<String>>,
+}
+
+impl MockTransportState {
+    /// The transport of a member.
+    pub fn transport(
+        self: &Arc<Self>,
+        id: NodeId,
+        memory: Memory,
+        inbox: &Arc<Inbox>,
+    ) -> Arc<dyn Transport> {
+        self.inboxes.lock().insert(id, Arc::clone(inbox));
+        self.statuses.lock().remove(&id);
+        Arc::new(MockTransport { id, memory, state: Arc::clone(self) })
+    }
+}
+
+struct MockTransport {
+    id: NodeId,
+    memory: Memory,
+    state: Arc<MockTransportState>,
+}
+
+impl Transport for MockTransport {
+    fn send(&self, to: NodeId, lane: Lane, frame: Bytes) {
+        self.memory.send(to, lane, frame);
+    }
+
+    fn call(&self, to: NodeId, ticket: CallTicket, request: Bytes) {
+        // etcd does not answer this question, and no member answers an empty one.
+        let is_unsupported = self.state.etcd_releases.lock().contains_key(&to)
+            && matches!(Question::from_wire(&request), Some(Question::Standing(())));
+        let request = if is_unsupported { Bytes::new() } else { request };
+        self.memory.call(to, ticket, request);
+    }
+
+    fn send_snapshot(&self, to: NodeId, header: Bytes, source: Box<dyn Source>) {
+        let state = Arc::clone(&self.state);
+        let recorded =
+            RecordingSource { source, header: header.clone(), content: Vec::new(), state };
+        self.memory.send_snapshot(to, header, Box::new(recorded));
+    }
+
+    fn set_peers(&self, peers: &[Peer]) {
+        assert!(self.state.statuses.lock().contains_key(&self.id), "the standing comes first");
+        self.memory.set_peers(peers);
+    }
+
+    fn set_removed(&self, members: &[NodeId]) {
+        self.memory.set_removed(members);
+    }
+
+    fn connected(&self, peer: NodeId) -> Option<Duration> {
+        self.memory.connected(peer)
+    }
+
+    fn reports_connections(&self) -> bool {
+        self.memory.reports_connections()
+    }
+
+    fn traffic(&self, peer: NodeId) -> Option<Traffic> {
+        self.memory.traffic(peer)
+    }
+
+    fn speaks_etcd(&self) -> bool {
+        !self.state.lacks_etcd_protocol.load(Ordering::Relaxed)
+    }
+
+    fn set_standing(&self, status: Standing) {
+        self.state.statuses.lock().insert(self.id, status);
+    }
+
+    fn program(&self, peer: NodeId) -> Option<PeerProgram> {
+        let listed = self.state.etcd_releases.lock().get(&peer).copied().map(PeerProgram::Etcd);
+        listed.or(self.state.unlisted_peers.filter(|_| peer != self.id))
+    }
+
+    fn call_with_token(&self, to: NodeId, ticket: CallTicket, request: Bytes, token: &str) {
+        *self.state.last_token.lock() = Some(token.to_owned());
+        self.memory.call(to, ticket, request);
+    }
+}
+
+/// Keeps a copy of a snapshot.
+struct RecordingSource {
+    source: Box<dyn Source>,
+    header: Bytes,
+    content: Vec<u8>,
+    state: Arc<MockTransportState>,
+}
+
+impl Source for RecordingSource {
+    fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
+        let chunk = self.source.next()?;
+        match &chunk {
+            Some(chunk) => self.content.extend_from_slice(chunk),
+            None => {
+                *self.state.last_snapshot.lock() =
+                    Some((self.header.clone(), self.content.clone()));
+            }
+        }
+        Ok(chunk)
+    }
+}

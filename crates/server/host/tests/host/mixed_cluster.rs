@@ -1,0 +1,278 @@
+//! Clusters that are open for etcd. All members run etcdd, and the transport calls some etcd.
+
+use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use backend::{MemBackend, MemDisk};
+use bytes::Bytes;
+use consensus::Body;
+use host::{Config, Ending, Error, Handle, OpenEngine, Scratch};
+use node::{Intake, frame};
+use prost::Message;
+use proto::etcdserverpb::AlarmType;
+use proto::{ApplyRule, raftpb};
+use state::open::{ClusterTransition, read_store, seed};
+use state::{Command, Level, MemberChange, Refusal, Version, downgrade_to};
+use transport::{ETCD_SNAPSHOT, Lane, Sink, Source, UnreadableSnapshot};
+use units::{EntryKind, NodeId};
+
+use crate::cluster::{
+    TestCluster, member, read_local, retry_on_timeout, until, until_idle, until_status, within,
+    write,
+};
+
+const VERSION: Version = Version { major: 3, minor: 5, patch: 0 };
+const ONE: NodeId = NodeId(1);
+const TWO: NodeId = NodeId(2);
+
+fn with_scratch(config: &mut Config) {
+    let open: OpenEngine = Arc::new(|_| Ok(Arc::new(MemBackend::open(&MemDisk::new())?)));
+    config.scratch = Some(Scratch { directory: config.spool.with_file_name("copy"), open });
+}
+
+/// Repeats a transition while a slow member prevents it.
+async fn migrate(member: &Handle, transition: ClusterTransition) {
+    within("the transition", async { while member.migrate(transition).await != Ok(Ok(())) {} })
+        .await;
+}
+
+/// A cluster that was founded closed and is open, and its leader.
+async fn mixed_cluster(count: u64) -> (TestCluster, NodeId) {
+    let cluster = TestCluster::with_config(count, with_scratch);
+    let leader = cluster.leader().await;
+    for (_, member) in cluster.running() {
+        until_idle(member).await;
+    }
+    write(cluster.member(leader), "closed", "1").await;
+    migrate(cluster.member(leader), ClusterTransition::Reopen(VERSION)).await;
+    for (_, member) in cluster.running() {
+        until(member, "the open state", |state| state.open_version() == Some(VERSION)).await;
+    }
+    (cluster, leader)
+}
+
+/// Adds member 2 to member 1 as a learner that counts as etcd. It gets a snapshot, because the
+/// entries that it lacks are below the floor.
+async fn join_as_etcd(cluster: &mut TestCluster) {
+    cluster.transports.etcd_releases.lock().insert(TWO, [3, 5, 33]);
+    let added = MemberChange::Add(state::Member { is_learner: true, ..member(TWO) });
+    within("the addition", cluster.member(ONE).change(added)).await.expect("it is a learner");
+    cluster.add_empty_slot(TWO);
+    let engine = MemBackend::open(&cluster.slots[&TWO].engine).expect("it has not started");
+    seed(&engine, VERSION).expect("the disk is sound");
+    drop(engine);
+    cluster.start(TWO);
+    within("it to be known", cluster.member(TWO).ready()).await.expect("it runs");
+}
+
+fn add_role() -> Command {
+    let mut command = Command::default();
+    command.auth_role_add.get_or_insert_default().name = "role".into();
+    command
+}
+
+/// Grants a range that ends before it begins.
+fn invalid_grant() -> Command {
+    let mut command = Command::default();
+    let grant = command.auth_role_grant_permission.get_or_insert_default();
+    grant.name = "role".into();
+    let permission = grant.perm.get_or_insert_default();
+    (permission.key, permission.range_end) = ("b".into(), "a".into());
+    command
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mixed_cluster_logs_only_commands_that_etcd_supports() {
+    let (mut cluster, id) = mixed_cluster(1).await;
+    let floor = cluster.member(id).published().floor().expect("it was reopened").index;
+    let status = cluster.transports.statuses.lock()[&id];
+    assert_eq!((status.open_at, status.level, status.floor), (Some([3, 5, 0]), 0, floor));
+    let handle = cluster.member(id);
+    handle.execute(add_role()).await.expect("it needs no level");
+    let role_added = handle.published().applied.index;
+    assert!(matches!(handle.execute(invalid_grant()).await, Err(Error::Refused(_))));
+    assert_eq!(handle.execute(downgrade_to(Some(VERSION))).await, Err(Error::NotCapable));
+    let moved = MemberChange::Update { id, peer_urls: vec!["quic://member.invalid:1".into()] };
+    assert_eq!(handle.change(moved).await, Err(Error::NotCapable));
+    assert_eq!(handle.published().applied.index, role_added, "nothing was proposed");
+    cluster.stop(id).await;
+
+    let opened = cluster.slots[&id].log.open().expect("the member is stopped");
+    let entries = opened.log.reader().read(role_added, role_added, 1 << 20).expect("it is kept");
+    let command = Command::decode(entries[0].data.clone()).expect("it is a command");
+    assert!(command.auth_role_add.is_some());
+    assert_eq!(command.encode_to_vec(), entries[0].data, "it has no mark");
+    drop(opened);
+
+    cluster.transports.lacks_etcd_protocol.store(true, Ordering::Relaxed);
+    let reason = cluster.try_start(id).err();
+    assert!(matches!(&reason, Some(Ending::Unfit(message)) if message.contains("transport-etcd")));
+    cluster.transports.lacks_etcd_protocol.store(false, Ordering::Relaxed);
+    cluster.start(id);
+    cluster.leader().await;
+    migrate(cluster.member(id), ClusterTransition::Finish).await;
+    assert!(cluster.member(id).published().level >= Level::MIGRATION);
+    let status = cluster.transports.statuses.lock()[&id];
+    assert!(status.open_at.is_none() && status.can_reopen && status.floor > floor);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unreachable_member_prevents_finishing_the_migration() {
+    let (mut cluster, leader) = mixed_cluster(3).await;
+    let down = cluster.other_than(leader);
+    cluster.kill(down);
+    let name = |id| if id == down { "unreachable" } else { "etcdd" }.to_owned();
+    let expected: Vec<_> = (1..=3).map(NodeId).map(|id| (id, name(id))).collect();
+    let handle = cluster.member(leader);
+    within("the programs", async { while handle.programs().await != expected {} }).await;
+    let reasons =
+        retry_on_timeout(|| handle.migrate(ClusterTransition::Finish)).await.unwrap().unwrap_err();
+    assert!(reasons.iter().any(|reason| reason.contains("not reachable")), "{reasons:?}");
+    assert_eq!(handle.published().open_version(), Some(VERSION));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_sends_the_token_of_a_promotion_to_the_leader() {
+    let (cluster, leader) = TestCluster::with_leader(2).await;
+    let follower = cluster.member(cluster.other_than(leader));
+    assert_eq!(follower.promote_here(leader).await, Err(Error::NotLeader));
+    let promoted = retry_on_timeout(|| follower.promote_with_token(leader, Some("token"))).await;
+    assert_eq!(promoted, Err(Error::Refused(Refusal::MemberNotLearner)));
+    assert_eq!(cluster.transports.last_token.lock().as_deref(), Some("token"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_for_etcd_is_a_database_file_that_a_member_can_install() {
+    let (mut cluster, _) = mixed_cluster(1).await;
+    write(cluster.member(ONE), "large", &"x".repeat(600_000)).await;
+    // The node learns the floor from the state that it starts with.
+    cluster.stop(ONE).await;
+    cluster.start(ONE);
+    cluster.leader().await;
+    until_settled(cluster.member(ONE)).await;
+    join_as_etcd(&mut cluster).await;
+    let (header, file) =
+        cluster.transports.last_snapshot.lock().clone().expect("a snapshot was sent");
+    let stored = tempfile::NamedTempFile::new().expect("there is room for a file");
+    fs::write(stored.path(), file).expect("there is room for its content");
+    let database = bolt::Reader::open(stored.path()).expect("it is a database");
+    let auth_revision = database.get(b"auth", b"authRevision").expect("it is sound");
+    assert_eq!(auth_revision.as_deref(), Some(&1_u64.to_be_bytes()[..]), "etcd would assume 0");
+    let json = message_of(&header).snapshot.and_then(|snapshot| snapshot.data).expect("JSON");
+    let store = read_store(&json).expect("it is a v2 store");
+    assert_eq!((store.version, store.members.current.len()), (Some(VERSION), 2));
+    let joined = cluster.member(TWO);
+    assert_eq!(read_local(joined, "closed").as_deref(), Some("1"));
+    assert_eq!(joined.published().open_version(), Some(VERSION));
+    write(joined, "open", "1").await;
+    cluster.assert_equal().await;
+    assert_eq!(fs::read_dir(cluster.slots[&TWO].snapshots()).expect("it exists").count(), 0);
+}
+
+/// Waits until a leader accepts a change of members.
+async fn until_settled(leader: &Handle) {
+    until_status(leader, "all entries", |commit, applied| applied == commit).await;
+}
+
+fn message_of(header: &[u8]) -> raftpb::Message {
+    let message = header.strip_prefix(ETCD_SNAPSHOT).expect("it has etcd's format");
+    raftpb::Message::decode(message).expect("it is a message")
+}
+
+/// Content in one chunk.
+struct SingleChunk(Option<Bytes>);
+
+impl Source for SingleChunk {
+    fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
+        Ok(self.0.take())
+    }
+}
+
+/// Gives member 2 a snapshot from member 1.
+async fn offer_snapshot(
+    cluster: &TestCluster,
+    message: &[u8],
+    content: &[u8],
+) -> Result<(), UnreadableSnapshot> {
+    let inbox = Arc::clone(&cluster.transports.inboxes.lock()[&TWO]);
+    let header = Bytes::from([ETCD_SNAPSHOT, message].concat());
+    let mut source = SingleChunk(Some(Bytes::copy_from_slice(content)));
+    let offered = tokio::task::spawn_blocking(move || inbox.snapshot(ONE, header, &mut source));
+    within("the answer", offered).await.expect("it does not panic")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_invalid_snapshot_from_etcd_is_rejected() {
+    let (mut cluster, _) = mixed_cluster(1).await;
+    until_settled(cluster.member(ONE)).await;
+    join_as_etcd(&mut cluster).await;
+    write(cluster.member(TWO), "open", "1").await;
+    let (header, file) =
+        cluster.transports.last_snapshot.lock().clone().expect("a snapshot was sent");
+    let changed = |change: fn(&mut raftpb::Snapshot)| {
+        let mut message = message_of(&header);
+        change(message.snapshot.as_mut().expect("it has a snapshot"));
+        message.encode_to_vec()
+    };
+    let valid = changed(|_| {});
+    let no_store = changed(|snapshot| snapshot.data = Some("{".into()));
+    let earlier = changed(|snapshot| snapshot.metadata.as_mut().unwrap().index = Some(1));
+    let other_voters = changed(|snapshot| {
+        snapshot.metadata.as_mut().unwrap().conf_state.as_mut().unwrap().voters.push(9);
+    });
+    for (message, content, expected) in [
+        (&valid[..valid.len() / 2], &file[..], "header is invalid"),
+        (&no_store[..], &file[..], "v2 store"),
+        (&earlier[..], &file[..], "the earlier 1"),
+        (&other_voters[..], &file[..], "raft configuration"),
+        (&valid[..], &file[..file.len() - 1], "cannot be read"),
+        (&valid[..], &[7; 20_000][..], "cannot be read"),
+    ] {
+        let UnreadableSnapshot(error) =
+            offer_snapshot(&cluster, message, content).await.unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+    // The member is ahead of the sound snapshot, and has discarded it when it answers.
+    assert_eq!(offer_snapshot(&cluster, &valid, &file).await, Ok(()));
+    assert_eq!(fs::read_dir(cluster.slots[&TWO].snapshots()).expect("it exists").count(), 0);
+    assert_eq!(read_local(cluster.member(TWO), "open").as_deref(), Some("1"));
+
+    migrate(cluster.member(TWO), ClusterTransition::Finish).await;
+    let UnreadableSnapshot(error) = offer_snapshot(&cluster, &valid, &file).await.unwrap_err();
+    assert!(error.contains("migrate reopen"), "{error}");
+}
+
+/// Forwards a command to the leader without the checks of a proposer, as etcd does, and waits until
+/// the leader has applied it.
+async fn forward(cluster: &TestCluster, leader: NodeId, mut command: Command) {
+    command.header.get_or_insert_default().id = 1;
+    let (from, handle) = (cluster.other_than(leader), cluster.member(leader));
+    let before = handle.published().applied.index;
+    let body = Body::Propose { entries: vec![(EntryKind::Normal, command.encode_to_vec().into())] };
+    let message = consensus::Message { from, to: leader, term: None, body };
+    let inbox = Arc::clone(&cluster.transports.inboxes.lock()[&leader]);
+    inbox.frame(from, Lane::Bulk, frame::encode(&message, Intake::Open));
+    until(handle, "the command", |state| state.applied.index > before).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refusal_that_an_older_etcd_lacks_raises_no_alarm_if_the_data_matches() {
+    let (cluster, leader) = mixed_cluster(2).await;
+    let (handle, peer) = (cluster.member(leader), cluster.other_than(leader));
+    let alarms = || handle.published().alarms.of(AlarmType::Corrupt);
+    handle.execute(add_role()).await.expect("the role is new");
+    cluster.transports.etcd_releases.lock().insert(peer, [3, 5, 8]);
+    assert_eq!(handle.etcd_without(ApplyRule::GrantedRanges), None);
+    let named = (peer, "etcd 3.5.8".to_owned());
+    within("its name", async { while !handle.programs().await.contains(&named) {} }).await;
+    forward(&cluster, leader, invalid_grant()).await;
+    write(handle, "a", "1").await;
+    assert!(alarms().is_empty());
+
+    cluster.transports.etcd_releases.lock().insert(peer, [3, 5, 7]);
+    assert_eq!(handle.etcd_without(ApplyRule::GrantedRanges), Some((peer, [3, 5, 7])));
+    forward(&cluster, leader, invalid_grant()).await;
+    write(handle, "a", "2").await;
+    assert!(alarms().is_empty() && !handle.is_out_of_service());
+}
