@@ -107,7 +107,7 @@ fn entries_of(opened: &Opened) -> Vec<Entry> {
 
 /// A database. Each section is a page without the zeros at its end.
 pub(crate) fn database(random: &mut Rng) -> Vec<u8> {
-    let mut writer = bolt::Writer::new(Vec::new());
+    let mut writer = bolt::BoltWriter::new(Vec::new());
     for bucket in ["key", "meta"] {
         writer.bucket(bucket.as_bytes()).expect("the names ascend");
         for key in 0..random.u8(..5) {
@@ -150,14 +150,14 @@ pub(crate) fn check_database(input: &[u8]) -> bool {
         }
         file.write_all(&page).expect("a temporary file can be written");
     }
-    let Ok(reader) = bolt::Reader::open(file.path()) else { return false };
+    let Ok(reader) = bolt::BoltReader::open(file.path()) else { return false };
     let (is_valid, read) = (reader.check().is_ok(), compare_reads(&reader));
     assert!(!is_valid || read.is_ok(), "{read:?}");
     is_valid
 }
 
 /// Checks that lookups find the records of a scan.
-fn compare_reads(reader: &bolt::Reader) -> Result<(), bolt::Error> {
+fn compare_reads(reader: &bolt::BoltReader) -> Result<(), bolt::Error> {
     for bucket in reader.buckets()? {
         let last = reader.last(&bucket)?;
         let records = reader.records(&bucket)?.collect::<Result<Vec<_>, _>>()?;

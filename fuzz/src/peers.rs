@@ -9,7 +9,7 @@ use state::open::{V2Content, read_store, write_store};
 use state::{Members, Version};
 use transport_quic::fuzzing::rewritten_introduction;
 use units::NodeId;
-use upkeep::question::{Answer, LeaseAsked, Question};
+use upkeep::peer_rpc::{LeaseTtlQuery, PeerRequest, PeerResponse};
 
 use crate::input::{chunks, number, pick, several};
 use crate::protobuf::{delimited, numbers, varint};
@@ -47,10 +47,10 @@ pub(crate) fn check_native_stream(input: &[u8]) -> bool {
     if let Some(record) = rewritten_introduction(input) {
         assert_eq!(rewritten_introduction(&record), Some(record));
     }
-    if let Some(question) = Question::from_wire(input) {
-        assert_eq!(Question::from_wire(&question.into_wire()), Some(question));
+    if let Some(question) = PeerRequest::from_wire(input) {
+        assert_eq!(PeerRequest::from_wire(&question.into_wire()), Some(question));
     }
-    if let Some(answer) = Answer::from_wire(input) {
+    if let Some(answer) = PeerResponse::from_wire(input) {
         check_answer(answer);
     }
     frames.push(Bytes::copy_from_slice(input));
@@ -90,9 +90,14 @@ pub(crate) fn check_etcd_stream(input: &[u8]) -> bool {
     check_frames(&frames.concat()) || read_store(input).is_some()
 }
 
-fn questions() -> [Question; 4] {
-    let lease = LeaseAsked { id: 0, keys: true };
-    [Question::KeepAlive(0), Question::TimeToLive(lease), Question::Version(()), Question::Hash(5)]
+fn questions() -> [PeerRequest; 4] {
+    let lease = LeaseTtlQuery { id: 0, keys: true };
+    [
+        PeerRequest::KeepAlive(0),
+        PeerRequest::TimeToLive(lease),
+        PeerRequest::Version(()),
+        PeerRequest::Hash(5),
+    ]
 }
 
 fn raft_message(random: &mut Rng) -> Vec<u8> {
@@ -138,8 +143,8 @@ fn check_frames(frames: &[Bytes]) -> bool {
     !messages.is_empty()
 }
 
-fn check_answer(answer: Answer) {
-    assert_eq!(Answer::from_wire(&answer.clone().into_wire()), Some(answer));
+fn check_answer(answer: PeerResponse) {
+    assert_eq!(PeerResponse::from_wire(&answer.clone().into_wire()), Some(answer));
 }
 
 /// The text form of a timeline.
@@ -158,7 +163,7 @@ pub(crate) fn check_timeline(input: &[u8]) -> bool {
     let Ok(Ok(other)) = str::from_utf8(input).map(str::parse::<Timeline>) else { return false };
     assert_eq!(other.to_string().parse().as_ref(), Ok(&other));
     let message = [&[1], TimelineGate::new(&other).tag()].concat();
-    assert_eq!(TimelineGate::new(&own).admits(&message), !other.compare(&own).differs());
+    assert_eq!(TimelineGate::new(&own).accepts(&message), !other.compare(&own).differs());
     assert!(other.writes_since_fork(&own, 1) <= other.writes_since_fork(&own, i64::MAX));
     true
 }

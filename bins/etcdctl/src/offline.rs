@@ -9,7 +9,7 @@
 
 use std::path::{Path, PathBuf};
 
-use backup::{Identities, RestoreOptions, RestorePoint, Store};
+use backup::{BackupStore, Identities, RestoreOptions, RestorePoint};
 use client::Client;
 use tokio::runtime::Runtime;
 
@@ -92,12 +92,13 @@ impl Offline {
     }
 
     /// The backups, if the source is a backup directory.
-    pub(crate) fn backups(&self) -> Result<Option<Store>, Failure> {
+    pub(crate) fn backups(&self) -> Result<Option<BackupStore>, Failure> {
         match self {
             Self::Snapshot { path, identity_file } if path.is_dir() && BACKUP.is_on => {
                 let identities = identity_file.as_deref().map(Identities::read).transpose()?;
                 Ok(Some(
-                    Store::directory(path.clone()).with_identities(identities.unwrap_or_default()),
+                    BackupStore::directory(path.clone())
+                        .with_identities(identities.unwrap_or_default()),
                 ))
             }
             _ => Ok(None),
@@ -129,7 +130,7 @@ impl Offline {
 /// Restores a backup into `TMPDIR`, and opens it.
 pub(crate) fn open_backup(
     runtime: &Runtime,
-    store: &Store,
+    store: &BackupStore,
     point: RestorePoint,
 ) -> Result<Client, Failure> {
     open_with(runtime, || {

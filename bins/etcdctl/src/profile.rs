@@ -31,7 +31,7 @@ pub(crate) fn complete(
     let endpoints =
         flags.given("endpoints").then(|| flags.strings("endpoints").join(",")).or(value(ENDPOINTS));
     let mut added = pki::Variables::new();
-    if let Some(directory) = MachineDir::usual(rustix::process::geteuid().as_raw())
+    if let Some(directory) = MachineDir::default_for_user(rustix::process::geteuid().as_raw())
         && !CHOICES.into_iter().any(is_chosen)
         && endpoints
             .iter()

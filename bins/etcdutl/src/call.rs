@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use cmdline::failure::{Exit, Failure};
 use cmdline::flags::Parsed;
-use datadir::{Error, Progress, return_to_owner, throttled};
+use datadir::{Error, Progress, restore_ownership, throttled};
 use serde_json::Value;
 
 /// How long to wait before trying again to lock a data directory that is in use. There is no event
@@ -64,8 +64,8 @@ pub(crate) fn when_unused<T>(
             Err(error @ Error::InUse(_)) => return Err(error),
             result => {
                 let path = |flag| call.has(flag).then(|| given(call, flag))?.map(Path::new);
-                let returned =
-                    path("data-dir").map_or(Ok(()), |root| return_to_owner(root, path("wal-dir")));
+                let returned = path("data-dir")
+                    .map_or(Ok(()), |root| restore_ownership(root, path("wal-dir")));
                 return result.and_then(|value| returned.map(|()| value));
             }
         }

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use cmdline::failure::{Exit, Failure, write_out};
 use cmdline::flags::{Flag, FlagType, Parsed};
 use cmdline::table;
-use datadir::etcd::{self, HashKv, JournalRestore, Restore, Salvaged, Save, Saved, Status};
+use datadir::etcd::{
+    self, FileHashKv, JournalRestore, Restore, SalvageReport, Save, SavedSnapshot, SnapshotStatus,
+};
 use datadir::{JournalLocation, Journals, Parts, salvage_hint};
 use serde_json::json;
 
@@ -92,7 +94,7 @@ pub(crate) fn save(call: &Parsed) -> Result<(), Failure> {
         }
         error => save_failure(error),
     });
-    let Saved { revision, index, outdated_log } = saved?;
+    let SavedSnapshot { revision, index, outdated_log } = saved?;
     log("saved", &[("revision", &revision.to_string()), ("index", &index.to_string())]);
     if let Some(directory) = outdated_log {
         eprintln!(
@@ -109,7 +111,8 @@ pub(crate) fn salvage(call: &Parsed) -> Result<(), Failure> {
     let save = save_arguments(call, "salvage")?;
     let (parts, tell) = (Parts::compiled_in(), &mut progress());
     let salvaged = when_unused(call, || save.salvage(&parts, tell)).map_err(save_failure)?;
-    let Salvaged { revision, index, replayed, committed, engine_damage, log_damage, .. } = salvaged;
+    let SalvageReport { revision, index, replayed, committed, engine_damage, log_damage, .. } =
+        salvaged;
     let mut lines = vec![
         format!("Snapshot saved at {}", save.file.display()),
         format!("Revision: {revision} (index {index}; {replayed} entries came from the raft log)"),
@@ -147,7 +150,7 @@ pub(crate) fn status(call: &Parsed) -> Result<(), Failure> {
     let path = file(call)
         .ok_or_else(|| Failure::arguments("snapshot status requires exactly one argument"))?;
     let format = Format::of(call)?;
-    let Status { hash, revision, keys, bytes, version } = etcd::status(path)?;
+    let SnapshotStatus { hash, revision, keys, bytes, version } = etcd::status(path)?;
     let version = version.map(|version| version.to_string()).unwrap_or_default();
     let size = go::format_size(bytes);
     let row = [format!("{hash:x}"), revision.to_string(), keys.to_string(), size, version.clone()];
@@ -173,7 +176,7 @@ pub(crate) fn hash_kv(call: &Parsed) -> Result<(), Failure> {
         Failure::new(Exit::Error, format!("accepts 1 arg(s), received {}", call.arguments.len()))
     })?;
     let format = Format::of(call)?;
-    let HashKv { hash, revision, compacted } = etcd::hash_kv(path, call.int("rev"))?;
+    let FileHashKv { hash, revision, compacted } = etcd::hash_kv(path, call.int("rev"))?;
     let row = [hash.to_string(), revision.to_string(), compacted.to_string()];
     let text = match format {
         Format::Fields => format!(

@@ -5,7 +5,7 @@ use std::path::Path;
 use cmdline::failure::{Exit, Failure};
 use cmdline::flags::{Flag, FlagType, Parsed};
 use datadir::Parts;
-use datadir::etcd::{Migrated, Migration, defragment, remove_former_files};
+use datadir::etcd::{MigrationOutcome, StorageMigration, defragment, remove_former_files};
 
 use crate::call::{log, require, when_unused};
 
@@ -73,17 +73,19 @@ pub(crate) fn defrag(call: &Parsed) -> Result<(), Failure> {
 pub(crate) fn migrate(call: &Parsed) -> Result<(), Failure> {
     require(call, &["data-dir", "target-version"])?;
     let version = call.string("target-version");
-    let migration = Migration {
+    let migration = StorageMigration {
         data_dir: call.string("data-dir").into(),
         target: target(version).map_err(Failure::arguments)?,
-        forces: call.bool("force"),
+        is_forced: call.bool("force"),
     };
     match when_unused(call, || migration.run(&Parts::compiled_in()))? {
-        Migrated::Unchanged => log("storage version up-to-date", &[("storage-version", version)]),
-        Migrated::Updated => {
+        MigrationOutcome::Unchanged => {
+            log("storage version up-to-date", &[("storage-version", version)])
+        }
+        MigrationOutcome::Updated => {
             log("updated storage version", &[("new-storage-version", &format!("{version}.0"))]);
         }
-        Migrated::Forced(error) => {
+        MigrationOutcome::Forced(error) => {
             log("normal migrate failed, trying with force", &[("error", &error.to_string())]);
             log("forcefully set storage version", &[("storage-version", version)]);
         }

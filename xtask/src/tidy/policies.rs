@@ -26,7 +26,7 @@ const ASKING: &[(&str, &str)] = &[
     ("crates/machine/replica/src/member.rs", "refuses a journal"),
     ("crates/server/api/src/policy.rs", "chooses the API's policy"),
     ("crates/server/autopilot/src/drain.rs", "refuses a journal"),
-    ("crates/server/datadir/src/etcd/leave.rs", "converts a directory for etcd"),
+    ("crates/server/datadir/src/etcd/to_etcd.rs", "converts a directory for etcd"),
     ("crates/server/datadir/src/etcd/snap.rs", "writes the version into etcd's files"),
     ("crates/server/host/src/handle.rs", "offers the question to programs"),
     ("crates/server/host/src/log_lines.rs", "logs openings"),

@@ -13,7 +13,7 @@ const RELEASED: [(&str, usize); 6] = [
     ("crates/etcd/tls/src/parsed.rs", 2),
     ("crates/server/datadir/src/parts/journal.rs", 2),
     ("crates/server/member/src/parts/transport.rs", 1),
-    ("crates/server/member/src/program.rs", 2),
+    ("crates/server/member/src/entry_point.rs", 2),
 ];
 
 pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use backup::{
-    BucketOptions, Identities, Manifest, Overview, PastTime, Recipients, RestoreOptions,
-    RestorePoint, Retention, SaveOptions, Store,
+    BackupStore, BucketOptions, Identities, Manifest, PastTime, Recipients, RestoreOptions,
+    RestorePoint, RetentionPolicy, SaveOptions, StoreOverview,
 };
 use go::{format_size, quote};
 use jiff::Zoned;
 use proto::autopilotpb::BackupProblem;
-use recovery::succession::ProblemReason;
+use recovery::succession::BackupProblemKind;
 use serde_json::json;
 use tools::inspect::LEASE_TTL_MAX_S;
 
@@ -98,7 +98,7 @@ pub(crate) fn save(call: &Call) -> Result<(), Failure> {
     }
     let saved = saved?;
     show(call, format!("Saved {}", describe(&saved.backup)), saved.backup.to_json())?;
-    if let Some(why) = saved.doubt {
+    if let Some(why) = saved.hold_reason {
         eprintln!("Warning: it is unknown whether this backup continues the earlier ones: {why}");
         warn_about_holds(call, &run(call, backup::overview(&store))?)?;
     }
@@ -108,7 +108,7 @@ pub(crate) fn save(call: &Call) -> Result<(), Failure> {
              data is exposed; use a new key in --encrypt-to"
         );
     }
-    if let Some(why) = saved.leftover {
+    if let Some(why) = saved.cleanup_error {
         eprintln!("Warning: {why}");
     }
     retention.map_or(Ok(()), |retention| apply_retention(call, &store, retention))
@@ -119,7 +119,7 @@ pub(crate) fn list(call: &Call) -> Result<(), Failure> {
     let (mut outcome, backups) = (Ok(()), run(call, backup::list(&store))?);
     let overview = call.wait(backup::overview(&store))?.unwrap_or_else(|error| {
         eprintln!("Warning: holds are not shown: {error}");
-        Overview::default()
+        StoreOverview::default()
     });
     let mut witnesses = Vec::from_iter(backups.iter().flatten());
     witnesses.dedup_by_key(|it| (it.timeline().id, it.provenance().corruptions.clone()));
@@ -144,7 +144,7 @@ pub(crate) fn prune(call: &Call) -> Result<(), Failure> {
             "backup prune needs --keep or --keep-for, or --new-cluster",
         ));
     }
-    let released = if releases { run(call, backup::release(&store))? } else { 0 };
+    let released = if releases { run(call, backup::release_holds(&store))? } else { 0 };
     let Some(retention) = retention else {
         let json = json!({"released": released}).to_string();
         return show(call, format!("Released backups: {released}"), json);
@@ -181,7 +181,7 @@ pub(crate) fn restore(call: &Call) -> Result<(), Failure> {
 }
 
 pub(crate) fn verify(call: &Call) -> Result<(), Failure> {
-    let backup::Verified { restored, keys, hash, hash_compared } = run(
+    let backup::VerifyOutcome { restored, keys, hash, hash_compared } = run(
         call,
         backup::verify(&with_identities(call, only_store(call, "verify")?)?, moment(call)?),
     )?;
@@ -197,7 +197,11 @@ pub(crate) fn verify(call: &Call) -> Result<(), Failure> {
 }
 
 /// What blocks the retention of a target. Its command has the flags that reach the target.
-pub(super) fn problem(call: &Call, target: &str, overview: &Overview) -> Option<BackupProblem> {
+pub(super) fn problem(
+    call: &Call,
+    target: &str,
+    overview: &StoreOverview,
+) -> Option<BackupProblem> {
     let mut problem = overview.problem(target, overview.newest()?.recipients())?;
     problem.arguments.extend(given_s3_flags(call));
     Some(problem)
@@ -210,9 +214,9 @@ pub(super) fn given_s3_flags(call: &Call) -> impl Iterator<Item = String> {
     })
 }
 
-fn warn_about_holds(call: &Call, overview: &Overview) -> Result<(), Failure> {
+fn warn_about_holds(call: &Call, overview: &StoreOverview) -> Result<(), Failure> {
     let Some(problem) = problem(call, &text(&call.arguments()[0]), overview) else { return Ok(()) };
-    let (what, condition) = match problem.reason == ProblemReason::SecondWriter.name() {
+    let (what, condition) = match problem.reason == BackupProblemKind::SecondWriter.name() {
         true => ("two clusters save to this target", "Stop one of them. Then, against the other"),
         false => ("some backups are held", "To let them expire"),
     };
@@ -229,7 +233,7 @@ fn warn_about_holds(call: &Call, overview: &Overview) -> Result<(), Failure> {
 fn show_listed(
     call: &Call,
     backup: &Manifest,
-    overview: &Overview,
+    overview: &StoreOverview,
     witnesses: &[&Manifest],
 ) -> Result<(), Failure> {
     let is_suspect = witnesses.iter().any(|later| backup.is_distrusted_by(later));
@@ -246,8 +250,12 @@ fn show_listed(
     show(call, simple, json)
 }
 
-fn apply_retention(call: &Call, store: &Store, retention: Retention) -> Result<(), Failure> {
-    let backup::Pruned { deleted, held, .. } = run(call, backup::prune(store, retention))?;
+fn apply_retention(
+    call: &Call,
+    store: &BackupStore,
+    retention: RetentionPolicy,
+) -> Result<(), Failure> {
+    let backup::PruneOutcome { deleted, held, .. } = run(call, backup::prune(store, retention))?;
     if held > 0 {
         eprintln!(
             "Warning: backups that are kept because a later one could not be compared with them: \
@@ -276,7 +284,7 @@ fn describe(backup: &Manifest) -> String {
     format!("backup {number}: {time:.3}, revisions {oldest_revision} to {revision}, {size}, {kind}")
 }
 
-pub(super) fn with_identities(call: &Call, store: Store) -> Result<Store, Failure> {
+pub(super) fn with_identities(call: &Call, store: BackupStore) -> Result<BackupStore, Failure> {
     Ok(match call.flags.string(IDENTITY.name) {
         "" => store,
         file => store.with_identities(Identities::read(file.as_ref()).map_err(Failure::arguments)?),
@@ -284,16 +292,16 @@ pub(super) fn with_identities(call: &Call, store: Store) -> Result<Store, Failur
 }
 
 /// The store of a command that has no other argument.
-fn only_store(call: &Call, command: &str) -> Result<Store, Failure> {
+fn only_store(call: &Call, command: &str) -> Result<BackupStore, Failure> {
     let [target] = call.exactly(&format!("backup {command} expects one argument <target>"))?;
     store(call, target)
 }
 
-pub(super) fn store(call: &Call, target: &[u8]) -> Result<Store, Failure> {
+pub(super) fn store(call: &Call, target: &[u8]) -> Result<BackupStore, Failure> {
     match text(target).split_once("://") {
-        Some((scheme, location)) => Store::in_bucket(scheme, location, &bucket_options(call))
+        Some((scheme, location)) => BackupStore::in_bucket(scheme, location, &bucket_options(call))
             .map_err(|error| Failure::arguments(error.to_string())),
-        None if !target.is_empty() => Ok(Store::directory(path(target).to_owned())),
+        None if !target.is_empty() => Ok(BackupStore::directory(path(target).to_owned())),
         None => Err(Failure::arguments("the target must be a directory or s3://bucket/prefix")),
     }
 }
@@ -311,14 +319,14 @@ fn bucket_options(call: &Call) -> BucketOptions {
     options
 }
 
-fn retention(call: &Call) -> Result<Option<Retention>, Failure> {
+fn retention(call: &Call) -> Result<Option<RetentionPolicy>, Failure> {
     let chains = positive(call, "keep")?.map(i64::unsigned_abs);
     let period = call.flags.duration("keep-for");
     if call.flags.given("keep-for") && period.is_zero() {
         return Err(Failure::arguments("--keep-for must be positive"));
     }
     let is_wanted = chains.is_some() || !period.is_zero();
-    Ok(is_wanted.then_some(Retention {
+    Ok(is_wanted.then_some(RetentionPolicy {
         chains: chains.unwrap_or(1),
         period,
         own_newest: None,

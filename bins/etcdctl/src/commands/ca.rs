@@ -132,7 +132,7 @@ fn rotate(call: &Call, step: Step) -> Result<(), Failure> {
         [Some(certificate), Some(key)] => {
             request.certificate_pem = pki::read(Path::new(certificate))?;
             request.key_pem = pki::read(Path::new(key))?;
-            pki::Authority::adopt(&request.certificate_pem, &request.key_pem)?;
+            pki::CertificateAuthority::import(&request.certificate_pem, &request.key_pem)?;
         }
         _ => {
             return Err(Failure::arguments("--authority-cert and --authority-key need each other"));

@@ -97,7 +97,7 @@ fn list_tokens(call: &Call) -> Result<(), Failure> {
 fn revoke_token(call: &Call) -> Result<(), Failure> {
     let [named] = call.exactly("token revoke expects one argument <id | token>")?;
     let hash = text(named)
-        .parse::<pki::Token>()
+        .parse::<pki::JoinToken>()
         .map_or_else(|_| text(named).into(), |it| pki::hash(it.secret));
     let id = message!(pb::Token { hash: hash }).id().to_owned();
     ask(call, async |client| {
@@ -166,7 +166,7 @@ fn prepare(
     call: &Call,
     user: &str,
     [_, key, certificate]: &[PathBuf; 3],
-) -> Result<(pb::CertIssueRequest, pki::Key), Failure> {
+) -> Result<(pb::CertIssueRequest, pki::PrivateKey), Failure> {
     let flags = &call.flags;
     if flags.strings("prefix").iter().any(String::is_empty) {
         return Err(Failure::arguments("an empty --prefix would allow all keys; use --role root"));
@@ -196,7 +196,7 @@ fn prepare(
         })?;
         request.is_anonymous = former.names().common_name.is_empty();
         if !flags.given(LIFE.name) {
-            request.life_seconds = seconds(pki::life_of(&former));
+            request.life_seconds = seconds(pki::lifetime_of(&former));
         }
         let mismatch = || {
             Failure::arguments(format!(
@@ -204,9 +204,9 @@ fn prepare(
                 key.display()
             ))
         };
-        pki::Key::of(&former, &pki::read(key)?).ok_or_else(mismatch)?
+        pki::PrivateKey::for_certificate(&former, &pki::read(key)?).ok_or_else(mismatch)?
     } else {
-        pki::Key::generate()?
+        pki::PrivateKey::generate()?
     };
     request.public_key = key.public().into();
     Ok((request, key))
@@ -231,7 +231,7 @@ fn paths(call: &Call, user: &str) -> [PathBuf; 3] {
 fn write(
     [authority, key_file, certificate]: &[PathBuf; 3],
     issued: &pb::CertIssueResponse,
-    key: Option<&pki::Key>,
+    key: Option<&pki::PrivateKey>,
 ) -> Result<bool, Failure> {
     let chain = bundle::parse(&issued.certificate_pem);
     if key.is_none() && chain.iter().any(|it| it.validity()[0] > SystemTime::now()) {
@@ -265,7 +265,7 @@ fn write(
         authority.with_file_name(pki::MachineDir::CONFIGURATION).exists() && !present.is_empty();
     let files = [
         (authority, Some(trusted).filter(|text| *text != present && !is_machines)),
-        (key_file, key.map(pki::Key::reveal)),
+        (key_file, key.map(pki::PrivateKey::to_pem)),
         (certificate, Some(issued.certificate_pem.clone()).filter(|text| !text.is_empty())),
     ];
     for (path, text) in &files {

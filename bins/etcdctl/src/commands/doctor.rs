@@ -104,7 +104,7 @@ fn backups(call: &Call) -> Result<Backups, Failure> {
         Err(error) => Backups::new(target.to_owned(), Err(tools::QueryError::other(error))),
     };
     let overview = call.wait(backup::overview(&store))?.map_err(|error| error.to_string());
-    let newest = overview.iter().flat_map(backup::Overview::newest);
+    let newest = overview.iter().flat_map(backup::StoreOverview::newest);
     backups.revision = newest.clone().map(|newest| newest.revision).fold(0, i64::max);
     let encryption = newest.flat_map(|newest| backup::encryption_flags(newest.recipients()));
     backups.save_flags = encryption.chain(given_s3_flags(call)).collect();

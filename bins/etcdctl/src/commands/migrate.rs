@@ -72,7 +72,7 @@ fn check(call: &Call) -> Result<(), Failure> {
     let space = given.then(|| space(call.flags.string("data-dir"))).transpose()?;
     let (mut options, format) = prepare(call)?;
     if let Some((free, limits)) = space {
-        (options.free_bytes, options.kept_free_bytes) = (Some(free), limits.to_begin());
+        (options.free_bytes, options.kept_free_bytes) = (Some(free), limits.required_to_start());
     }
     let mut findings = outcome(call, migrate::check(&call.client()?, &options))?;
     if findings.iter().all(|one| one.severity != Severity::Problem) {
@@ -100,7 +100,7 @@ fn check(call: &Call) -> Result<(), Failure> {
 fn try_data(call: &Call) -> Result<Option<String>, Failure> {
     let client = call.client()?;
     let loaded = files::check_beside_etcd(|path| {
-        let file = PendingFile::beside(path)?;
+        let file = PendingFile::for_target(path)?;
         let download = async {
             client.snapshot().await?.download(file.buffered(), |_| {}).await?;
             Ok::<(), Failure>(())
@@ -177,7 +177,7 @@ fn space(directory: &str) -> Result<(u64, SpaceLimits), Failure> {
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
     // The converted data is no larger than etcd's file. Without that, any size is possible.
     let database = std::path::Path::new(directory).join("member/snap/db").metadata();
-    let demand = SpaceDemand::of_data(database.map_or(u64::MAX, |file| file.len()));
+    let demand = SpaceDemand::idle(database.map_or(u64::MAX, |file| file.len()));
     Ok((bytes(disk.f_bavail), SpaceLimits::new(bytes(disk.f_blocks), demand)))
 }
 

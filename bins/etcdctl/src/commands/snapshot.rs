@@ -44,7 +44,7 @@ pub(crate) fn save(call: &Call) -> Result<(), Failure> {
 
 /// Returns the storage version of the member.
 async fn download(client: &Client, endpoint: &str, target: &Path) -> Result<String, Failure> {
-    let file = PendingFile::beside(target)?;
+    let file = PendingFile::for_target(target)?;
     let name = target.to_string_lossy();
     log(&[("msg", "created temporary db file"), ("path", &format!("{name}.part"))]);
     let begun = Instant::now();

@@ -1,12 +1,12 @@
 //! `--time` and its variants: selects a past revision by its time.
 
-use backup::{PastTime, RestorePoint, Selection, Store};
+use backup::{BackupSelection, BackupStore, PastTime, RestorePoint};
 use client::Client;
 use futures_util::future::join_all;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use proto::historypb::TimesResponse;
-use recovery::times::{Ambiguity, AmbiguousTime, TOLERANCE_S, TimeMap};
+use recovery::times::{AmbiguityCause, AmbiguousTime, TOLERANCE_S, TimeMap};
 
 use crate::call::Call;
 use crate::failure::{Exit, Failure};
@@ -124,10 +124,10 @@ impl TimeFlag {
     pub(crate) fn in_backups(
         self,
         call: &Call,
-        store: &Store,
+        store: &BackupStore,
         last: Option<u64>,
         now: Option<i64>,
-    ) -> Result<Selection, Failure> {
+    ) -> Result<BackupSelection, Failure> {
         let now = Timestamp::from_second(now.unwrap_or_else(|| Timestamp::now().as_second()))?;
         let time = self.time.resolve(now);
         let chosen = call.wait(backup::select(store, RestorePoint::Time(time, last)))??;
@@ -182,7 +182,7 @@ impl TimeLookup {
 
     fn failure(&self, AmbiguousTime { cause, nearest }: &AmbiguousTime) -> Failure {
         let why = match cause {
-            Ambiguity::AfterEnd if self.second > self.now => "is in the future",
+            AmbiguityCause::AfterEnd if self.second > self.now => "is in the future",
             cause => cause.description(),
         };
         let lines = String::from_iter(nearest.iter().map(|sample| {

@@ -154,7 +154,7 @@ impl Loader {
 
     /// Writes the variables of `etcdctl` and of the member.
     pub(super) fn write(&self, flags: &MemberFlags) -> Result<(), String> {
-        self.directory.write_etcdctl_variables(&flags["advertise-client-urls"])?;
+        self.directory.write_etcdctl_env(&flags["advertise-client-urls"])?;
         self.directory.set(UNVERIFIED, Some(""))?;
         // The file can have other variables, such as the credentials for a bucket.
         let mut variables = self.own_variables()?;

@@ -44,7 +44,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     }
     let runs_member = site.flags.bool(site::START.name) && !launch::has_unit(site);
     if let Ok((url, greeting)) =
-        enrolment::greet(&directory.peers()?, &directory.ca_state()?.fingerprints()).await
+        enrolment::find_cluster(&directory.peers()?, &directory.ca_state()?.fingerprints()).await
         && greeting.has_quorum
     {
         // A container would repeat the command until the next outage, and then force stale data.
@@ -66,7 +66,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     site::bind(&credential)?;
     let member = launch::start_here(config.clone()).await?;
     let (pilot, own) = (Pilot::new(member.handle(), &config), member.handle().identity().node.0);
-    let invited = pilot.change(|registry, _| {
+    let invited = pilot.update_registry(|registry, _| {
         for machine in registry.machines.iter().filter(|it| !it.is_revoked) {
             if ![0, own].contains(&machine.member) && !registry.replaced.contains(&machine.member) {
                 registry.replaced.push(machine.member);

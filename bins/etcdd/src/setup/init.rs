@@ -12,7 +12,9 @@ use backup::Manifest;
 use client::{Client, Reason};
 use cmdline::flags::{Flag, FlagType};
 use member::{Config, Member};
-use pki::{Authorities, Authority, CaState, ClusterCache, Credential, Keyring, MachineDir};
+use pki::{
+    CaState, CertificateAuthority, ClusterCache, Keyring, MachineCredential, MachineDir, SigningCas,
+};
 use proto::autopilotpb::TokenCreateRequest;
 use services::{Autopilot, Caller, Status};
 
@@ -121,7 +123,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
         credential.secret = pki::new_secret();
     }
     let profile = autopilot::profile(&config, &credential)?;
-    keyring.check(&credential, &profile)?;
+    keyring.check_can_issue(&credential, &profile)?;
     match launch::check_target(site, &config).await {
         Err(why) if source.is_some() => eprintln!("Warning: {why}"),
         checked => checked?,
@@ -175,16 +177,16 @@ fn repeat(site: &Site<'_>) -> Result<(), String> {
         };
         let mut keyring = directory.keyring()?.with_client_ca(ca)?;
         keyring.state.version += 1;
-        let profile = certificates::wanted_profile(directory, &site.loader.stored_config()?);
+        let profile = certificates::required_profile(directory, &site.loader.stored_config()?);
         directory.renew(&keyring, &profile.map_err(|error| error.to_string())?)?;
         return say("Replaced the expired CA. Run `etcdctl cert issue --renew` for each client.");
     }
     launch::verify_if_new(site).and_then(|()| site.report_set_up())
 }
 
-fn given_ca(site: &Site<'_>) -> Result<Authority, pki::Error> {
+fn given_ca(site: &Site<'_>) -> Result<CertificateAuthority, pki::Error> {
     let file = |flag| pki::read(Path::new(site.flags.string(flag)));
-    Authority::adopt(&file("authority-cert")?, &file("authority-key")?)
+    CertificateAuthority::import(&file("authority-cert")?, &file("authority-key")?)
 }
 
 /// Creates the member's data and its configuration.
@@ -242,8 +244,8 @@ async fn choose_authorities(site: &Site<'_>, source: Option<&Source>) -> Result<
     let (directory, heritage) = (&site.directory, source.and_then(|it| it.heritage.as_ref()));
     let own = directory.ca_state().ok();
     let given = site.flags.given("authority-cert").then(|| given_ca(site)).transpose()?;
-    let mut keyring = match heritage.map(autopilot::Heritage::keyring) {
-        Some(saved) if own.as_ref().is_none_or(|own| !own.succeeds(&saved.state)) => saved,
+    let mut keyring = match heritage.map(autopilot::BackupSecrets::keyring) {
+        Some(saved) if own.as_ref().is_none_or(|own| !own.is_successor_of(&saved.state)) => saved,
         saved if directory.can_sign() => {
             if saved.is_some() {
                 eprintln!(
@@ -265,7 +267,7 @@ async fn choose_authorities(site: &Site<'_>, source: Option<&Source>) -> Result<
             if source.is_some() {
                 say("The backup has no authorities, so all certificates must be issued again.")?;
             }
-            Authorities::generate(given.clone())?.into()
+            SigningCas::generate(given.clone())?.into()
         }
     };
     if let Some(ca) = given {
@@ -288,7 +290,7 @@ async fn choose_authorities(site: &Site<'_>, source: Option<&Source>) -> Result<
         fingerprints.extend(own.fingerprints());
         peers.extend(directory.peers()?);
     }
-    match enrolment::greet(&peers, &fingerprints).await {
+    match enrolment::find_cluster(&peers, &fingerprints).await {
         Ok((url, greeting)) if greeting.has_quorum => Err(format!(
             "the cluster still works at {url}; use `etcdd join`, or stop all its members first"
         )),
@@ -340,19 +342,19 @@ async fn secure(member: &Member) -> Result<(), String> {
 async fn register(
     site: &Site<'_>,
     pilot: &Pilot,
-    (credential, config, shared): (&Credential, &Config, &MemberFlags),
+    (credential, config, shared): (&MachineCredential, &Config, &MemberFlags),
     source: Option<&Source>,
 ) -> Result<(MemberFlags, MemberFlags), String> {
     let voters = u32::try_from(site.flags.int("voters")).expect("the number is checked");
     let own = site.directory.ca_state()?;
-    let registered = pilot.change(|registry, _| {
+    let registered = pilot.update_registry(|registry, _| {
         if site.flags.given("voters") || registry.machines.is_empty() {
             registry.voters = voters;
         }
         registry.names.clear();
         machines::register(registry, credential);
         let stored = serde_json::from_str::<CaState>(&registry.ca_state).unwrap_or_default();
-        if stored.succeeds(&own) {
+        if stored.is_successor_of(&own) {
             eprintln!("Warning: this machine has missed a CA rotation, so the old CAs return.");
         }
         if let Some(source) = source {

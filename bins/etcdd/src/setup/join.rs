@@ -5,10 +5,10 @@ use std::path::Path;
 use std::slice;
 
 use autopilot::certificates;
-use autopilot::enrolment::{self, ApplyOptions, EnrolmentError};
-use autopilot::lineage::{self, Greeting};
+use autopilot::enrolment::{self, EnrolmentError, EnrolmentOptions};
+use autopilot::lineage::{self, PublicClusterInfo};
 use cmdline::flags::{Flag, FlagType};
-use pki::{Authority, CaPair, Credential, MachineDir, Token};
+use pki::{CaPair, CertificateAuthority, JoinToken, MachineCredential, MachineDir};
 use tokio::time::Instant;
 use urls::Url;
 
@@ -41,7 +41,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     if is_set_up && site.arguments.is_empty() && !file.exists() {
         return launch::verify_if_new(site).and_then(|()| site.report_set_up());
     }
-    let token: Token = match (&site.arguments[..], site.flags.given("token-file")) {
+    let token: JoinToken = match (&site.arguments[..], site.flags.given("token-file")) {
         ([text], false) => text.parse()?,
         ([], true) => {
             patiently(deadline, async || Ok(pki::read(file)?)).await.map_err(described)?.parse()?
@@ -55,16 +55,16 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     if is_set_up {
         // The command may be left over in a container's configuration.
         let names = |[_, peers]: &CaPair| {
-            Authority::fingerprint(peers).is_ok_and(|it| it == token.authority)
+            CertificateAuthority::fingerprint(peers).is_ok_and(|it| it == token.ca_fingerprint)
         };
         if has_missed_rotation || directory.ca_state()?.trusted().any(names) {
-            lineage::check_same(directory, &site.data_dir, &token.peers)
+            lineage::check_same_cluster(directory, &site.data_dir, &token.peers)
                 .await
                 .map_err(|error| error.to_string())?;
             let moved = moved_credential(site)?;
             // It may have missed only the last steps of a rotation, or of undoing one.
             let is_behind =
-                has_missed_rotation || directory.ca_state()?.fingerprint()? != token.authority;
+                has_missed_rotation || directory.ca_state()?.fingerprint()? != token.ca_fingerprint;
             let mut is_refreshed = false;
             if is_behind
                 || !site.has_data()
@@ -95,7 +95,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
 }
 
 /// The machine at another address. Another name or port would rather mean a second member.
-fn moved_credential(site: &Site<'_>) -> Result<Option<Credential>, String> {
+fn moved_credential(site: &Site<'_>) -> Result<Option<MachineCredential>, String> {
     let (former, flags) = (site.directory.credential()?, site.flags);
     if flags.string(site::ADDRESS.name).is_empty()
         || !["", &former.name].contains(&flags.string(site::NAME.name))
@@ -107,7 +107,7 @@ fn moved_credential(site: &Site<'_>) -> Result<Option<Credential>, String> {
     Ok((old.host() != new.host() && old.port() == new.port()).then_some(moved))
 }
 
-async fn enroll(site: &Site<'_>, token: &Token, deadline: Instant) -> Result<(), String> {
+async fn enroll(site: &Site<'_>, token: &JoinToken, deadline: Instant) -> Result<(), String> {
     let (directory, (peer, greeting)) = (&site.directory, greet(token, deadline).await?);
     let credential = site.credential(Some(&peer))?;
     site::check_reachable(&credential).await?;
@@ -119,18 +119,18 @@ async fn enroll(site: &Site<'_>, token: &Token, deadline: Instant) -> Result<(),
     // The credential is stored before it is sent, so the cluster recognizes a repeated attempt.
     let is_new = !directory.0.exists();
     pki::make_directory(&directory.0)?;
-    directory.set(MachineDir::PEER_AUTHORITY, Some(&greeting.authority))?;
+    directory.set(MachineDir::PEER_CA, Some(&greeting.authority))?;
     directory.set_credential(Some(&credential))?;
     let peers = [&[peer], &token.peers[..]].concat();
     let facts = patiently(deadline, async || {
         let (token_secret, replaces) = (Some(token.secret.clone()), site.flags.bool("replace"));
-        let options = ApplyOptions { token_secret, replaces, sans: sans.clone() };
-        enrolment::apply(directory, &site.data_dir, &peers, options).await
+        let options = EnrolmentOptions { token_secret, replaces, sans: sans.clone() };
+        enrolment::request_certificates(directory, &site.data_dir, &peers, options).await
     })
     .await;
     if matches!(facts, Err(EnrolmentError::Refused(_) | EnrolmentError::Revoked)) {
         directory.set_credential(None)?;
-        directory.set(MachineDir::PEER_AUTHORITY, None)?;
+        directory.set(MachineDir::PEER_CA, None)?;
         if is_new {
             fs::remove_dir(&directory.0).map_err(|error| error.to_string())?;
         }
@@ -167,27 +167,33 @@ async fn enroll(site: &Site<'_>, token: &Token, deadline: Instant) -> Result<(),
 }
 
 /// Finds a member whose CA the token names.
-async fn greet(token: &Token, deadline: Instant) -> Result<(Url, Greeting), String> {
-    let attempt = async || enrolment::greet(&token.peers, slice::from_ref(&token.authority)).await;
+async fn greet(token: &JoinToken, deadline: Instant) -> Result<(Url, PublicClusterInfo), String> {
+    let attempt = async || {
+        enrolment::find_cluster(&token.peers, slice::from_ref(&token.ca_fingerprint)).await
+    };
     let (peer, greeting) = patiently(deadline, attempt).await.map_err(described)?;
     let why = "cannot join: the token is from before a CA rotation; `etcdctl token create` prints \
                a new one";
-    greeting.is_pinned_by(&token.authority).then_some((peer, greeting)).ok_or(why.to_owned())
+    greeting.is_pinned_by(&token.ca_fingerprint).then_some((peer, greeting)).ok_or(why.to_owned())
 }
 
 /// Fails if the directory belongs to another cluster. If the machine has missed a CA rotation, it
 /// trusts the token's CA from here on, and the result is true.
-async fn check_cluster(site: &Site<'_>, token: &Token, deadline: Instant) -> Result<bool, String> {
-    let (directory, pinned) = (&site.directory, site.directory.file(MachineDir::PEER_AUTHORITY));
+async fn check_cluster(
+    site: &Site<'_>,
+    token: &JoinToken,
+    deadline: Instant,
+) -> Result<bool, String> {
+    let (directory, pinned) = (&site.directory, site.directory.file(MachineDir::PEER_CA));
     if !directory.has_credential() || !pinned.exists() {
         return Ok(false);
     }
     let known = match directory.ca_state() {
         Ok(state) => state.fingerprints(),
         // An interrupted join has only stored this file.
-        Err(_) => vec![Authority::fingerprint(&pki::read(&pinned)?)?],
+        Err(_) => vec![CertificateAuthority::fingerprint(&pki::read(&pinned)?)?],
     };
-    if known.contains(&token.authority) {
+    if known.contains(&token.ca_fingerprint) {
         return Ok(false);
     }
     let (_, greeting) = greet(token, deadline).await?;
@@ -204,10 +210,12 @@ async fn check_cluster(site: &Site<'_>, token: &Token, deadline: Instant) -> Res
 /// A restored cluster can have other addresses, and may not know this machine. The member starts
 /// even if no other one answers, because they may need its vote. Returns whether the machine has
 /// got new certificates.
-async fn refresh(site: &Site<'_>, token: &Token) -> Result<bool, String> {
+async fn refresh(site: &Site<'_>, token: &JoinToken) -> Result<bool, String> {
     let (token_secret, sans) = (Some(token.secret.clone()), site.directory.sans());
-    let options = ApplyOptions { token_secret, sans, replaces: false };
-    match enrolment::apply(&site.directory, &site.data_dir, &token.peers, options).await {
+    let options = EnrolmentOptions { token_secret, sans, replaces: false };
+    match enrolment::request_certificates(&site.directory, &site.data_dir, &token.peers, options)
+        .await
+    {
         Ok(_) => return Ok(true),
         Err(EnrolmentError::Unavailable(why)) => say(&format!("No member answers: {why}"))?,
         Err(EnrolmentError::Refused(why)) if site.has_data() => eprintln!("Warning: {why}"),

@@ -105,7 +105,7 @@ pub(super) async fn check_target(site: &Site<'_>, config: &Config) -> Result<(),
     let Some(backups) = backups.filter(|it| !it.target.contains("://")) else { return Ok(()) };
     let (target, unusable) =
         (&backups.target, |why: String| format!("--backup-target is unusable: {why}"));
-    backups::has_any(backups).await.map_err(|error| unusable(error.to_string()))?;
+    backups::has_backup(backups).await.map_err(|error| unusable(error.to_string()))?;
     let (mut probe, mut uid) = (Command::new("test"), geteuid());
     if let (Some(user), Ok(about)) = (service_user(site)?, fs::metadata(target)) {
         let group = Group::from_gid(Gid::from_raw(about.gid())).ok().flatten();

@@ -6,9 +6,9 @@ use std::net::{IpAddr, TcpListener};
 
 use autopilot::certificates;
 use autopilot::enrolment::{self, EnrolmentError, MoveStep};
-use autopilot::reachability::{self, NotTried};
+use autopilot::reachability::{self, ReachabilityError};
 use cmdline::flags::{Flag, FlagType};
-use pki::{Credential, MachineDir};
+use pki::{MachineCredential, MachineDir};
 use tokio::time::Instant;
 use urls::Url;
 
@@ -43,7 +43,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
 
 pub(super) async fn move_to(
     site: &Site<'_>,
-    moved: Credential,
+    moved: MachineCredential,
     quorum: Quorum,
 ) -> Result<(), String> {
     let (directory, deadline) = (&site.directory, Instant::now() + site.flags.duration("timeout"));
@@ -55,7 +55,7 @@ pub(super) async fn move_to(
     let flags = moved_flags(site.loader.stored()?, &moved)?;
     let config = site.loader.config(&flags)?;
     if let Some(keyring) = directory.keyring().ok().filter(pki::Keyring::is_complete) {
-        keyring.check(&moved, &autopilot::profile(&config, &moved)?)?;
+        keyring.check_can_issue(&moved, &autopilot::profile(&config, &moved)?)?;
     }
     if quorum == Quorum::Skipped {
         check_forced_move(directory, &peers, &moved)?;
@@ -104,25 +104,25 @@ pub(super) async fn move_to(
 }
 
 /// Whether a member of this cluster responds at this machine's former address, which is local.
-async fn is_serving(directory: &MachineDir, former: &Credential) -> Result<bool, String> {
+async fn is_serving(directory: &MachineDir, former: &MachineCredential) -> Result<bool, String> {
     let url = site::url_of(former)?;
     if TcpListener::bind((url.host(), 0)).is_err() {
         return Ok(false);
     }
-    Ok(enrolment::greet(&[url], &directory.ca_state()?.fingerprints()).await.is_ok())
+    Ok(enrolment::find_cluster(&[url], &directory.ca_state()?.fingerprints()).await.is_ok())
 }
 
 /// A firewall can block the new address, although it works on the machine itself.
 async fn check_with_peers(
     directory: &MachineDir,
     peers: &[Url],
-    (former, moved): (&Credential, &Credential),
+    (former, moved): (&MachineCredential, &MachineCredential),
     quorum: Quorum,
 ) -> Result<(), String> {
     let mut listeners = site::bind(moved)?;
     // This fails if the ports stay, or if the former address is gone.
     listeners.extend(site::bind(former).into_iter().flatten());
-    let results = reachability::ask_peers(directory, peers, moved, listeners).await;
+    let results = reachability::request_probes(directory, peers, moved, listeners).await;
     let (url, mut is_reached, mut obstacles) = (site::url_of(moved)?, false, Vec::new());
     let (host, port) = (url.host(), url.port());
     // A peer has just responded, unless the move is forced. An older release cannot try.
@@ -139,9 +139,9 @@ async fn check_with_peers(
                     .into_iter()
                     .for_each(|why| eprintln!("Warning: {}", obstacle(port - 1, why)));
             }
-            Err(why @ NotTried::Revoked) => return Err(format!("cannot move: {why}")),
+            Err(why @ ReachabilityError::Revoked) => return Err(format!("cannot move: {why}")),
             Err(why) => {
-                needs_proof &= !matches!(why, NotTried::Unsupported);
+                needs_proof &= !matches!(why, ReachabilityError::Unsupported);
                 eprintln!("Warning: {peer} has not tried the new address: {why}");
             }
         }
@@ -160,7 +160,7 @@ async fn check_with_peers(
 fn check_forced_move(
     directory: &MachineDir,
     peers: &[Url],
-    moved: &Credential,
+    moved: &MachineCredential,
 ) -> Result<(), String> {
     if !directory.can_sign() {
         return Err("--force is only for voters; move those first".to_owned());
@@ -174,7 +174,10 @@ fn check_forced_move(
     }
 }
 
-pub(super) fn moved_credential(site: &Site<'_>, former: &Credential) -> Result<Credential, String> {
+pub(super) fn moved_credential(
+    site: &Site<'_>,
+    former: &MachineCredential,
+) -> Result<MachineCredential, String> {
     let (flags, url) = (site.flags, site::url_of(former)?);
     let port = if flags.given("port") { flags.int("port") } else { i64::from(url.port()) - 1 };
     let host = match flags.string("address").trim_matches(['[', ']']) {
@@ -182,13 +185,13 @@ pub(super) fn moved_credential(site: &Site<'_>, former: &Credential) -> Result<C
         "" => return Err("move needs --address or --port".to_owned()),
         host => host,
     };
-    Ok(Credential { peer_url: site::peer_url(host, port)?, ..former.clone() })
+    Ok(MachineCredential { peer_url: site::peer_url(host, port)?, ..former.clone() })
 }
 
 /// Keeps the URLs that an operator has added, such as that of a load balancer or for metrics.
-fn moved_flags(mut flags: MemberFlags, moved: &Credential) -> Result<MemberFlags, String> {
+fn moved_flags(mut flags: MemberFlags, moved: &MachineCredential) -> Result<MemberFlags, String> {
     let peer_url = flags.get("initial-advertise-peer-urls").unwrap_or(&moved.peer_url).clone();
-    let former = Credential { peer_url, ..moved.clone() };
+    let former = MachineCredential { peer_url, ..moved.clone() };
     for ((name, old), (_, new)) in
         site::address_flags(&former)?.into_iter().zip(site::address_flags(moved)?)
     {

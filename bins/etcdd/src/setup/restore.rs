@@ -1,10 +1,10 @@
 //! What `etcdd init --restore` takes from the backups, and checks in them.
 
-use autopilot::{Heritage, backups};
-use backup::{Manifest, RestorePoint, Store};
+use autopilot::{BackupSecrets, backups};
+use backup::{BackupStore, Manifest, RestorePoint};
 use config::RECIPIENTS_FLAG;
 use member::{BackupConfig, Config, RestoreConfig};
-use pki::{CaState, Credential};
+use pki::{CaState, MachineCredential};
 use proto::autopilotpb::Registry;
 
 use super::launch::quoted;
@@ -24,7 +24,7 @@ pub(super) struct Source {
     /// Whether it is a snapshot file. That says nothing about where the backups go.
     pub(super) is_snapshot: bool,
     /// From the newest backup that has the CAs, so that an earlier point undoes no CA rotation.
-    pub(super) heritage: Option<Heritage>,
+    pub(super) heritage: Option<BackupSecrets>,
     /// The recipients of new backups: the given ones, or those of the newest backup that this
     /// restore has decrypted. So the operator has one of their keys.
     recipients: String,
@@ -58,7 +58,7 @@ pub(super) async fn examine_backups(
     let unusable = |why| format!("{why}; to use another target, add `-- --backup-target=TARGET`");
     if config.target != target
         && !site.has_data()
-        && backups::has_any(&config).await.map_err(unusable)?
+        && backups::has_backup(&config).await.map_err(unusable)?
     {
         let advice = match target {
             "" => "continue from them with --restore, or choose another target",
@@ -92,7 +92,7 @@ pub(super) async fn examine_backups(
     restore.number = Some(backup.number.cast_signed());
     restore.source = is_snapshot.then(|| target.to_owned());
     let newest = backup::newest_readable(&store).await?.unwrap_or_else(|| backup.clone());
-    if continues_source && backups::is_repeated(&selection, &newest) {
+    if continues_source && backups::was_restored_before(&selection, &newest) {
         eprintln!(
             "Warning: this point was restored before; the writes since then remain only in the \
              backups up to number {}",
@@ -135,20 +135,20 @@ fn requested_restore(Site { flags, .. }: &Site<'_>) -> RestoreConfig {
 /// with. Those of an earlier backup may have leaked, and may have been replaced since.
 async fn read_heritage(
     site: &Site<'_>,
-    store: &Store,
+    store: &BackupStore,
     restored: &Manifest,
     newest: &Manifest,
-) -> Result<(Option<Heritage>, String), String> {
-    store.authorities(restored)?;
+) -> Result<(Option<BackupSecrets>, String), String> {
+    store.decrypt_cas(restored)?;
     let mut candidates = vec![newest.clone()];
-    if !newest.recipients().is_empty() && !store.authorities(newest).is_ok_and(|it| !it.is_empty())
+    if !newest.recipients().is_empty() && !store.decrypt_cas(newest).is_ok_and(|it| !it.is_empty())
     {
         let all = backup::list(store).await?.into_iter().flatten().rev();
         candidates = all.filter(|it| it.history() == newest.history()).collect();
     }
     let mut found = None;
     for backup in candidates.iter().chain([restored]) {
-        match store.authorities(backup) {
+        match store.decrypt_cas(backup) {
             Ok(text) if text.is_empty() => continue,
             Ok(text) => found = Some((text, backup)),
             Err(_) if backup.number < restored.number || site.flags.bool(SKIP_KEY) => continue,
@@ -168,7 +168,7 @@ async fn read_heritage(
         );
     }
     let Some((text, backup)) = found else { return Ok((None, restored.recipients().join(","))) };
-    let mut heritage: Heritage =
+    let mut heritage: BackupSecrets =
         serde_json::from_str(&text).map_err(|_| "the CAs in the backup are malformed")?;
     let is_older = backup.number < restored.number;
     heritage.configuration.take_if(|_| is_older);
@@ -180,7 +180,7 @@ async fn read_heritage(
 pub(super) fn check_takeover(
     site: &Site<'_>,
     source: &Source,
-    own: &Credential,
+    own: &MachineCredential,
 ) -> Result<(), String> {
     let is_former = site.configuration().exists()
         || source.heritage.iter().any(|it| it.peers.contains(&own.peer_url));
@@ -198,7 +198,7 @@ pub(super) fn check_takeover(
 pub(super) async fn reserve(
     config: &Config,
     source: &Source,
-    own: &Credential,
+    own: &MachineCredential,
 ) -> Result<(), String> {
     let Some(target) = &config.cluster.autopilot.backups else {
         return say("This cluster saves no backups until you set backup-target.");
@@ -238,7 +238,7 @@ pub(super) fn update_registry(
         None if backup.number != newest.number => settings.extend(site.directory.cache().settings),
         None => {}
     }
-    heritage.iter().for_each(|heritage| heritage.revoke_in(registry));
+    heritage.iter().for_each(|heritage| heritage.apply_revocations(registry));
     if backup.number != newest.number {
         registry.tokens.clear();
     }

@@ -6,7 +6,7 @@ use std::path::{self, Path, PathBuf};
 
 use cmdline::flags::{Flag, FlagType, Parsed};
 use nix::unistd::geteuid;
-use pki::{Credential, MachineDir};
+use pki::{MachineCredential, MachineDir};
 use urls::Url;
 
 pub(super) use super::configuration::MemberFlags;
@@ -95,7 +95,11 @@ impl<'a> Site<'a> {
             flags.arguments.iter().map(|word| String::from_utf8_lossy(word).into()).collect();
         let given = member_flags(&arguments.split_off(flags.dash.unwrap_or(arguments.len())))?;
         let directory = match flags.string(DIR.name) {
-            "" => MachineDir::usual(geteuid().as_raw()).ok_or("set --dir: there is no home")?.0,
+            "" => {
+                MachineDir::default_for_user(geteuid().as_raw())
+                    .ok_or("set --dir: there is no home")?
+                    .0
+            }
             path => path.into(),
         };
         let directory = MachineDir(absolute(directory)?);
@@ -190,7 +194,7 @@ impl<'a> Site<'a> {
     }
 
     /// The stored credential, or a new one with the address that leads to this peer.
-    pub(super) fn credential(&self, toward: Option<&Url>) -> Result<Credential, String> {
+    pub(super) fn credential(&self, toward: Option<&Url>) -> Result<MachineCredential, String> {
         let (address, port) =
             (self.flags.string(ADDRESS.name).trim_matches(['[', ']']), self.flags.int(PORT.name));
         if self.directory.has_credential() {
@@ -218,13 +222,13 @@ impl<'a> Site<'a> {
             name => name.to_owned(),
         };
         let peer_url = peer_url(&host, port)?;
-        Ok(Credential { secret: pki::new_secret(), name, peer_url })
+        Ok(MachineCredential { secret: pki::new_secret(), name, peer_url })
     }
 
     /// All flags of the member. The stored and the given ones override the `shared` ones.
     pub(super) fn member_flags(
         &self,
-        credential: &Credential,
+        credential: &MachineCredential,
         shared: &MemberFlags,
     ) -> Result<MemberFlags, String> {
         let file = |name| self.directory.file(name).display().to_string();
@@ -235,11 +239,11 @@ impl<'a> Site<'a> {
             ("autopilot", "true".into()),
             ("cert-file", file(MachineDir::SERVER)),
             ("key-file", file(MachineDir::SERVER)),
-            ("trusted-ca-file", file(MachineDir::AUTHORITY)),
+            ("trusted-ca-file", file(MachineDir::CLIENT_CA)),
             ("client-cert-auth", "true".into()),
             ("peer-cert-file", file(MachineDir::PEER)),
             ("peer-key-file", file(MachineDir::PEER)),
-            ("peer-trusted-ca-file", file(MachineDir::PEER_AUTHORITY)),
+            ("peer-trusted-ca-file", file(MachineDir::PEER_CA)),
             ("peer-client-cert-auth", "true".into()),
             // A machine with several addresses, or behind NAT, connects from another one.
             ("peer-skip-client-san-verification", "true".into()),
@@ -263,7 +267,7 @@ impl<'a> Site<'a> {
 
 /// The flags that follow from a machine's address.
 pub(super) fn address_flags(
-    credential: &Credential,
+    credential: &MachineCredential,
 ) -> Result<[(&'static str, String); 4], String> {
     let url = url_of(credential)?;
     let [clients, peers] = listeners(&url)?;
@@ -288,7 +292,7 @@ fn defaults() -> MemberFlags {
 }
 
 /// Listens on the member's ports. Fails if one is taken.
-pub(super) fn bind(credential: &Credential) -> Result<Vec<TcpListener>, String> {
+pub(super) fn bind(credential: &MachineCredential) -> Result<Vec<TcpListener>, String> {
     let bind = |address: SocketAddr| {
         let why = |error| {
             format!(
@@ -301,7 +305,7 @@ pub(super) fn bind(credential: &Credential) -> Result<Vec<TcpListener>, String> 
 }
 
 /// Checks that the ports are free, and that the address leads to them.
-pub(super) async fn check_reachable(credential: &Credential) -> Result<(), String> {
+pub(super) async fn check_reachable(credential: &MachineCredential) -> Result<(), String> {
     let (url, _listeners) = (url_of(credential)?, bind(credential)?);
     let connecting = tokio::net::TcpStream::connect((url.host(), url.port()));
     match tokio::time::timeout(std::time::Duration::from_secs(5), connecting).await {
@@ -342,7 +346,7 @@ fn member_flags(words: &[String]) -> Result<MemberFlags, String> {
     Ok(flags)
 }
 
-pub(super) fn url_of(credential: &Credential) -> Result<Url, String> {
+pub(super) fn url_of(credential: &MachineCredential) -> Result<Url, String> {
     credential.peer_url.parse().map_err(|error| format!("--address must be a host alone: {error}"))
 }
 

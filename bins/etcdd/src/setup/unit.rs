@@ -10,7 +10,7 @@ pub(super) const SERVICE: &str = "etcdd";
 
 /// Whether the unit reads this directory.
 pub(super) fn reads(directory: &MachineDir) -> bool {
-    directory.0.as_os_str() == MachineDir::OF_SYSTEM
+    directory.0.as_os_str() == MachineDir::SYSTEM_PATH
 }
 
 /// Whether systemd has the unit, and so runs the member of this directory.

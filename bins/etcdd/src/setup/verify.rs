@@ -52,7 +52,7 @@ async fn check(site: &Site<'_>) -> Result<&'static str, String> {
     }
     let as_root = tls::Settings {
         own: Some(tls::Pair { certificate: root.clone(), key: root }),
-        trusted: Some(directory.file(MachineDir::AUTHORITY)),
+        trusted: Some(directory.file(MachineDir::CLIENT_CA)),
         ..tls::Settings::default()
     };
     let listeners = match site::bind(&credential) {

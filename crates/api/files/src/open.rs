@@ -53,7 +53,7 @@ pub fn check_beside_etcd<E>(
     save: impl FnOnce(&Path) -> Result<(), E>,
 ) -> Result<Result<(), Error>, E> {
     with_saved(save, |file, scratch| {
-        StateCopy::beside_etcd(&Parts::compiled_in(), file, &scratch.data())
+        StateCopy::for_mixed_cluster(&Parts::compiled_in(), file, &scratch.data())
             .map(drop)
             .map_err(of_datadir)
     })

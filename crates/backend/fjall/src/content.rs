@@ -8,7 +8,7 @@ use std::{fs, mem, thread};
 use backend::flat::Within;
 use backend::{Batch, Records, Stats, View};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot};
-use home::{BatchCounter, ContentDir, Fault, HomeKind, catch_damage, sync_below};
+use home::{BatchCounter, ContentDir, Fault, HomeKind, catch_damage, sync_recursively};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -68,7 +68,7 @@ pub struct Content {
     place: ContentDir,
 }
 
-impl home::Content for Content {
+impl home::ContentStore for Content {
     type Options = Options;
 
     const KIND: HomeKind =
@@ -84,7 +84,7 @@ impl home::Content for Content {
         fill(&files, &keyspace, records)?;
         let synced = database.persist(PersistMode::SyncAll);
         synced.map_err(|error| fault::of_fjall("syncing", &files, &error))?;
-        sync_below(&files)?;
+        sync_recursively(&files)?;
         let books = BatchCounter::create(&place)?;
         let published = Mutex::new(database.snapshot());
         Ok(Self { published, keyspace, database, files, books, place })
@@ -99,10 +99,10 @@ impl home::Content for Content {
         }
         // The last process may have ended before its list of files was durable. It must be, before
         // `fjall` removes the files of an older one.
-        sync_below(&files)?;
+        sync_recursively(&files)?;
         let (database, keyspace) = open(&files, options)?;
         let count = catch_damage(&files, || {
-            let count = keyspace.get(BatchCounter::COUNT);
+            let count = keyspace.get(BatchCounter::COUNT_KEY);
             count.map_err(|error| fault::of_fjall("reading", &files, &error))
         })?;
         books.check(&files, count.as_deref())?;
@@ -110,7 +110,7 @@ impl home::Content for Content {
         Ok(Self { published, keyspace, database, files, books, place })
     }
 
-    fn place(&self) -> &ContentDir {
+    fn dir(&self) -> &ContentDir {
         &self.place
     }
 
@@ -119,10 +119,10 @@ impl home::Content for Content {
     }
 
     fn write(&self, batch: Batch) -> Result<(), Fault> {
-        let changes = BatchCounter::RECORDS.changes(batch, |within| self.keys(within))?;
+        let changes = BatchCounter::RECORD_KEYS.changes(batch, |within| self.keys(within))?;
         self.wait_for_files()?;
         let mut writes = self.database.batch();
-        writes.insert(&self.keyspace, BatchCounter::COUNT, self.books.next());
+        writes.insert(&self.keyspace, BatchCounter::COUNT_KEY, self.books.next_value());
         for (key, value) in changes {
             match value {
                 Some(value) => writes.insert(&self.keyspace, key, &*value),
@@ -130,7 +130,7 @@ impl home::Content for Content {
             }
         }
         writes.commit().map_err(|error| fault::of_fjall("writing", &self.files, &error))?;
-        self.books.wrote();
+        self.books.record_write();
         let former = mem::replace(&mut *self.published.lock(), self.database.snapshot());
         // Dropped after the lock is released, because the last snapshot of its kind takes longer to
         // drop.
@@ -144,7 +144,7 @@ impl home::Content for Content {
         let written = self.books.written();
         let synced = self.database.persist(PersistMode::SyncAll);
         synced.map_err(|error| fault::of_fjall("syncing", &self.files, &error))?;
-        self.books.synced(written)
+        self.books.record_sync(written)
     }
 
     fn stats(&self) -> Stats {
@@ -217,8 +217,8 @@ fn fill(
     let failed = |error| fault::of_fjall("writing", files, &error);
     let mut ingestion = keyspace.start_ingestion().map_err(failed)?;
     // An ingestion needs ascending keys, and this one sorts before all records.
-    ingestion.write(BatchCounter::COUNT, BatchCounter::FIRST.to_be_bytes()).map_err(failed)?;
-    let mut records = BatchCounter::RECORDS.ascending(records);
+    ingestion.write(BatchCounter::COUNT_KEY, BatchCounter::FIRST.to_be_bytes()).map_err(failed)?;
+    let mut records = BatchCounter::RECORD_KEYS.ascending(records);
     while let Some((key, value)) = records.next()? {
         ingestion.write(key, &*value).map_err(failed)?;
     }

@@ -47,8 +47,8 @@ impl FjallView {
 impl View for FjallView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         let keyspace = self.content.keyspace();
-        let found =
-            self.reading(|| self.snapshot.get(keyspace, BatchCounter::RECORDS.target(table, key)));
+        let found = self
+            .reading(|| self.snapshot.get(keyspace, BatchCounter::RECORD_KEYS.target(table, key)));
         Ok(found?.map(|value| Bytes::copy_from_slice(&value)))
     }
 
@@ -60,7 +60,7 @@ impl View for FjallView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let mut left = BatchCounter::RECORDS.within(table, bounds);
+        let mut left = BatchCounter::RECORD_KEYS.within(table, bounds);
         while let Some(within) = left.take() {
             let keyspace = self.content.keyspace();
             let mut range =
@@ -74,10 +74,11 @@ impl View for FjallView {
                 });
                 let Some(record) = next? else { return Ok(()) };
                 let (key, value) = self.record(record, projection)?;
-                let key = &key[BatchCounter::RECORDS.prefix_bytes()..];
+                let key = &key[BatchCounter::RECORD_KEYS.prefix_bytes()..];
                 match visit(key, &value) {
                     Step::Seek(sought) if is_beyond(&sought, key, direction) => {
-                        let sought = Bound::Included(BatchCounter::RECORDS.target(table, &sought));
+                        let sought =
+                            Bound::Included(BatchCounter::RECORD_KEYS.target(table, &sought));
                         left = within.from(sought, direction);
                         break;
                     }

@@ -145,10 +145,10 @@ impl LsmBackend {
         let merging = Merging { stop, room, throttle, file_bytes };
         let mut home = Home::open(directory, KIND)?;
         let cache = Arc::new(Cache::with_capacity_bytes(options.cache_bytes));
-        let tree = match home.content() {
+        let tree = match home.current() {
             Some(place) => Tree::open(Folder::new(place, cache.clone()), merging.clone())?,
             None => {
-                let folder = Folder::new(home.make_next()?, cache.clone());
+                let folder = Folder::new(home.create_next()?, cache.clone());
                 let tree = Tree::create(folder, merging.clone())?;
                 home.advance()?;
                 tree
@@ -260,7 +260,7 @@ impl Backend for LsmBackend {
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
         self.shared.check()?;
         let mut home = self.shared.home.lock();
-        let (number, directory) = home.make_candidate()?;
+        let (number, directory) = home.create_candidate()?;
         let folder = Folder::new(directory, self.shared.cache.clone());
         let next = Tree::create(folder, self.shared.merging.clone())?;
         // From here on, the tree's directory is removed if this function fails.
@@ -275,7 +275,7 @@ impl Backend for LsmBackend {
 
     fn write_image(&self, tables: &'static [Table]) -> Result<Box<dyn ImageWriter>, Fault> {
         let shared = Arc::clone(&self.shared);
-        let (number, directory) = shared.home.lock().make_candidate()?;
+        let (number, directory) = shared.home.lock().create_candidate()?;
         let folder = Folder::new(directory, shared.cache.clone());
         let image = IncomingImage::new(folder, shared.merging.clone(), tables)?;
         Ok(Box::new(StagedImage { image, number, shared }))
@@ -299,7 +299,7 @@ impl Backend for LsmBackend {
     }
 
     fn set_pacer(&self, pacer: Arc<dyn Pacer>) {
-        home::pace_freeing(&pacer);
+        home::register_freeing_pacer(&pacer);
         self.shared.merging.throttle.set_pacer(pacer);
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use backend::Fault;
-use home::{ContentDir, is_damage, used_bytes};
+use home::{ContentDir, allocated_bytes, is_damage};
 use lsm_tree::{Cache, Checksum, DescriptorTable, Table, TableId, TreeId};
 use parking_lot::Mutex;
 
@@ -66,7 +66,8 @@ impl Folder {
         // An entry that cannot be read has just been removed.
         let entries = fs::read_dir(self.place.path()).into_iter().flatten().flatten();
         let others = entries.flat_map(|entry| entry.metadata()).filter(fs::Metadata::is_file);
-        self.files_bytes.load(Ordering::Relaxed) + others.map(|it| used_bytes(&it)).sum::<u64>()
+        self.files_bytes.load(Ordering::Relaxed)
+            + others.map(|it| allocated_bytes(&it)).sum::<u64>()
     }
 
     /// The directory of the sorted files.
@@ -127,7 +128,7 @@ impl Name {
                 let metadata =
                     fs::metadata(&path).map_err(|it| home::Fault::reading(&path, &it))?;
                 // Some file systems report the blocks of a new file only seconds later.
-                self.disk_bytes = used_bytes(&metadata).max(metadata.len());
+                self.disk_bytes = allocated_bytes(&metadata).max(metadata.len());
                 self.folder.files_bytes.fetch_add(self.disk_bytes, Ordering::Relaxed);
                 Ok(File(Arc::new((table, self))))
             }

@@ -159,10 +159,9 @@ fn spare_bytes(path: &std::path::Path) -> u64 {
     let Ok(disk) = rustix::fs::statvfs(path) else { return u64::MAX };
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
     let free = bytes(disk.f_bavail);
-    let data_bytes = if free < AMPLE_BYTES { home::bytes_below(path) } else { u64::MAX };
-    let limits =
-        home::SpaceLimits::new(bytes(disk.f_blocks), home::SpaceDemand::of_data(data_bytes));
-    free.saturating_sub(limits.beside_merges)
+    let data_bytes = if free < AMPLE_BYTES { home::disk_usage(path) } else { u64::MAX };
+    let limits = home::SpaceLimits::new(bytes(disk.f_blocks), home::SpaceDemand::idle(data_bytes));
+    free.saturating_sub(limits.merge_headroom)
 }
 
 /// The free space is unknown here, so merges rely on the write error of a full disk.

@@ -6,7 +6,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use home::{LastName, free_gradually};
+use home::{SoleLink, free_gradually};
 
 /// The number of names that are removed together. With 1 MB of writes in a second, that happens
 /// about every half hour.
@@ -56,7 +56,7 @@ impl Drop for Vacated {
 /// Lets `unlink` take a file's name away, and then frees its space gradually.
 pub(crate) fn free(path: &Path, unlink: impl FnOnce()) {
     let file = File::options().write(true).open(path).ok();
-    let name = file.as_ref().and_then(LastName::of);
+    let name = file.as_ref().and_then(SoleLink::of);
     unlink();
     if let Some((file, name)) = file.zip(name) {
         free_gradually(&file, name);

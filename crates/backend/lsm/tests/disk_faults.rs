@@ -6,7 +6,7 @@ use std::path::Path;
 use backend::{Backend, Fault};
 use backend_lsm::{LsmBackend, Options};
 use harness::until;
-use home::testing::{Disk, check, put};
+use home::testing::{TmpfsDisk, assert_records_exist, put};
 
 const OPTIONS: Options = Options { cache_bytes: 1 << 20, memtable_bytes: 1 << 20 };
 
@@ -31,7 +31,7 @@ fn tables(directory: &Path) -> usize {
 /// Repeated attempts must not add runs, because the list of files stores their number in one byte.
 #[test]
 fn many_attempts_on_a_full_disk_make_no_more_files() {
-    let disk = Disk::mount();
+    let disk = TmpfsDisk::mount();
     let engine = disk.open(&open);
     put(&*engine, 0..1);
     engine.sync().expect("there is room");
@@ -40,18 +40,18 @@ fn many_attempts_on_a_full_disk_make_no_more_files() {
         put(&*engine, number..number + 1);
         assert!(matches!(engine.sync(), Err(Fault::Full { .. })));
     }
-    check(&*engine, 300);
-    disk.make_room();
+    assert_records_exist(&*engine, 300);
+    disk.free_space();
     engine.sync().expect("there is room again");
-    assert!(tables(&disk.engine()) < 10, "{} files", tables(&disk.engine()));
-    check(&*engine, 300);
+    assert!(tables(&disk.engine_dir()) < 10, "{} files", tables(&disk.engine_dir()));
+    assert_records_exist(&*engine, 300);
     drop(engine);
-    check(&*disk.open(&open), 300);
+    assert_records_exist(&*disk.open(&open), 300);
 }
 
 #[test]
 fn writes_stay_in_memory_while_the_disk_is_full() {
-    let disk = Disk::mount();
+    let disk = TmpfsDisk::mount();
     let engine = disk.open(&open);
     put(&*engine, 0..1000);
     engine.sync().expect("there is room");
@@ -60,23 +60,23 @@ fn writes_stay_in_memory_while_the_disk_is_full() {
     put(&*engine, 1000..8000);
     assert!(matches!(engine.sync(), Err(Fault::Full { .. })));
     assert!(engine.stats().cramped);
-    check(&*engine, 8000);
-    let before = tables(&disk.engine());
+    assert_records_exist(&*engine, 8000);
+    let before = tables(&disk.engine_dir());
     for _ in 0..20 {
         assert!(matches!(engine.sync(), Err(Fault::Full { .. })));
     }
-    assert!(tables(&disk.engine()) <= before, "failed attempts leave no files");
+    assert!(tables(&disk.engine_dir()) <= before, "failed attempts leave no files");
 
-    disk.make_room();
+    disk.free_space();
     until("the engine to find room", || !engine.stats().cramped);
     engine.sync().expect("there is room");
     drop(engine);
-    check(&*disk.open(&open), 8000);
+    assert_records_exist(&*disk.open(&open), 8000);
 }
 
 #[test]
 fn an_engine_opens_on_a_full_disk() {
-    let disk = Disk::mount();
+    let disk = TmpfsDisk::mount();
     let engine = disk.open(&open);
     put(&*engine, 0..3000);
     engine.sync().expect("there is room");
@@ -84,12 +84,12 @@ fn an_engine_opens_on_a_full_disk() {
     put(&*engine, 3000..4000);
     drop(engine);
     let engine = disk.open(&open);
-    check(&*engine, 3000);
+    assert_records_exist(&*engine, 3000);
     put(&*engine, 3000..4000);
     assert!(matches!(engine.sync(), Err(Fault::Full { .. })));
-    disk.make_room();
+    disk.free_space();
     engine.sync().expect("there is room");
-    check(&*engine, 4000);
+    assert_records_exist(&*engine, 4000);
 }
 
 home::full_disks!(open;

@@ -52,7 +52,7 @@ pub(crate) struct Content {
     place: ContentDir,
 }
 
-impl home::Content for Content {
+impl home::ContentStore for Content {
     type Options = Setup;
 
     const KIND: HomeKind =
@@ -82,7 +82,7 @@ impl home::Content for Content {
         Ok(this)
     }
 
-    fn place(&self) -> &ContentDir {
+    fn dir(&self) -> &ContentDir {
         &self.place
     }
 
@@ -119,7 +119,7 @@ impl home::Content for Content {
     }
 
     /// Checks for all the pages that a sync may have to write.
-    fn check_room(&self) -> Result<(), Fault> {
+    fn check_free_space(&self) -> Result<(), Fault> {
         // `redb` holds unwritten pages in up to half of its cache.
         let needed = self.cache_bytes / 2 + BESIDE_BYTES;
         // If the free space is unknown, the sync reports whether it suffices.

@@ -18,7 +18,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use home::Lockable;
+use home::LockableFile;
 use parking_lot::Mutex;
 use redb::StorageBackend;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -67,7 +67,7 @@ impl Disk for SystemDisk {
     fn open(&self, path: &Path, how: How) -> io::Result<Box<dyn Medium>> {
         let file =
             File::options().read(true).write(true).create_new(how == How::Create).open(path)?;
-        let file = Lockable::from(file);
+        let file = LockableFile::from(file);
         file.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => ErrorKind::WouldBlock.into(),
             TryLockError::Error(error) => error,
@@ -76,7 +76,7 @@ impl Disk for SystemDisk {
     }
 }
 
-impl Medium for Lockable {
+impl Medium for LockableFile {
     fn len(&self) -> io::Result<u64> {
         Ok(self.metadata()?.len())
     }

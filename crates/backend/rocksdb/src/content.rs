@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use backend::flat::Within;
 use backend::{Batch, Operation, Records, Stats, View};
-use home::{BatchCounter, ContentDir, Fault, HomeKind, sync_below};
+use home::{BatchCounter, ContentDir, Fault, HomeKind, sync_recursively};
 use rocksdb::properties::{BLOCK_CACHE_USAGE, CUR_SIZE_ALL_MEM_TABLES, LIVE_SST_FILES_SIZE};
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, IngestExternalFileOptions, SstFileWriter,
@@ -82,7 +82,7 @@ pub struct Content {
     place: ContentDir,
 }
 
-impl home::Content for Content {
+impl home::ContentStore for Content {
     type Options = Options;
 
     const KIND: HomeKind =
@@ -98,7 +98,7 @@ impl home::Content for Content {
         let books = BatchCounter::create(&place)?;
         let this = Self { database, files, books, place };
         this.fill(options, records)?;
-        sync_below(&this.files)?;
+        sync_recursively(&this.files)?;
         Ok(this)
     }
 
@@ -106,13 +106,14 @@ impl home::Content for Content {
         let mut books = BatchCounter::open(&place)?;
         let files = place.path().join(FILES);
         let database = store_rocksdb::open(&files, &options.of_rocksdb())?;
-        let count =
-            database.get(BatchCounter::COUNT).map_err(|error| fault("reading", &files, &error))?;
+        let count = database
+            .get(BatchCounter::COUNT_KEY)
+            .map_err(|error| fault("reading", &files, &error))?;
         books.check(&files, count.as_deref())?;
         Ok(Self { database, files, books, place })
     }
 
-    fn place(&self) -> &ContentDir {
+    fn dir(&self) -> &ContentDir {
         &self.place
     }
 
@@ -125,11 +126,14 @@ impl home::Content for Content {
         for (table, operation) in batch.into_operations() {
             match operation {
                 Operation::Put { key, value } => {
-                    writes.put(BatchCounter::RECORDS.key(table, &key), value)
+                    writes.put(BatchCounter::RECORD_KEYS.key(table, &key), value)
                 }
-                Operation::Delete { key } => writes.delete(BatchCounter::RECORDS.key(table, &key)),
+                Operation::Delete { key } => {
+                    writes.delete(BatchCounter::RECORD_KEYS.key(table, &key))
+                }
                 Operation::DeleteRange { start, end } => {
-                    if let Some(within) = BatchCounter::RECORDS.range(table, &start, end.as_deref())
+                    if let Some(within) =
+                        BatchCounter::RECORD_KEYS.range(table, &start, end.as_deref())
                     {
                         let (low, high) = ends(within);
                         writes.delete_range(low, high);
@@ -138,9 +142,9 @@ impl home::Content for Content {
             }
         }
         // The number is in the same batch, so the loss of a batch also loses its number.
-        writes.put(BatchCounter::COUNT, self.books.next());
+        writes.put(BatchCounter::COUNT_KEY, self.books.next_value());
         self.commit(writes)?;
-        self.books.wrote();
+        self.books.record_write();
         Ok(())
     }
 
@@ -150,7 +154,7 @@ impl home::Content for Content {
         let written = self.books.written();
         let synced = self.database.flush_wal(true);
         synced.map_err(|error| fault("syncing", &self.files, &error))?;
-        self.books.synced(written)
+        self.books.record_sync(written)
     }
 
     fn stats(&self) -> Stats {
@@ -184,7 +188,7 @@ impl Content {
     fn fill(&self, options: &Options, records: &mut dyn Records) -> Result<(), backend::Fault> {
         let failed = |error| fault("writing", &self.files, &error);
         let (file_bytes, options) = (options.memtable_bytes as u64, options.of_rocksdb());
-        let mut records = BatchCounter::RECORDS.ascending(records);
+        let mut records = BatchCounter::RECORD_KEYS.ascending(records);
         let (mut record, mut paths) = (records.next()?, Vec::new());
         while record.is_some() {
             let path = self.place.path().join(format!("filling-{}.sst", paths.len()));
@@ -203,7 +207,7 @@ impl Content {
             self.database.ingest_external_file_opts(&moving, paths).map_err(failed)?;
         }
         let mut writes = WriteBatch::default();
-        writes.put(BatchCounter::COUNT, BatchCounter::FIRST.to_be_bytes());
+        writes.put(BatchCounter::COUNT_KEY, BatchCounter::FIRST.to_be_bytes());
         self.commit(writes)?;
         Ok(self.database.flush_wal(true).map_err(failed)?)
     }

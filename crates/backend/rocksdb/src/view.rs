@@ -40,7 +40,7 @@ impl RocksdbView {
 impl View for RocksdbView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         let found =
-            self.pinned.borrow_dependent().get_pinned(BatchCounter::RECORDS.target(table, key));
+            self.pinned.borrow_dependent().get_pinned(BatchCounter::RECORD_KEYS.target(table, key));
         let found = found.map_err(|error| self.fault(&error))?;
         Ok(found.map(|value| Bytes::copy_from_slice(&value)))
     }
@@ -53,7 +53,7 @@ impl View for RocksdbView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let Some(within) = BatchCounter::RECORDS.within(table, bounds) else { return Ok(()) };
+        let Some(within) = BatchCounter::RECORD_KEYS.within(table, bounds) else { return Ok(()) };
         let (low, high) = ends(within);
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(low);
@@ -64,14 +64,18 @@ impl View for RocksdbView {
             Direction::Descending => records.seek_to_last(),
         }
         while let Some((key, value)) = records.item() {
-            let key = &key[BatchCounter::RECORDS.prefix_bytes()..];
+            let key = &key[BatchCounter::RECORD_KEYS.prefix_bytes()..];
             let step = match projection {
                 Projection::Keys => visit(key, &[]),
                 Projection::Records => visit(key, value),
             };
             match step {
                 Step::Seek(sought) if is_beyond(&sought, key, direction) => {
-                    seek(&mut records, &BatchCounter::RECORDS.target(table, &sought), direction);
+                    seek(
+                        &mut records,
+                        &BatchCounter::RECORD_KEYS.target(table, &sought),
+                        direction,
+                    );
                 }
                 Step::Next | Step::Seek(_) => advance(&mut records, direction),
                 Step::Stop => return Ok(()),

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use backend::flat::{Changes, Within};
 use backend::{Batch, Records, Stats, View};
-use home::{BatchCounter, ContentDir, Fault, HomeKind, catch_damage, sync_below};
+use home::{BatchCounter, ContentDir, Fault, HomeKind, catch_damage, sync_recursively};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
-use store_sled::{Store, fault};
+use store_sled::{SledDatabase, fault};
 
 use crate::history::History;
 use crate::view::SledView;
@@ -52,7 +52,7 @@ impl Options {
 /// - Batches are numbered without gaps, and the tree contains the number of the last one.
 /// - While a thread holds the lock of `history`, the tree contains only complete batches.
 pub struct Content {
-    store: Store,
+    store: SledDatabase,
     books: BatchCounter,
     history: RwLock<History>,
     cache_bytes: u64,
@@ -60,7 +60,7 @@ pub struct Content {
     place: ContentDir,
 }
 
-impl home::Content for Content {
+impl home::ContentStore for Content {
     type Options = Options;
 
     const KIND: HomeKind =
@@ -72,10 +72,11 @@ impl home::Content for Content {
         records: &mut dyn Records,
     ) -> Result<Self, backend::Fault> {
         let Options { cache_bytes, power_failure: PowerFailure::MayCostTheData } = *options;
-        let store = Store::open(&place.path().join(FILES), cache_bytes, BatchCounter::COUNT)?;
+        let store =
+            SledDatabase::open(&place.path().join(FILES), cache_bytes, BatchCounter::COUNT_KEY)?;
         fill(&store, &place, records)?;
         store.sync()?;
-        sync_below(store.path())?;
+        sync_recursively(store.path())?;
         let books = BatchCounter::create(&place)?;
         let history = RwLock::new(History::since(BatchCounter::FIRST));
         Ok(Self { store, books, history, cache_bytes, place })
@@ -84,9 +85,10 @@ impl home::Content for Content {
     fn open(place: ContentDir, options: &Options) -> Result<Self, Fault> {
         let Options { cache_bytes, power_failure: PowerFailure::MayCostTheData } = *options;
         let mut books = BatchCounter::open(&place)?;
-        let store = Store::open(&place.path().join(FILES), cache_bytes, BatchCounter::COUNT)?;
+        let store =
+            SledDatabase::open(&place.path().join(FILES), cache_bytes, BatchCounter::COUNT_KEY)?;
         let count = catch_damage(store.path(), || {
-            let count = store.tree().get(BatchCounter::COUNT);
+            let count = store.tree().get(BatchCounter::COUNT_KEY);
             count.map_err(|error| fault("reading", store.path(), &error))
         })?;
         books.check(store.path(), count.as_deref())?;
@@ -94,7 +96,7 @@ impl home::Content for Content {
         Ok(Self { store, books, history, cache_bytes, place })
     }
 
-    fn place(&self) -> &ContentDir {
+    fn dir(&self) -> &ContentDir {
         &self.place
     }
 
@@ -106,7 +108,7 @@ impl home::Content for Content {
     fn write(&self, batch: Batch) -> Result<(), Fault> {
         let path = self.store.path();
         let failed = |error| fault("writing", path, &error);
-        let mut changes = BatchCounter::RECORDS.changes(batch, |within| self.keys(within))?;
+        let mut changes = BatchCounter::RECORD_KEYS.changes(batch, |within| self.keys(within))?;
         // The history stays locked until the whole batch is in the tree, so that no view sees half
         // of it.
         let mut history = self.history_mut();
@@ -116,9 +118,12 @@ impl home::Content for Content {
                     history.remember(key, self.store.tree().get(key).map_err(failed)?);
                 }
             }
-            changes.insert(BatchCounter::COUNT.into(), Some(self.books.next().to_vec().into()));
+            changes.insert(
+                BatchCounter::COUNT_KEY.into(),
+                Some(self.books.next_value().to_vec().into()),
+            );
             self.store.apply(changes)?;
-            self.books.wrote();
+            self.books.record_write();
             history.advance();
             Ok(())
         })
@@ -129,7 +134,7 @@ impl home::Content for Content {
         // meanwhile.
         let written = self.books.written();
         self.store.sync()?;
-        self.books.synced(written)
+        self.books.record_sync(written)
     }
 
     fn stats(&self) -> Stats {
@@ -146,7 +151,7 @@ impl home::Content for Content {
 }
 
 impl Content {
-    pub(crate) fn store(&self) -> &Store {
+    pub(crate) fn store(&self) -> &SledDatabase {
         &self.store
     }
 
@@ -175,17 +180,17 @@ impl Content {
 /// Writes records in ascending order into an empty store, followed by the number of the first
 /// batch.
 fn fill(
-    store: &Store,
+    store: &SledDatabase,
     place: &ContentDir,
     records: &mut dyn Records,
 ) -> Result<(), backend::Fault> {
     // If a write fails in `sled`'s threads, a flush can wait for ever. So the disk must not fill.
     let apply = |writes, bytes: usize| {
-        place.check_room(SPARE_BYTES + WRITTEN_FACTOR * bytes as u64)?;
+        place.check_free_space(SPARE_BYTES + WRITTEN_FACTOR * bytes as u64)?;
         store.apply(writes)
     };
     let (mut writes, mut bytes) = (Changes::new(), 0);
-    let mut records = BatchCounter::RECORDS.ascending(records);
+    let mut records = BatchCounter::RECORD_KEYS.ascending(records);
     while let Some((key, value)) = records.next()? {
         bytes += key.len() + value.len();
         writes.insert(key.to_vec(), Some(value));
@@ -195,6 +200,6 @@ fn fill(
         }
     }
     let first = BatchCounter::FIRST.to_be_bytes().to_vec();
-    writes.insert(BatchCounter::COUNT.into(), Some(first.into()));
+    writes.insert(BatchCounter::COUNT_KEY.into(), Some(first.into()));
     Ok(apply(writes, bytes)?)
 }

@@ -98,7 +98,7 @@ impl Drop for SledView {
 
 impl View for SledView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let (key, history) = (BatchCounter::RECORDS.target(table, key), self.content.history());
+        let (key, history) = (BatchCounter::RECORD_KEYS.target(table, key), self.content.history());
         let value = match history.seen(&key, self.number) {
             Some(before) => before.clone(),
             None => self.reading(|| self.content.store().tree().get(&key))?,
@@ -114,19 +114,19 @@ impl View for SledView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let (mut left, mut count) = (BatchCounter::RECORDS.within(table, bounds), CHUNK_MIN);
+        let (mut left, mut count) = (BatchCounter::RECORD_KEYS.within(table, bounds), CHUNK_MIN);
         while let Some(within) = left.take() {
             let Chunk { mut records, rest } = self.chunk(within, direction, count)?;
             (left, count) = (rest, CHUNK_MAX.min(2 * count));
             while let Some((key, value)) = records.pop_front() {
-                let key = &key[BatchCounter::RECORDS.prefix_bytes()..];
+                let key = &key[BatchCounter::RECORD_KEYS.prefix_bytes()..];
                 let step = match projection {
                     Projection::Keys => visit(key, &[]),
                     Projection::Records => visit(key, &value),
                 };
                 match step {
                     Step::Seek(sought) if is_beyond(&sought, key, direction) => {
-                        let sought = BatchCounter::RECORDS.target(table, &sought);
+                        let sought = BatchCounter::RECORD_KEYS.target(table, &sought);
                         let skipped =
                             |(next, _): &(IVec, IVec)| is_beyond(&sought, next, direction);
                         while records.front().is_some_and(skipped) {

@@ -3,7 +3,7 @@
 //! The crate `object_store` speaks the protocols, finds credentials and repeats requests.
 //! `services.rs` configures it, and `transport.rs` sends its requests.
 
-mod services;
+mod providers;
 mod transport;
 
 use std::os::unix::fs::FileExt;
@@ -17,28 +17,28 @@ use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{CredentialProvider, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode};
 
-pub use self::services::BucketOptions;
-use self::transport::Failure;
+pub use self::providers::BucketOptions;
+use self::transport::HttpFailure;
 use crate::error::Error;
 use crate::pending::PendingFile;
 
 /// The bytes in one request, and therefore in memory. S3 requires at least 5 MiB.
-const PIECE_BYTES: u64 = 8 << 20;
+const CHUNK_BYTES: u64 = 8 << 20;
 /// S3's limit for one upload. Objects above 78 GiB need larger pieces.
-const PIECES_MAX: u64 = 10_000;
+const CHUNKS_MAX: u64 = 10_000;
 /// Ends a listing that a faulty server continues for ever. A page has 1,000 names, so this allows
 /// a backup every minute for nine years.
-const PAGES_MAX: usize = 10_000;
+const LIST_PAGES_MAX: usize = 10_000;
 
 pub(crate) struct Bucket {
-    service: Service,
+    service: ObjectStoreClient,
     /// The target, with a slash at its end.
     url: String,
     prefix: Path,
 }
 
 /// An object in a listing.
-pub(crate) struct Listed {
+pub(crate) struct ListedObject {
     pub(crate) name: String,
     /// When it was written, in seconds by the server's clock.
     pub(crate) written_s: i64,
@@ -47,27 +47,27 @@ pub(crate) struct Listed {
 }
 
 /// The client of one bucket.
-struct Service {
+struct ObjectStoreClient {
     objects: Arc<dyn ObjectStore>,
-    pages: Arc<dyn PaginatedListStore>,
+    lister: Arc<dyn PaginatedListStore>,
     /// Obtains credentials, unless the client has valid ones.
     authenticate: Box<dyn Fn() -> BoxFuture<'static, object_store::Result<()>> + Send + Sync>,
     /// The variables that a user without credentials most likely needs.
-    usual_credentials: &'static str,
+    credential_hint: &'static str,
 }
 
-impl Service {
+impl ObjectStoreClient {
     fn new<C: 'static>(
         credentials: Arc<dyn CredentialProvider<Credential = C>>,
         client: impl ObjectStore + PaginatedListStore,
-        usual_credentials: &'static str,
+        credential_hint: &'static str,
     ) -> Self {
         let client = Arc::new(client);
         let authenticate = Box::new(move || {
             let credentials = credentials.clone();
             async move { credentials.get_credential().map_ok(drop).await }.boxed()
         });
-        Self { objects: client.clone(), pages: client, authenticate, usual_credentials }
+        Self { objects: client.clone(), lister: client, authenticate, credential_hint }
     }
 }
 
@@ -88,7 +88,7 @@ impl Bucket {
         }
         Ok(Self {
             prefix: Path::parse(prefix).map_err(|_| invalid())?,
-            service: services::open(scheme, bucket, options)?,
+            service: providers::open(scheme, bucket, options)?,
             url: format!("{scheme}://{location}/"),
         })
     }
@@ -99,24 +99,24 @@ impl Bucket {
 
     /// The objects whose names have this start. Every command begins with a listing, so this
     /// function also reports missing credentials.
-    pub(crate) async fn list(&self, start: &str) -> Result<Vec<Listed>, Error> {
+    pub(crate) async fn list(&self, name_prefix: &str) -> Result<Vec<ListedObject>, Error> {
         (self.service.authenticate)().await.map_err(|error| {
-            let (url, usual) = (self.describe(""), self.service.usual_credentials);
-            Error::new(format!("{url} needs {usual}, or a role; found none ({})", reason(&error)))
+            let (url, hint) = (self.describe(""), self.service.credential_hint);
+            Error::new(format!("{url} needs {hint}, or a role; found none ({})", reason(&error)))
         })?;
         let prefix = (!self.prefix.as_ref().is_empty()).then(|| format!("{}/", self.prefix));
         // Other objects are left out, because `object_store` rejects a page with an unusual name.
-        let ours = format!("{}{start}", prefix.as_deref().unwrap_or(""));
+        let list_prefix = format!("{}{name_prefix}", prefix.as_deref().unwrap_or(""));
         let (mut listed, mut page_token) = (Vec::new(), None);
-        for _ in 0..PAGES_MAX {
+        for _ in 0..LIST_PAGES_MAX {
             let delimiter = Some("/".into());
             let options = PaginatedListOptions { delimiter, page_token, ..Default::default() };
-            let page = self.service.pages.list_paginated(Some(&ours), options).await;
-            let page = page.map_err(self.failure("list", ""))?;
+            let page = self.service.lister.list_paginated(Some(&list_prefix), options).await;
+            let page = page.map_err(self.wrap_error("list", ""))?;
             listed.extend(page.result.objects.iter().filter_map(|object| {
                 let name =
                     object.location.as_ref().strip_prefix(prefix.as_deref().unwrap_or(""))?;
-                Some(Listed {
+                Some(ListedObject {
                     name: name.to_owned(),
                     written_s: object.last_modified.timestamp(),
                     bytes: Some(object.size),
@@ -136,28 +136,28 @@ impl Bucket {
     pub(crate) async fn get(&self, name: &str) -> Result<Bytes, Error> {
         let path = self.path(name);
         let read = self.service.objects.get(&path).and_then(|object| object.bytes());
-        read.await.map_err(self.failure("read", name))
+        read.await.map_err(self.wrap_error("read", name))
     }
 
     /// Writes a small object. Fails if it exists and the server supports conditions.
     pub(crate) async fn create(&self, name: &str, body: Bytes) -> Result<(), Error> {
         let written = match self.put(name, body.clone(), PutMode::Create).await {
-            Err(error) if lacks_conditions(&error) => {
+            Err(error) if is_conditional_put_unsupported(&error) => {
                 self.put(name, body, PutMode::Overwrite).await
             }
             // The object also exists if the answer to the first attempt was lost.
-            Err(error) if exists(&error) && self.get(name).await? == body => Ok(()),
+            Err(error) if is_already_exists(&error) && self.get(name).await? == body => Ok(()),
             written => written,
         };
-        written.map_err(self.failure("create", name))
+        written.map_err(self.wrap_error("create", name))
     }
 
     /// Whether the server refuses to create an object that exists. `name` must be an empty object.
-    pub(crate) async fn protects(&self, name: &str) -> Result<bool, Error> {
+    pub(crate) async fn supports_conditional_put(&self, name: &str) -> Result<bool, Error> {
         match self.put(name, Bytes::new(), PutMode::Create).await {
-            Err(error) if exists(&error) => Ok(true),
-            Err(error) if lacks_conditions(&error) => Ok(false),
-            written => written.map(|()| false).map_err(self.failure("create", name)),
+            Err(error) if is_already_exists(&error) => Ok(true),
+            Err(error) if is_conditional_put_unsupported(&error) => Ok(false),
+            written => written.map(|()| false).map_err(self.wrap_error("create", name)),
         }
     }
 
@@ -165,7 +165,7 @@ impl Bucket {
         match self.service.objects.delete(&self.path(name)).await {
             Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) if status(&error) == Some(StatusCode::NOT_FOUND) => Ok(()),
-            deleted => deleted.map_err(self.failure("remove", name)),
+            deleted => deleted.map_err(self.wrap_error("remove", name)),
         }
     }
 
@@ -177,11 +177,11 @@ impl Bucket {
         length: u64,
     ) -> Result<(), Error> {
         let path = self.path(name);
-        for start in (0..length).step_by(PIECE_BYTES as usize) {
-            let piece = self.service.objects.get_range(&path, start..start + PIECE_BYTES).await;
-            let piece = piece.map_err(self.failure("read", name))?;
-            file.append(&piece)?;
-            if piece.len() as u64 != PIECE_BYTES {
+        for start in (0..length).step_by(CHUNK_BYTES as usize) {
+            let chunk = self.service.objects.get_range(&path, start..start + CHUNK_BYTES).await;
+            let chunk = chunk.map_err(self.wrap_error("read", name))?;
+            file.append(&chunk)?;
+            if chunk.len() as u64 != CHUNK_BYTES {
                 break;
             }
         }
@@ -194,32 +194,32 @@ impl Bucket {
         file: &PendingFile,
         length: u64,
     ) -> Result<(), Error> {
-        if length <= PIECE_BYTES {
-            let written = self.put(name, read(file, 0, length)?, PutMode::Overwrite).await;
-            return written.map_err(self.failure("write", name));
+        if length <= CHUNK_BYTES {
+            let written = self.put(name, read_chunk(file, 0, length)?, PutMode::Overwrite).await;
+            return written.map_err(self.wrap_error("write", name));
         }
         let upload = self.service.objects.put_multipart(&self.path(name)).await;
-        let mut upload = upload.map_err(self.failure("write", name))?;
-        let Err(error) = self.upload_pieces(name, &mut *upload, file, length).await else {
+        let mut upload = upload.map_err(self.wrap_error("write", name))?;
+        let Err(error) = self.upload_chunks(name, &mut *upload, file, length).await else {
             return Ok(());
         };
-        Err(match upload.abort().await.map_err(self.failure("abort the upload of", name)) {
+        Err(match upload.abort().await.map_err(self.wrap_error("abort the upload of", name)) {
             Ok(()) => error,
-            Err(also) => error.and(&also),
+            Err(abort_error) => error.with_cleanup_error(&abort_error),
         })
     }
 
-    async fn upload_pieces(
+    async fn upload_chunks(
         &self,
         name: &str,
         upload: &mut dyn MultipartUpload,
         file: &PendingFile,
         length: u64,
     ) -> Result<(), Error> {
-        let size = PIECE_BYTES.max(length.div_ceil(PIECES_MAX));
+        let size = CHUNK_BYTES.max(length.div_ceil(CHUNKS_MAX));
         for start in (0..length).step_by(size as usize) {
-            let piece = read(file, start, size.min(length - start))?;
-            upload.put_part(piece.into()).await.map_err(self.failure("write", name))?;
+            let chunk = read_chunk(file, start, size.min(length - start))?;
+            upload.put_part(chunk.into()).await.map_err(self.wrap_error("write", name))?;
         }
         let Err(error) = upload.complete().await else { return Ok(()) };
         // The server has forgotten the upload if the answer to the first attempt was lost.
@@ -228,7 +228,7 @@ impl Bucket {
         {
             return Ok(());
         }
-        Err(self.failure("write", name)(error))
+        Err(self.wrap_error("write", name)(error))
     }
 
     async fn put(&self, name: &str, body: Bytes, mode: PutMode) -> object_store::Result<()> {
@@ -239,34 +239,34 @@ impl Bucket {
         self.prefix.clone().join(name)
     }
 
-    fn failure(&self, verb: &str, name: &str) -> impl Fn(object_store::Error) -> Error {
-        let what = format!("could not {verb} {}", self.describe(name));
-        move |error| Error::bucket(&what, &reason(&error))
+    fn wrap_error(&self, verb: &str, name: &str) -> impl Fn(object_store::Error) -> Error {
+        let context = format!("could not {verb} {}", self.describe(name));
+        move |error| Error::bucket(&context, &reason(&error))
     }
 }
 
-fn read(file: &PendingFile, start: u64, length: u64) -> Result<Bytes, Error> {
-    let mut piece = vec![0; length as usize];
-    file.file().read_exact_at(&mut piece, start).map_err(Error::file("read", file.path()))?;
-    Ok(piece.into())
+fn read_chunk(file: &PendingFile, start: u64, length: u64) -> Result<Bytes, Error> {
+    let mut chunk = vec![0; length as usize];
+    file.file().read_exact_at(&mut chunk, start).map_err(Error::file("read", file.path()))?;
+    Ok(chunk.into())
 }
 
 fn status(error: &object_store::Error) -> Option<StatusCode> {
-    Failure::within(error)?.status
+    HttpFailure::find_in(error)?.status
 }
 
 fn reason(error: &object_store::Error) -> String {
-    Failure::within(error).map_or_else(|| tls::innermost(error), Failure::to_string)
+    HttpFailure::find_in(error).map_or_else(|| tls::innermost(error), HttpFailure::to_string)
 }
 
 /// Azure answers with 409, and some servers with 304.
-fn exists(error: &object_store::Error) -> bool {
+fn is_already_exists(error: &object_store::Error) -> bool {
     use StatusCode as Is;
     matches!(status(error), Some(Is::PRECONDITION_FAILED | Is::CONFLICT | Is::NOT_MODIFIED))
 }
 
 /// Some servers send the code `NotImplemented` with the status 400.
-fn lacks_conditions(error: &object_store::Error) -> bool {
+fn is_conditional_put_unsupported(error: &object_store::Error) -> bool {
     status(error) == Some(StatusCode::NOT_IMPLEMENTED)
-        || Failure::within(error).is_some_and(|failure| failure.code == "NotImplemented")
+        || HttpFailure::find_in(error).is_some_and(|wrap_error| wrap_error.code == "NotImplemented")
 }

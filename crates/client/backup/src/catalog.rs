@@ -4,50 +4,50 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 
-use crate::bucket::Listed;
+use crate::bucket::ListedObject;
 use crate::error::{Error, ReadFailure};
 use crate::manifest::{DecodeError, Manifest};
-use crate::names::{hold_name, manifest_name, number_of_data, split_attempt, split_number};
-use crate::store::Store;
+use crate::names::{data_file_number, hold_name, manifest_name, split_attempt_name, split_number};
+use crate::store::BackupStore;
 
 /// Manifests that are requested at once. This hides most of the latency of a bucket.
-pub(crate) const READS_MAX: usize = 16;
+pub(crate) const CONCURRENT_READS_MAX: usize = 16;
 
 /// The manifests of all backups, oldest first. A damaged one does not hide the others.
-pub async fn list(store: &Store) -> Result<Vec<Result<Manifest, Error>>, Error> {
+pub async fn list(store: &BackupStore) -> Result<Vec<Result<Manifest, Error>>, Error> {
     let catalog = Catalog::read(store).await?;
-    Ok(catalog.each(catalog.numbers.iter().copied()).collect().await)
+    Ok(catalog.manifests(catalog.numbers.iter().copied()).collect().await)
 }
 
 /// The newest backup, if there is any.
-pub async fn newest(store: &Store) -> Result<Option<Manifest>, Error> {
+pub async fn newest(store: &BackupStore) -> Result<Option<Manifest>, Error> {
     Catalog::read(store).await?.newest().await
 }
 
 /// The newest backup whose files all have the right size. Their content is not read.
-pub async fn newest_complete(store: &Store) -> Result<Manifest, Error> {
+pub async fn newest_complete(store: &BackupStore) -> Result<Manifest, Error> {
     let catalog = Catalog::read(store).await?;
-    let mut problem = None;
+    let mut first_error = None;
     for number in catalog.numbers.iter().rev() {
         match catalog.manifest(*number).await {
             Ok(backup) if catalog.is_complete(&backup).await? => return Ok(backup),
-            Ok(_) => problem.get_or_insert(Error::new(format!(
+            Ok(_) => first_error.get_or_insert(Error::new(format!(
                 "a file of backup {number} is missing or damaged"
             ))),
-            Err(error) => problem.get_or_insert(error.into()),
+            Err(error) => first_error.get_or_insert(error.into()),
         };
     }
-    Err(problem.unwrap_or_else(|| Error::new("it contains no backup".to_owned())))
+    Err(first_error.unwrap_or_else(|| Error::new("it contains no backup".to_owned())))
 }
 
 /// The newest backup whose manifest is not damaged.
-pub async fn newest_readable(store: &Store) -> Result<Option<Manifest>, Error> {
+pub async fn newest_readable(store: &BackupStore) -> Result<Option<Manifest>, Error> {
     Catalog::read(store).await?.readable_before(u64::MAX).await
 }
 
 /// The names in a store at one time. Names that this crate does not create are left out.
 pub(crate) struct Catalog<'a> {
-    pub(crate) store: &'a Store,
+    pub(crate) store: &'a BackupStore,
     /// The backups that have a manifest.
     pub(crate) numbers: BTreeSet<u64>,
     /// The data files. Interrupted and concurrent attempts at a backup each have their own.
@@ -61,14 +61,14 @@ pub(crate) struct Catalog<'a> {
 }
 
 impl<'a> Catalog<'a> {
-    pub(crate) async fn read(store: &'a Store) -> Result<Self, Error> {
+    pub(crate) async fn read(store: &'a BackupStore) -> Result<Self, Error> {
         let (numbers, files, holds, claims, sizes) = Default::default();
         let mut catalog = Self { store, numbers, files, holds, claims, sizes };
-        for Listed { name, written_s, bytes } in store.list("backup-").await? {
+        for ListedObject { name, written_s, bytes } in store.list("backup-").await? {
             catalog.sizes.extend(bytes.map(|bytes| (name.clone(), bytes)));
-            if let Some(number) = number_of_data(&name) {
+            if let Some(number) = data_file_number(&name) {
                 catalog.files.entry(number).or_default().push(name);
-            } else if let Some((number, ".claim")) = split_attempt(&name) {
+            } else if let Some((number, ".claim")) = split_attempt_name(&name) {
                 // A claim with content is withdrawn, which makes it as harmless as an old one.
                 let written_s = if bytes > Some(0) { 0 } else { written_s };
                 catalog.claims.entry(number).or_default().push((written_s, name));
@@ -103,7 +103,7 @@ impl<'a> Catalog<'a> {
         self.holds.contains(&number)
     }
 
-    /// Whether a hold [follows a copy](crate::commit::Hold::follows_copy).
+    /// Whether a hold [follows a copy](crate::commit::RetentionHold::follows_copy).
     pub(crate) fn has_hold_after_copy(&self) -> bool {
         self.holds.iter().any(|number| self.sizes.get(&hold_name(*number)) > Some(&0))
     }
@@ -115,11 +115,11 @@ impl<'a> Catalog<'a> {
     }
 
     pub(crate) async fn newest(&self) -> Result<Option<Manifest>, Error> {
-        self.each(self.numbers.last().copied()).try_next().await
+        self.manifests(self.numbers.last().copied()).try_next().await
     }
 
     pub(crate) async fn find(&self, number: u64) -> Result<Option<Manifest>, Error> {
-        self.each(self.numbers.get(&number).copied()).try_next().await
+        self.manifests(self.numbers.get(&number).copied()).try_next().await
     }
 
     /// The last backup below a number whose manifest is not damaged.
@@ -135,7 +135,7 @@ impl<'a> Catalog<'a> {
 
     /// Whether all files exist that are needed to restore `last`, and their sizes add up.
     pub(crate) async fn is_complete(&self, last: &Manifest) -> Result<bool, Error> {
-        let (mut least, mut most) = (0_u64, 0_u64);
+        let (mut min_bytes, mut max_bytes) = (0_u64, 0_u64);
         for number in last.chain.first..=last.number {
             let is_empty = self.sizes.get(&manifest_name(number)) == Some(&0);
             if !self.numbers.contains(&number) || self.files(number).is_empty() || is_empty {
@@ -143,8 +143,9 @@ impl<'a> Catalog<'a> {
             }
             // An interrupted attempt leaves a second file, and an unknown size is no damage.
             let sizes = || self.files(number).iter().map(|name| self.sizes.get(name).copied());
-            least = least.saturating_add(sizes().min().flatten().unwrap_or(0));
-            most = most.saturating_add(sizes().map(|it| it.unwrap_or(u64::MAX)).fold(0, u64::max));
+            min_bytes = min_bytes.saturating_add(sizes().min().flatten().unwrap_or(0));
+            max_bytes = max_bytes
+                .saturating_add(sizes().map(|it| it.unwrap_or(u64::MAX)).fold(0, u64::max));
         }
         let snapshot_bytes = match last.encryption {
             None => last.chain.snapshot_bytes,
@@ -155,12 +156,13 @@ impl<'a> Catalog<'a> {
             },
         };
         let expected = snapshot_bytes.saturating_add(last.chain.changes_bytes);
-        Ok((least..=most).contains(&expected) && self.files(last.number).contains(&last.file))
+        Ok((min_bytes..=max_bytes).contains(&expected)
+            && self.files(last.number).contains(&last.file))
     }
 
     /// The backups that are needed to restore `last`. The first one is full.
     pub(crate) async fn chain(&self, last: Manifest) -> Result<Vec<Manifest>, Error> {
-        let mut chain: Vec<_> = self.each(last.chain.first..last.number).try_collect().await?;
+        let mut chain: Vec<_> = self.manifests(last.chain.first..last.number).try_collect().await?;
         chain.push(last);
         let mut previous = None;
         for backup in &chain {
@@ -173,23 +175,27 @@ impl<'a> Catalog<'a> {
         Ok(chain)
     }
 
-    pub(crate) fn each(
+    pub(crate) fn manifests(
         &self,
         numbers: impl IntoIterator<Item = u64>,
     ) -> impl Stream<Item = Result<Manifest, Error>> + Unpin {
-        stream::iter(numbers).map(|number| self.manifest(number)).buffered(READS_MAX).err_into()
+        stream::iter(numbers)
+            .map(|number| self.manifest(number))
+            .buffered(CONCURRENT_READS_MAX)
+            .err_into()
     }
 
     pub(crate) async fn manifest(&self, number: u64) -> Result<Manifest, ReadFailure> {
         let name = manifest_name(number);
-        let invalid = |why| Error::new(format!("{}: {why}", self.store.describe(&name)));
-        let backup = Manifest::decode(&self.store.read(&name).await?).map_err(|why| match why {
-            DecodeError::Format(_) => ReadFailure::Unreadable(invalid(why.to_string())),
-            _ => ReadFailure::Damaged(invalid(why.to_string())),
-        })?;
+        let invalid = |cause| Error::new(format!("{}: {cause}", self.store.describe(&name)));
+        let backup =
+            Manifest::decode(&self.store.read(&name).await?).map_err(|cause| match cause {
+                DecodeError::Format(_) => ReadFailure::Unreadable(invalid(cause.to_string())),
+                _ => ReadFailure::Damaged(invalid(cause.to_string())),
+            })?;
         if backup.number != number
             || backup.chain.first > number
-            || number_of_data(&backup.file) != Some(number)
+            || data_file_number(&backup.file) != Some(number)
         {
             let error = invalid(format!("it does not describe backup {number}"));
             return Err(ReadFailure::Damaged(error));

@@ -15,8 +15,8 @@ use crate::error::Error;
 use crate::manifest::{BackupKind, Manifest};
 use crate::names::{claim_name, hold_name, manifest_name};
 use crate::pending::PendingFile;
-use crate::save::{CommitIdentity, Saved};
-use crate::store::Store;
+use crate::save::{CommitIdentity, SaveOutcome};
+use crate::store::BackupStore;
 
 /// A claim of this age belongs to a process that was killed. A running one has given up its
 /// requests by then.
@@ -24,29 +24,29 @@ const CLAIM_AGE_MAX_S: i64 = 20 * 60;
 /// The earlier of two attempts waits this often for the later one, which needs three requests to
 /// withdraw.
 const POLLS_MAX: usize = 120;
-const POLL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The content of a hold that [follows a copy](Hold::follows_copy). Other holds are empty.
+/// The content of a hold that [follows a copy](RetentionHold::follows_copy). Other holds are empty.
 const FOLLOWS_COPY: &str = "a cluster at other addresses has saved the backup before this one\n";
 
 /// Why retention must keep the backups before a new one.
 #[derive(Clone, Copy)]
-pub(crate) struct Hold {
-    /// As [`Saved::doubt`].
-    pub(crate) doubt: &'static str,
+pub(crate) struct RetentionHold {
+    /// As [`SaveOutcome::hold_reason`].
+    pub(crate) reason: &'static str,
     /// Whether the writer before it has the same timeline and other addresses. That is a second
     /// writer, even if they have not taken turns yet.
     pub(crate) follows_copy: bool,
 }
 
-/// Stores a backup, and adds the time since `began` to the clock of a scheduled one.
+/// Stores a backup, and adds the time since `started` to the clock of a scheduled one.
 pub(crate) async fn commit(
-    store: &Store,
+    store: &BackupStore,
     (mut backup, data): (Manifest, PendingFile),
-    began: Instant,
-    hold: Option<Hold>,
+    started: Instant,
+    hold: Option<RetentionHold>,
     commit_identity: Option<CommitIdentity<'_>>,
-) -> Result<Saved, Error> {
+) -> Result<SaveOutcome, Error> {
     store.put(&backup, data).await?;
     let mut clock = backup.clock();
     if let Some(commit_identity) = commit_identity {
@@ -54,12 +54,12 @@ pub(crate) async fn commit(
         backup.extension.provenance.identity =
             commit_identity().await.map(BackupIdentity::Committed).or(inherited);
         // Saving a large store can take most of the time. Without it, nothing would expire.
-        clock = clock.after(began.elapsed());
+        clock = clock.advanced_by(started.elapsed());
     }
     backup.extension.clock =
         if backup.kind == BackupKind::Changes { clock } else { clock.in_new_chain() };
     let publish = async {
-        let catalog = acquire(store, &backup).await?;
+        let catalog = acquire_number(store, &backup).await?;
         if let Some(hold) = hold.filter(|_| !catalog.is_held_at(backup.number)) {
             let content = if hold.follows_copy { FOLLOWS_COPY } else { "" };
             store.create(&hold_name(backup.number), content.into()).await?;
@@ -70,23 +70,31 @@ pub(crate) async fn commit(
     match publish.await {
         Ok(catalog) => {
             // A key that may only add objects can save backups too.
-            let leftover = remove_attempts(store, &catalog, &backup).await.err();
-            Ok(Saved { backup, doubt: hold.map(|it| it.doubt), leftover, leaked_recipient: None })
+            let cleanup_error = remove_other_attempts(store, &catalog, &backup).await.err();
+            Ok(SaveOutcome {
+                backup,
+                hold_reason: hold.map(|it| it.reason),
+                cleanup_error,
+                leaked_recipient: None,
+            })
         }
-        Err(error) => Err(match withdraw(store, &backup).await {
+        Err(error) => Err(match withdraw_attempt(store, &backup).await {
             Ok(()) => error,
-            Err(also) => error.and(&also),
+            Err(withdraw_error) => error.with_cleanup_error(&withdraw_error),
         }),
     }
 }
 
 /// Waits until the backup's manifest cannot replace another one.
-async fn acquire<'a>(store: &'a Store, backup: &Manifest) -> Result<Catalog<'a>, Error> {
-    let (own, place) = (claim_name(backup), store.describe(""));
+async fn acquire_number<'a>(
+    store: &'a BackupStore,
+    backup: &Manifest,
+) -> Result<Catalog<'a>, Error> {
+    let (own_claim, location) = (claim_name(backup), store.describe(""));
     if let Some(bucket) = store.bucket() {
-        bucket.create(&own, bytes::Bytes::new()).await?;
+        bucket.create(&own_claim, bytes::Bytes::new()).await?;
     }
-    let mut is_unprotected = false;
+    let mut lacks_conditional_put = false;
     for _ in 0..POLLS_MAX {
         let catalog = Catalog::read(store).await?;
         // Even with conditions, the manifest's name can be free because retention has deleted it.
@@ -95,36 +103,37 @@ async fn acquire<'a>(store: &'a Store, backup: &Manifest) -> Result<Catalog<'a>,
             || catalog.next_number() < backup.number && !may_skip
         {
             return Err(Error::overtaken(format!(
-                "another process has changed {place} meanwhile; try again"
+                "another process has changed {location} meanwhile; try again"
             )));
         }
         let claims = catalog.claims(backup.number);
         let now_s = claims.iter().map(|(written_s, _)| *written_s).max().unwrap_or_default();
         let live = || claims.iter().filter(|(written_s, _)| now_s - written_s < CLAIM_AGE_MAX_S);
-        let Some(bucket) = store.bucket().filter(|_| live().any(|(_, name)| *name != own)) else {
+        let Some(bucket) = store.bucket().filter(|_| live().any(|(_, name)| *name != own_claim))
+        else {
             return Ok(catalog);
         };
-        if !is_unprotected {
-            if bucket.protects(&own).await? {
+        if !lacks_conditional_put {
+            if bucket.supports_conditional_put(&own_claim).await? {
                 return Ok(catalog);
             }
             // The test has written the claim again, so its time has changed.
-            is_unprotected = true;
-        } else if live().min().is_some_and(|(_, name)| *name == own) {
-            sleep(POLL).await;
+            lacks_conditional_put = true;
+        } else if live().min().is_some_and(|(_, name)| *name == own_claim) {
+            sleep(POLL_INTERVAL).await;
         } else {
             break;
         }
     }
     Err(Error::new(format!(
-        "another process is saving to {place}; try again, after {} minutes if it was killed",
+        "another process is saving to {location}; try again, after {} minutes if it was killed",
         CLAIM_AGE_MAX_S / 60
     )))
 }
 
 /// Removes the claims for a stored backup, and the data of other attempts, which cannot succeed.
-async fn remove_attempts(
-    store: &Store,
+async fn remove_other_attempts(
+    store: &BackupStore,
     catalog: &Catalog<'_>,
     backup: &Manifest,
 ) -> Result<(), Error> {
@@ -136,7 +145,7 @@ async fn remove_attempts(
 }
 
 /// Removes the files of an attempt that has failed.
-async fn withdraw(store: &Store, backup: &Manifest) -> Result<(), Error> {
+async fn withdraw_attempt(store: &BackupStore, backup: &Manifest) -> Result<(), Error> {
     // The manifest can exist although writing it has failed.
     let removed = match Catalog::read(store).await?.contains(backup).await? {
         true => Ok(()),
@@ -146,7 +155,7 @@ async fn withdraw(store: &Store, backup: &Manifest) -> Result<(), Error> {
     let unclaimed = store.delete(&claim).await;
     // Without the permission to delete, the claim of each retry would block the next one.
     if let (Err(_), Some(bucket)) = (&unclaimed, store.bucket())
-        && !bucket.protects(&claim).await?
+        && !bucket.supports_conditional_put(&claim).await?
     {
         bucket.create(&claim, "withdrawn".into()).await?;
     }

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bolt::digest::{self, Hasher};
-use bolt::{Head, Reader, Writer};
+use bolt::{BoltReader, BoltWriter, FileHead};
 use bytes::{Buf, Bytes};
 use prost::Message;
 use proto::leasepb::Lease;
@@ -18,10 +18,10 @@ use crate::manifest::hex;
 use crate::pending::PendingFile;
 
 /// The bucket with all versions of all keys, by revision.
-pub(crate) const KEY: &[u8] = b"key";
-pub(crate) const LEASE: &[u8] = b"lease";
-pub(crate) const META: &[u8] = b"meta";
-/// The record in [`META`] with the revision up to which a member compacts when it starts.
+pub(crate) const KEY_BUCKET: &[u8] = b"key";
+pub(crate) const LEASE_BUCKET: &[u8] = b"lease";
+pub(crate) const META_BUCKET: &[u8] = b"meta";
+/// The record in [`META_BUCKET`] with the revision up to which a member compacts when it starts.
 pub(crate) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
 /// This byte follows the revision of a deletion.
@@ -31,18 +31,18 @@ pub(crate) const TOMBSTONE: u8 = b't';
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Leases in the order of their bucket, where negative IDs come last.
-pub(crate) type Leases = BTreeMap<u64, Lease>;
+pub(crate) type LeaseMap = BTreeMap<u64, Lease>;
 
 /// A file that is open for reading.
-pub(crate) struct Input {
-    pub(crate) reader: Reader,
+pub(crate) struct BoltInput {
+    pub(crate) reader: BoltReader,
     /// The name of the file in messages.
     pub(crate) name: String,
 }
 
-impl Input {
+impl BoltInput {
     pub(crate) fn open(path: &Path, name: String) -> Result<Self, Error> {
-        Ok(Self { reader: Reader::open(path)?, name })
+        Ok(Self { reader: BoltReader::open(path)?, name })
     }
 
     /// The revision in a [`revision_key`].
@@ -54,31 +54,35 @@ impl Input {
     pub(crate) fn decode<M: Message + Default>(&self, record: (Bytes, Bytes)) -> Result<M, Error> {
         let (key, value) = record;
         M::decode(value)
-            .map_err(|why| Error::new(format!("{}: record {}: {why}", self.name, hex(&key))))
+            .map_err(|cause| Error::new(format!("{}: record {}: {cause}", self.name, hex(&key))))
     }
 
     /// The compacted revision, or -1.
     pub(crate) fn compact_revision(&self) -> Result<i64, Error> {
-        let read = |key| self.reader.get(META, key)?.map_or(Ok(-1), |at| self.revision(&at));
+        let read =
+            |key| self.reader.get(META_BUCKET, key)?.map_or(Ok(-1), |value| self.revision(&value));
         Ok(read(SCHEDULED_COMPACTION)?.max(read(FINISHED_COMPACTION)?))
     }
 
-    pub(crate) fn leases(&self) -> Result<Leases, Error> {
-        let leases = self.reader.records(LEASE)?.map(|record| self.decode::<Lease>(record?));
+    pub(crate) fn leases(&self) -> Result<LeaseMap, Error> {
+        let leases = self.reader.records(LEASE_BUCKET)?.map(|record| self.decode::<Lease>(record?));
         leases.map(|lease| lease.map(|lease| (lease.id.cast_unsigned(), lease))).collect()
     }
 }
 
 /// A file that is being written. Long work yields to the runtime, so that it can be canceled.
-pub(crate) struct Output<'a> {
-    writer: Writer<BufWriter<&'a File>>,
+pub(crate) struct BoltOutput<'a> {
+    writer: BoltWriter<BufWriter<&'a File>>,
     file: &'a PendingFile,
 }
 
-impl<'a> Output<'a> {
+impl<'a> BoltOutput<'a> {
     pub(crate) fn new(file: &'a PendingFile) -> Result<Self, Error> {
-        file.append(&[0; Head::BYTES])?;
-        Ok(Self { writer: Writer::new(BufWriter::with_capacity(BUFFER_BYTES, file.file())), file })
+        file.append(&[0; FileHead::BYTES])?;
+        Ok(Self {
+            writer: BoltWriter::new(BufWriter::with_capacity(BUFFER_BYTES, file.file())),
+            file,
+        })
     }
 
     pub(crate) fn bucket(&mut self, name: &[u8]) -> Result<(), Error> {
@@ -90,7 +94,7 @@ impl<'a> Output<'a> {
         self.writer.put(key, value).map_err(Error::file("write", self.file.path()))
     }
 
-    pub(crate) async fn put_leases(&mut self, leases: &Leases) -> Result<(), Error> {
+    pub(crate) async fn put_leases(&mut self, leases: &LeaseMap) -> Result<(), Error> {
         for (id, lease) in leases {
             self.put(&id.to_be_bytes(), &lease.encode_to_vec()).await?;
         }
@@ -122,7 +126,7 @@ pub(crate) fn trailer(path: &Path) -> Result<(u64, String), Error> {
 }
 
 /// The length of a file, and the digest of all of it in hexadecimal.
-pub(crate) async fn whole_digest(path: &Path) -> Result<(u64, String), Error> {
+pub(crate) async fn file_digest(path: &Path) -> Result<(u64, String), Error> {
     let length = path.metadata().map_err(Error::file("read", path))?.len();
     Ok((length, hex(&hash(path, length).await.map_err(Error::file("read", path))?)))
 }
@@ -165,19 +169,19 @@ pub(crate) mod samples {
         put(key, 0, revision, 0)
     }
 
-    pub(crate) async fn database(records: &[KeyValue], leases: &[i64]) -> Input {
+    pub(crate) async fn database(records: &[KeyValue], leases: &[i64]) -> BoltInput {
         let file = PendingFile::temporary().expect("created");
-        let mut output = Output::new(&file).expect("written");
-        output.bucket(KEY).expect("written");
+        let mut output = BoltOutput::new(&file).expect("written");
+        output.bucket(KEY_BUCKET).expect("written");
         for record in records {
             let mut key = revision_key(record.mod_revision, 0);
             key.extend((record.version == 0).then_some(TOMBSTONE));
             output.put(&key, &record.encode_to_vec()).await.expect("written");
         }
-        output.bucket(LEASE).expect("written");
+        output.bucket(LEASE_BUCKET).expect("written");
         let lease = |&id: &i64| (id.cast_unsigned(), Lease { id, ttl: 100, remaining_ttl: 0 });
         output.put_leases(&leases.iter().map(lease).collect()).await.expect("written");
         output.finish().await.expect("written");
-        Input::open(file.path(), "sample".to_owned()).expect("opened")
+        BoltInput::open(file.path(), "sample".to_owned()).expect("opened")
     }
 }

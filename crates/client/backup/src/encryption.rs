@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::pending::PendingFile;
 
 /// The bytes between two chances for other tasks. It is the size of age's chunks.
-const STEP_BYTES: u64 = 64 << 10;
+const YIELD_BYTES: u64 = 64 << 10;
 
 /// The public keys to which backups are encrypted. With none, they are not encrypted.
 #[derive(Default)]
@@ -33,9 +33,9 @@ impl Recipients {
     /// Parses keys as `age-keygen` prints them.
     #[expect(deprecated, reason = "most versions of `age-keygen` make only X25519 keys")]
     pub fn parse(names: &[String]) -> Result<Self, Error> {
-        let mut this = Self::default();
+        let mut recipients = Self::default();
         for (number, name) in (1..).zip(names.iter().map(|name| name.trim())) {
-            this.keys.push(
+            recipients.keys.push(
                 match (name.parse::<age::x25519::Recipient>(), name.parse::<age::pq::Recipient>()) {
                     (Ok(key), _) => Box::new(key),
                     (_, Ok(key)) => Box::new(key),
@@ -47,18 +47,18 @@ impl Recipients {
                     }
                 },
             );
-            this.names.push(name.to_owned());
+            recipients.names.push(name.to_owned());
         }
-        this.names.sort();
-        if !this.names.is_empty() {
+        recipients.names.sort();
+        if !recipients.names.is_empty() {
             // age refuses some mixtures of keys.
-            this.seal("")?;
+            recipients.seal("")?;
         }
-        Ok(this)
+        Ok(recipients)
     }
 
     /// Moves a file's content, and encrypts it if there are recipients.
-    pub(crate) async fn drain(&self, from: &Path, to: &PendingFile) -> Result<(), Error> {
+    pub(crate) async fn move_encrypting(&self, from: &Path, to: &PendingFile) -> Result<(), Error> {
         let copied = async {
             let from = DrainingReader::open(from)?;
             if self.keys.is_empty() {
@@ -98,9 +98,9 @@ impl Identities {
         let lines: Vec<&str> = text.trim_start_matches('\u{feff}').lines().map(str::trim).collect();
         let file = IdentityFile::from_buffer(lines.join("\n").as_bytes()).ok();
         let keys = file.and_then(|file| file.into_identities().ok()).filter(|it| !it.is_empty());
-        let why =
+        let invalid =
             || Error::new(format!("{path:?} must contain only private keys (AGE-SECRET-KEY-…)"));
-        keys.map(Self).ok_or_else(why)
+        keys.map(Self).ok_or_else(invalid)
     }
 
     pub(crate) async fn decrypt(&self, from: &Path, to: &PendingFile) -> io::Result<()> {
@@ -124,7 +124,7 @@ impl Identities {
 }
 
 async fn copy<W: Write>(mut from: impl Read, mut to: W) -> io::Result<W> {
-    while io::copy(&mut from.by_ref().take(STEP_BYTES), &mut to)? > 0 {
+    while io::copy(&mut from.by_ref().take(YIELD_BYTES), &mut to)? > 0 {
         consume_budget().await;
     }
     Ok(to)

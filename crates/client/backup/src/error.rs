@@ -51,12 +51,12 @@ impl Error {
     }
 
     /// Object stores share no status or error code for a full bucket, so their message decides.
-    pub(crate) fn bucket(what: &str, server_message: &str) -> Self {
+    pub(crate) fn bucket(context: &str, server_message: &str) -> Self {
         let lowercase = server_message.to_lowercase();
         let is_out_of_space = ["no space left on device", "quota exceeded"]
             .iter()
             .any(|text| lowercase.contains(text));
-        Self { is_out_of_space, ..Self::new(format!("{what} ({server_message})")) }
+        Self { is_out_of_space, ..Self::new(format!("{context} ({server_message})")) }
     }
 
     /// Converts the error of an attempt to `verb` a file.
@@ -67,10 +67,10 @@ impl Error {
     }
 
     /// Adds the failure of the cleanup after this error.
-    pub(crate) fn and(self, also: &Self) -> Self {
+    pub(crate) fn with_cleanup_error(self, cleanup: &Self) -> Self {
         Self {
-            message: format!("{self}; {also}"),
-            is_out_of_space: self.is_out_of_space || also.is_out_of_space,
+            message: format!("{self}; {cleanup}"),
+            is_out_of_space: self.is_out_of_space || cleanup.is_out_of_space,
             ..self
         }
     }

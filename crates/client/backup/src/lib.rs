@@ -6,7 +6,7 @@
 //!                                          prune
 //! ```
 //!
-//! A [`Store`] is a directory or a prefix in a bucket. It holds numbered backups. Each consists of
+//! A [`BackupStore`] is a directory or a prefix in a bucket. It holds numbered backups. Each consists of
 //! a [`Manifest`] and a bbolt file: either a snapshot, or the leases and the new records of etcd's
 //! bucket `key`. A chain is a full backup with the incremental ones that follow it.
 //!
@@ -64,15 +64,15 @@ pub use drain::can_drain;
 pub use encryption::{Identities, Recipients};
 pub use error::Error;
 pub use manifest::{BackupKind, Manifest};
-pub use overview::{Overview, encryption_flags, overview, problem};
+pub use overview::{StoreOverview, encryption_flags, overview, problem};
 pub use pending::PendingFile;
 #[doc(hidden)]
-pub use pending::remove_drafts;
-pub use prune::{Pruned, Retention, older_than, prune, release};
-pub use restore::{HashCheck, RestoreOptions, Restored, restore};
-pub use save::{CommitIdentity, SaveOptions, Saved, ScheduledSave, save};
+pub use pending::remove_temporary_files;
+pub use prune::{PruneOutcome, RetentionPolicy, older_than, prune, release_holds};
+pub use restore::{HashCheck, RestoreOptions, RestoreOutcome, restore};
+pub use save::{CommitIdentity, SaveOptions, SaveOutcome, ScheduledSave, save};
 pub use scrub::scrub;
-pub use select::{RestorePoint, Selection, select, times};
-pub use store::Store;
+pub use select::{BackupSelection, RestorePoint, select, times};
+pub use store::BackupStore;
 pub use time::PastTime;
-pub use verify::{Verified, verify};
+pub use verify::{VerifyOutcome, verify};

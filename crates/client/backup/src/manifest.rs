@@ -48,20 +48,20 @@ pub struct Manifest {
     pub bytes: u64,
     /// The digest with which the data file ends, or that of all of an encrypted file.
     pub(crate) sha256: String,
-    pub(crate) chain: Chain,
-    pub(crate) origin: Origin,
+    pub(crate) chain: ChainSummary,
+    pub(crate) origin: SourceState,
     /// Only releases up to 0.1.4 read it, but the JSON output has it. An encrypted backup has none.
-    pub(crate) sample: Option<Sample>,
+    pub(crate) sample: Option<KeySample>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) encryption: Option<Encryption>,
+    pub(crate) encryption: Option<EncryptionInfo>,
     #[serde(skip)]
-    pub(crate) extension: Extension,
+    pub(crate) extension: ManifestExtension,
 }
 
 /// The fields that releases up to 0.1.3 lack. They are stored next to the others with a digest of
 /// their own, so those releases can still read the manifest.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub(crate) struct Extension {
+pub(crate) struct ManifestExtension {
     pub(crate) provenance: Provenance,
     pub(crate) clock: BackupClock,
     /// The part of the member's time map with the revisions of this backup, in Base64.
@@ -101,7 +101,7 @@ pub(crate) enum DecodeError {
 
 /// How a backup is encrypted.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) struct Encryption {
+pub(crate) struct EncryptionInfo {
     pub(crate) recipients: Vec<String>,
     /// The cluster's authorities, or an empty text, encrypted and in Base64.
     pub(crate) authorities: String,
@@ -142,7 +142,7 @@ pub enum BackupKind {
 
 /// The chain that ends with a backup. With it, a new backup needs only the newest manifest.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) struct Chain {
+pub(crate) struct ChainSummary {
     /// The number of the full backup.
     pub(crate) first: u64,
     #[serde(with = "rfc3339")]
@@ -155,7 +155,7 @@ pub(crate) struct Chain {
 
 /// The state of the cluster just before a backup.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub(crate) struct Origin {
+pub(crate) struct SourceState {
     pub(crate) cluster_id: String,
     pub(crate) raft_index: u64,
     /// Whether authentication is enabled, and the revision of users and roles.
@@ -176,13 +176,13 @@ pub(crate) struct Origin {
 
 /// A key that was written recently, and the digest of its record at the revision of the backup.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Sample {
+pub(crate) struct KeySample {
     pub(crate) key: Vec<u8>,
     pub(crate) sha256: String,
 }
 
 #[derive(Deserialize, Serialize)]
-struct Envelope<T> {
+struct ManifestEnvelope<T> {
     format: u32,
     backup: T,
     /// The digest of `backup`, as [`Manifest::to_json`] encodes it.
@@ -214,12 +214,12 @@ impl Manifest {
     }
 
     /// The saved cluster, in words for an operator.
-    pub(crate) fn writer(&self) -> String {
-        let writer = match self.peer_urls() {
+    pub(crate) fn describe_writer(&self) -> String {
+        let describe_writer = match self.peer_urls() {
             [] => format!("cluster {}", self.cluster_id()),
             urls => urls.join(","),
         };
-        writer.escape_debug().to_string()
+        describe_writer.escape_debug().to_string()
     }
 
     /// Where the backup comes from.
@@ -241,7 +241,7 @@ impl Manifest {
 
     /// Whether a member or `--new-cluster` has chosen the target for this history. A timer's
     /// command also saves into the empty mount point of a missing disk.
-    pub fn confirms_target(&self) -> bool {
+    pub fn is_target_confirmed(&self) -> bool {
         self.extension.manual.is_none_or(|it| it.scheduled_ms.is_some() || it.is_confirmed)
     }
 
@@ -288,7 +288,7 @@ impl Manifest {
             FORMAT
         };
         let extension = serde_json::to_value(&self.extension).expect("it contains no map");
-        let envelope = Envelope {
+        let envelope = ManifestEnvelope {
             format,
             backup: self,
             sha256: sha256(self.to_json()),
@@ -299,12 +299,12 @@ impl Manifest {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let any: Value = serde_json::from_slice(bytes)?;
-        let known = u64::from(FORMAT)..=u64::from(FORMAT_WITH_REGISTRY);
-        if let Some(format) = any["format"].as_u64().filter(|format| !known.contains(format)) {
+        let json: Value = serde_json::from_slice(bytes)?;
+        let supported = u64::from(FORMAT)..=u64::from(FORMAT_WITH_REGISTRY);
+        if let Some(format) = json["format"].as_u64().filter(|format| !supported.contains(format)) {
             return Err(DecodeError::Format(format));
         }
-        let envelope: Envelope<Self> = serde_json::from_slice(bytes)?;
+        let envelope: ManifestEnvelope<Self> = serde_json::from_slice(bytes)?;
         let extension_sha256 = envelope.extension.as_ref().map(|it| sha256(it.to_string()));
         if envelope.sha256 != sha256(envelope.backup.to_json())
             || envelope.extension_sha256 != extension_sha256
@@ -316,9 +316,9 @@ impl Manifest {
     }
 }
 
-impl Origin {
+impl SourceState {
     /// Whether both have the same users, v2 data, limits and registry. Those have no revisions.
-    pub(crate) fn has_settings_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_settings(&self, other: &Self) -> bool {
         self.auth == other.auth
             && self.v2_index == other.v2_index
             && self.limits_sha256 == other.limits_sha256
@@ -326,7 +326,7 @@ impl Origin {
     }
 }
 
-impl Chain {
+impl ChainSummary {
     /// The chain of a full backup.
     pub(crate) fn starting_at(first: u64, began: Timestamp, snapshot_bytes: u64) -> Self {
         Self { first, began, snapshot_bytes, changes_bytes: 0, previous_sha256: None }

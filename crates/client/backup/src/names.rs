@@ -20,13 +20,13 @@ pub(crate) fn claim_name(backup: &Manifest) -> String {
     format!("{stem}.claim")
 }
 
-pub(crate) fn number_of_data(name: &str) -> Option<u64> {
-    let (number, extension) = split_attempt(name)?;
+pub(crate) fn data_file_number(name: &str) -> Option<u64> {
+    let (number, extension) = split_attempt_name(name)?;
     matches!(extension, ".changes" | ".snapshot").then_some(number)
 }
 
 /// The number and the extension of a name that has a random part.
-pub(crate) fn split_attempt(name: &str) -> Option<(u64, &str)> {
+pub(crate) fn split_attempt_name(name: &str) -> Option<(u64, &str)> {
     let (number, rest) = split_number(name)?;
     let (random, extension) = rest.strip_prefix('-')?.split_at_checked(8)?;
     let is_random = random.bytes().all(|digit| digit.is_ascii_hexdigit());

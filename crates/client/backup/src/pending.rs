@@ -30,15 +30,15 @@ pub struct PendingFile {
 impl PendingFile {
     /// Creates and locks the file `<target>.part`. If a killed process has left it behind, it is
     /// emptied.
-    pub fn beside(target: &Path) -> Result<Self, Error> {
+    pub fn for_target(target: &Path) -> Result<Self, Error> {
         let mut path = PathBuf::from(target);
         path.as_mut_os_string().push(".part");
-        let irregular = |path: &Path| Err(Error::new(format!("{path:?} is not a regular file")));
+        let not_regular = |path: &Path| Err(Error::new(format!("{path:?} is not a regular file")));
         if target.file_name().is_none() || target.metadata().is_ok_and(|old| !old.is_file()) {
-            return irregular(target);
+            return not_regular(target);
         }
         if path.symlink_metadata().is_ok_and(|old| !old.is_file()) {
-            return irregular(&path);
+            return not_regular(&path);
         }
         Self::open(&path).map_err(Error::file("open", &path))
     }
@@ -65,14 +65,14 @@ impl PendingFile {
 
     #[cfg(test)]
     pub(crate) fn temporary() -> Result<Self, Error> {
-        Self::within(&std::env::temp_dir())
+        Self::create_in(&std::env::temp_dir())
     }
 
     /// Creates a file with a random name.
-    pub(crate) fn within(directory: &Path) -> Result<Self, Error> {
+    pub(crate) fn create_in(directory: &Path) -> Result<Self, Error> {
         let file = NamedTempFile::with_prefix_in(TEMPORARY_PREFIX, directory);
         let (file, path) = file.map_err(Error::file("create a file in", directory))?.into_parts();
-        Ok(Self { path, file, sync_at: UNSYNCED_BYTES.into() })
+        Ok(Self { path, file, sync_at: SYNC_INTERVAL_BYTES.into() })
     }
 
     pub(crate) fn file(&self) -> &File {
@@ -84,7 +84,7 @@ impl PendingFile {
     }
 
     pub(crate) fn clear(&self) -> Result<(), Error> {
-        self.sync_at.store(UNSYNCED_BYTES, Relaxed);
+        self.sync_at.store(SYNC_INTERVAL_BYTES, Relaxed);
         let cleared = self.file.set_len(0).and_then(|()| self.file().rewind());
         cleared.map_err(Error::file("truncate", &self.path))
     }
@@ -112,7 +112,7 @@ impl PendingFile {
             file.set_len(0)?;
             file.set_permissions(Permissions::from_mode(MODE))?;
         }
-        Ok(Self { path, file, sync_at: UNSYNCED_BYTES.into() })
+        Ok(Self { path, file, sync_at: SYNC_INTERVAL_BYTES.into() })
     }
 
     fn rename(
@@ -129,9 +129,9 @@ impl PendingFile {
 /// Errors name the file, in the words of Go's library.
 impl Write for &PendingFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        write_steadily(self.file(), &self.sync_at, bytes).map_err(|cause| {
-            let words = go::system_words(&cause);
-            io::Error::new(cause.kind(), format!("write {:?}: {words}", self.path()))
+        write_paced(self.file(), &self.sync_at, bytes).map_err(|cause| {
+            let message = go::system_words(&cause);
+            io::Error::new(cause.kind(), format!("write {:?}: {message}", self.path()))
         })
     }
 
@@ -147,65 +147,66 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// Shorter writes are passed to the disk when they add up to so many bytes. A disk writes them in
 /// about the time of a sync.
 #[cfg(target_os = "linux")]
-const STEADY_BYTES: u64 = 64 << 10;
+const WRITEBACK_BYTES: u64 = 64 << 10;
 
 /// The last bytes of a download that may stay in the kernel's cache. All earlier ones are on the
 /// disk by then, and would only displace the files of a member.
 #[cfg(target_os = "linux")]
-const CACHED_BYTES: u64 = 2 << 20;
+const CACHED_TAIL_BYTES: u64 = 2 << 20;
 
 /// So many first bytes stay in that cache too, because a check of the file often follows.
 #[cfg(target_os = "linux")]
-const CACHED_START_BYTES: u64 = 256 << 20;
+const CACHED_HEAD_BYTES: u64 = 256 << 20;
 
 /// A download waits for the disk after so many bytes. Otherwise writes pile up before a slow disk,
 /// and each sync of a member's log on that disk waits for all of them.
-const UNSYNCED_BYTES: u64 = 1 << 20;
+const SYNC_INTERVAL_BYTES: u64 = 1 << 20;
 
-/// If a sync takes N times this long, the next one follows after N times [`UNSYNCED_BYTES`].
+/// If a sync takes N times this long, the next one follows after N times [`SYNC_INTERVAL_BYTES`].
 /// Otherwise a download to a network file system would spend most of its time in syncs.
-const SYNC_TIME: Duration = Duration::from_millis(4);
+const FAST_SYNC_TIME: Duration = Duration::from_millis(4);
 
 /// Syncs become at most so many times rarer, so that a slow disk still has a short queue.
-const RARER_TIMES_MAX: u64 = 8;
+const SYNC_INTERVAL_FACTOR_MAX: u64 = 8;
 
 /// Writes, and lets the kernel pass the data to the disk in small pieces. It would otherwise write
 /// gigabytes at once, and delay the syncs of a member on the same disk.
-fn write_steadily(mut file: &File, sync_at: &AtomicU64, bytes: &[u8]) -> io::Result<usize> {
+fn write_paced(mut file: &File, sync_at: &AtomicU64, bytes: &[u8]) -> io::Result<usize> {
     let written = file.write(bytes)?;
     let end = file.stream_position()?;
     #[cfg(target_os = "linux")]
-    if let Some(to) = passed_multiple(end, written, STEADY_BYTES) {
+    if let Some(to) = crossed_boundary(end, written, WRITEBACK_BYTES) {
         // The advice starts the writeback of new pages, and drops those that are on the disk.
-        let new = (end - written as u64) / STEADY_BYTES * STEADY_BYTES;
-        let from = if to <= CACHED_START_BYTES { new } else { to - CACHED_BYTES };
+        let write_start = (end - written as u64) / WRITEBACK_BYTES * WRITEBACK_BYTES;
+        let from = if to <= CACHED_HEAD_BYTES { write_start } else { to - CACHED_TAIL_BYTES };
         let length = std::num::NonZero::new(to - from);
         // A file system may refuse this advice. The sync at the end reports failed writes.
         let _ = rustix::fs::fadvise(file, from, length, rustix::fs::Advice::DontNeed);
     }
     // After a sync, the advice would drop the new pages, too.
     if end >= sync_at.load(Relaxed) {
-        let began = Instant::now();
+        let started = Instant::now();
         file.sync_data()?;
-        sync_at.store(end + bytes_until_sync(began.elapsed()), Relaxed);
+        sync_at.store(end + bytes_until_sync(started.elapsed()), Relaxed);
     }
     Ok(written)
 }
 
 /// The bytes between a sync that took this long and the next one.
-fn bytes_until_sync(took: Duration) -> u64 {
-    let times = u64::try_from(took.as_micros() / SYNC_TIME.as_micros()).unwrap_or(u64::MAX);
-    UNSYNCED_BYTES * times.clamp(1, RARER_TIMES_MAX)
+fn bytes_until_sync(sync_time: Duration) -> u64 {
+    let factor =
+        u64::try_from(sync_time.as_micros() / FAST_SYNC_TIME.as_micros()).unwrap_or(u64::MAX);
+    SYNC_INTERVAL_BYTES * factor.clamp(1, SYNC_INTERVAL_FACTOR_MAX)
 }
 
 /// The highest multiple of `step` that a write has reached, if it has reached a new one.
 #[cfg(any(target_os = "linux", test))]
-fn passed_multiple(end: u64, written: usize, step: u64) -> Option<u64> {
+fn crossed_boundary(end: u64, written: usize, step: u64) -> Option<u64> {
     Some(end - end % step).filter(|multiple| *multiple > end - written as u64)
 }
 
 /// Removes the temporary files of backups from a directory, if it exists. Other files stay.
-pub fn remove_drafts(directory: &Path) -> Result<(), Error> {
+pub fn remove_temporary_files(directory: &Path) -> Result<(), Error> {
     let failed = Error::file("clean", directory);
     if !directory.try_exists().map_err(&failed)? {
         return Ok(());
@@ -222,7 +223,7 @@ pub fn remove_drafts(directory: &Path) -> Result<(), Error> {
 /// Makes the creation or the removal of `path` durable, as far as the file system can.
 pub(crate) fn sync_parent(path: &Path) -> Result<(), Error> {
     let parent = Path::new(".").join(path.parent().unwrap_or(path));
-    home::sync_names(&parent).map_err(Error::file("fsync", &parent))
+    home::fsync_dir(&parent).map_err(Error::file("fsync", &parent))
 }
 
 #[cfg(test)]
@@ -230,15 +231,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slow_syncs_become_rarer_up_to_a_limit() {
+    fn slow_fsyncs_increase_the_sync_interval_up_to_a_limit() {
         let bytes = [0, 4, 12, 60_000].map(Duration::from_millis).map(bytes_until_sync);
         assert_eq!(bytes, [1 << 20, 1 << 20, 3 << 20, 8 << 20]);
     }
 
     #[test]
-    fn each_multiple_is_passed_by_one_write() {
+    fn each_boundary_is_crossed_by_exactly_one_write() {
         let writes = [(9, 9), (10, 1), (10, 0), (19, 9), (35, 16)];
-        let passed = writes.map(|(end, written)| passed_multiple(end, written, 10));
+        let passed = writes.map(|(end, written)| crossed_boundary(end, written, 10));
         assert_eq!(passed, [None, Some(10), None, None, Some(30)]);
     }
 }

@@ -10,11 +10,11 @@ use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::manifest::Manifest;
 use crate::names::{hold_name, manifest_name};
-use crate::store::Store;
+use crate::store::BackupStore;
 
 /// Which chains to keep. A chain is kept if either field requires it, or if it is the newest.
 #[derive(Clone, Copy, Debug)]
-pub struct Retention {
+pub struct RetentionPolicy {
     /// This many of the newest chains are kept.
     pub chains: u64,
     /// Every time within this period before the present remains restorable.
@@ -29,7 +29,7 @@ pub struct Retention {
 /// The result of [`prune`].
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
-pub struct Pruned {
+pub struct PruneOutcome {
     /// The number of deleted backups.
     pub deleted: usize,
     /// The number of backups that are kept because of a hold.
@@ -37,16 +37,16 @@ pub struct Pruned {
 }
 
 /// Deletes the chains that are not to be kept.
-pub async fn prune(store: &Store, retention: Retention) -> Result<Pruned, Error> {
+pub async fn prune(store: &BackupStore, retention: RetentionPolicy) -> Result<PruneOutcome, Error> {
     let catalog = Catalog::read(store).await?;
     if retention.own_newest.is_some_and(|own| own + 1 != catalog.next_number()) {
-        return Ok(Pruned::default());
+        return Ok(PruneOutcome::default());
     }
-    let Some((kept_from, newest)) = needed(&catalog, retention).await? else {
-        return Ok(Pruned::default());
+    let Some((retained_from, newest)) = retained_range(&catalog, retention).await? else {
+        return Ok(PruneOutcome::default());
     };
-    let expired = expired_backups(kept_from, catalog.holds.last().copied());
-    let pruned = Pruned {
+    let expired = expired_backups(retained_from, catalog.holds.last().copied());
+    let pruned = PruneOutcome {
         deleted: catalog.numbers.range(expired.clone()).count(),
         held: catalog.numbers.range(..expired.start).count(),
     };
@@ -73,17 +73,17 @@ pub async fn prune(store: &Store, retention: Retention) -> Result<Pruned, Error>
 
 /// The readable backups that are older than a period, and that no hold keeps. Retention deletes
 /// them once a later chain covers the period.
-pub async fn older_than(store: &Store, period: Duration) -> Result<Vec<Manifest>, Error> {
+pub async fn older_than(store: &BackupStore, period: Duration) -> Result<Vec<Manifest>, Error> {
     let (catalog, now) = (Catalog::read(store).await?, Timestamp::now());
     let numbers = catalog.numbers.range(catalog.holds.last().copied().unwrap_or_default()..);
-    let all: Vec<Result<Manifest, Error>> = catalog.each(numbers.copied()).collect().await;
+    let all: Vec<Result<Manifest, Error>> = catalog.manifests(numbers.copied()).collect().await;
     let age = |it: &Manifest| Duration::try_from(now.duration_since(it.time)).unwrap_or_default();
     Ok(all.into_iter().flatten().filter(|backup| age(backup) > period).collect())
 }
 
 /// Removes all holds, so that retention treats all backups as one history. Returns the number of
 /// backups that they have kept.
-pub async fn release(store: &Store) -> Result<usize, Error> {
+pub async fn release_holds(store: &BackupStore) -> Result<usize, Error> {
     let catalog = Catalog::read(store).await?;
     for number in &catalog.holds {
         store.delete(&hold_name(*number)).await?;
@@ -92,19 +92,22 @@ pub async fn release(store: &Store) -> Result<usize, Error> {
 }
 
 /// The oldest and the newest backup of the intact chains to keep; `None` if all are needed.
-async fn needed(catalog: &Catalog<'_>, retention: Retention) -> Result<Option<(u64, u64)>, Error> {
-    let (mut end, mut chains, mut newest, mut kept_from) = (u64::MAX, 0, 0, None);
+async fn retained_range(
+    catalog: &Catalog<'_>,
+    retention: RetentionPolicy,
+) -> Result<Option<(u64, u64)>, Error> {
+    let (mut end, mut chains, mut newest, mut retained_from) = (u64::MAX, 0, 0, None);
     let (now, last_hold) = (Timestamp::now(), catalog.holds.last().copied().unwrap_or_default());
-    while (kept_from.is_none() || end > last_hold)
+    while (retained_from.is_none() || end > last_hold)
         && let Some(last) = catalog.readable_before(end).await?
     {
         end = last.chain.first;
         // A later chain only looks old if the clock of its member was behind.
         if Duration::try_from(now.duration_since(last.time)).is_ok_and(|it| it < retention.period) {
-            kept_from = None;
+            retained_from = None;
         }
         // A chain that cannot be restored must not displace one that can.
-        if kept_from.is_some() || !catalog.is_complete(&last).await? {
+        if retained_from.is_some() || !catalog.is_complete(&last).await? {
             continue;
         }
         (chains, newest) = (chains + 1, newest.max(last.number));
@@ -112,7 +115,7 @@ async fn needed(catalog: &Catalog<'_>, retention: Retention) -> Result<Option<(u
             wall: now.duration_since(last.chain.began).try_into().unwrap_or_default(),
             monotonic: retention.clock.map(|now| now.since_chain_of(last.clock())),
         };
-        kept_from = (chains >= retention.chains && age.covers(retention.period)).then_some(end);
+        retained_from = (chains >= retention.chains && age.covers(retention.period)).then_some(end);
     }
-    Ok(kept_from.map(|kept_from| (kept_from, newest)))
+    Ok(retained_from.map(|retained_from| (retained_from, newest)))
 }

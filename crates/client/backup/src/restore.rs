@@ -12,24 +12,25 @@ use tokio::task::coop::consume_budget;
 
 use crate::catalog::Catalog;
 use crate::database::{
-    Input, KEY, LEASE, Leases, META, Output, SCHEDULED_COMPACTION, revision_key,
+    BoltInput, BoltOutput, KEY_BUCKET, LEASE_BUCKET, LeaseMap, META_BUCKET, SCHEDULED_COMPACTION,
+    revision_key,
 };
 use crate::error::Error;
 use crate::manifest::Manifest;
 use crate::pending::PendingFile;
-use crate::select::{RestorePoint, Selection};
-use crate::store::Store;
+use crate::select::{BackupSelection, RestorePoint};
+use crate::store::BackupStore;
 
 /// What a restored file contains.
 #[derive(Clone, Debug)]
-pub struct Restored {
+pub struct RestoreOutcome {
     /// The newest backup that was used.
     pub backup: Manifest,
     /// The revision of the file.
     pub revision: i64,
     /// The number of leases that have keys at this revision, but are in none of the backups used.
     pub unknown_leases: usize,
-    /// As [`Selection::warnings`].
+    /// As [`BackupSelection::warnings`].
     pub warnings: Vec<String>,
 }
 
@@ -41,7 +42,7 @@ pub type HashCheck<'a> = &'a dyn Fn(&Path, u32) -> Result<bool, Box<dyn std::err
 pub struct RestoreOptions<'a> {
     /// The state to restore.
     pub point: RestorePoint,
-    /// The TTL of [unknown leases](Restored::unknown_leases).
+    /// The TTL of [unknown leases](RestoreOutcome::unknown_leases).
     pub lease_ttl_s: i64,
     /// Verifies the result if the cluster's hash of that revision is recorded. The text names the
     /// flag that skips this.
@@ -59,27 +60,27 @@ impl RestoreOptions<'_> {
 
 /// Whether a restored member requires credentials.
 #[derive(Clone, Copy, Eq, PartialEq)]
-pub(crate) enum Auth {
+pub(crate) enum RestoredAuth {
     AsSaved,
     Disabled,
 }
 
 /// Writes a snapshot file that `etcdutl snapshot restore` accepts. `target` must not exist.
 pub async fn restore(
-    store: &Store,
+    store: &BackupStore,
     target: &Path,
     options: RestoreOptions<'_>,
-) -> Result<Restored, Error> {
+) -> Result<RestoreOutcome, Error> {
     if target.symlink_metadata().is_ok() {
         return Err(Error::new(format!("{target:?} exists; remove it, or choose another name")));
     }
-    let file = PendingFile::beside(target)?;
-    let restored = merge(store, &file, options, Auth::AsSaved).await?;
+    let file = PendingFile::for_target(target)?;
+    let restored = merge_chain(store, &file, options, RestoredAuth::AsSaved).await?;
     let Manifest { number, revision, hash, .. } = restored.backup;
     if let Some(((has_hash, flag), hash)) = options.hash_check.zip(hash)
         && restored.revision == revision
-        && !has_hash(file.path(), hash).map_err(|why| {
-            Error::new(format!("cannot verify backup {number}: {why}; {flag} skips this check"))
+        && !has_hash(file.path(), hash).map_err(|cause| {
+            Error::new(format!("cannot verify backup {number}: {cause}; {flag} skips this check"))
         })?
     {
         return Err(Error::new(format!(
@@ -91,16 +92,17 @@ pub async fn restore(
     Ok(restored)
 }
 
-pub(crate) async fn merge(
-    store: &Store,
+pub(crate) async fn merge_chain(
+    store: &BackupStore,
     file: &PendingFile,
     options: RestoreOptions<'_>,
-    auth: Auth,
-) -> Result<Restored, Error> {
+    auth: RestoredAuth,
+) -> Result<RestoreOutcome, Error> {
     let RestoreOptions { point, lease_ttl_s, progress, .. } = options;
     let catalog = Catalog::read(store).await?;
-    let Selection { backup, revision, mut warnings, before_time, is_before_first_backup, .. } =
-        catalog.select(point).await?;
+    let BackupSelection {
+        backup, revision, mut warnings, before_time, is_before_first_backup, ..
+    } = catalog.select(point).await?;
     warnings.extend(is_before_first_backup.then(|| later_users_warning(&backup)));
     let chain = catalog.chain(backup.clone()).await?;
     progress(1, chain.len());
@@ -113,37 +115,37 @@ pub(crate) async fn merge(
     };
     let settings = earlier.as_ref().map_or(&snapshot, |(snapshot, _)| snapshot);
     let mut buckets = BTreeSet::from_iter(settings.reader.buckets()?);
-    buckets.extend([KEY, LEASE, META].map(Bytes::from_static));
+    buckets.extend([KEY_BUCKET, LEASE_BUCKET, META_BUCKET].map(Bytes::from_static));
 
-    let mut output = Output::new(file)?;
-    let (mut history, mut unknown_leases) = (History::default(), 0);
+    let mut output = BoltOutput::new(file)?;
+    let (mut copier, mut unknown_leases) = (KeyHistoryCopier::default(), 0);
     for bucket in buckets {
         output.bucket(&bucket)?;
         let replacement = match &bucket[..] {
-            KEY => {
-                history.copy_snapshot(&snapshot, &mut output, revision).await?;
+            KEY_BUCKET => {
+                copier.copy_snapshot(&snapshot, &mut output, revision).await?;
                 for (position, changes) in (2..).zip(&chain[1..]) {
                     progress(position, chain.len());
-                    history.copy(&store.open(changes).await?, &mut output, revision).await?;
+                    copier.copy(&store.open(changes).await?, &mut output, revision).await?;
                 }
                 continue;
             }
-            LEASE => {
-                history.earlier_leases.extend(earlier.iter().flat_map(|it| it.1.clone()));
-                unknown_leases = history.add_missing_leases(lease_ttl_s);
-                output.put_leases(&history.leases).await?;
+            LEASE_BUCKET => {
+                copier.earlier_leases.extend(earlier.iter().flat_map(|it| it.1.clone()));
+                unknown_leases = copier.add_missing_leases(lease_ttl_s);
+                output.put_leases(&copier.leases).await?;
                 continue;
             }
             // An alarm concerns a member of the old cluster, and may have been cleared since.
             b"alarm" => continue,
             // The member repeats the cluster's last compaction, so that their hashes are equal.
-            META if (0..=revision).contains(&backup.compact_revision) => {
+            META_BUCKET if (0..=revision).contains(&backup.compact_revision) => {
                 Some((SCHEDULED_COMPACTION, revision_key(backup.compact_revision, 0)))
             }
-            b"auth" if auth == Auth::Disabled => Some((&b"authEnabled"[..], vec![0])),
+            b"auth" if auth == RestoredAuth::Disabled => Some((&b"authEnabled"[..], vec![0])),
             _ => None,
         };
-        let source = if bucket == META { &snapshot } else { settings };
+        let source = if bucket == META_BUCKET { &snapshot } else { settings };
         let Some((name, replaced)) = replacement else {
             for record in source.reader.records(&bucket)? {
                 let (key, value) = record?;
@@ -159,7 +161,7 @@ pub(crate) async fn merge(
         }
     }
     output.finish().await?;
-    Ok(Restored { backup, revision, unknown_leases, warnings })
+    Ok(RestoreOutcome { backup, revision, unknown_leases, warnings })
 }
 
 fn later_users_warning(Manifest { number, time, .. }: &Manifest) -> String {
@@ -176,7 +178,7 @@ async fn open_earlier(
     backup: &Manifest,
     (later, revision): (&Manifest, i64),
     warnings: &mut Vec<String>,
-) -> Result<(Input, Leases), Error> {
+) -> Result<(BoltInput, LeaseMap), Error> {
     let Manifest { number, time, .. } = backup;
     let advice =
         format!("for those of backup {}, select it with revision {revision}", later.number);
@@ -199,19 +201,24 @@ async fn open_earlier(
 
 /// Copies the versions of keys, and tracks which leases they need.
 #[derive(Default)]
-struct History {
+struct KeyHistoryCopier {
     /// The keys whose newest version has a lease.
     leased: HashMap<Vec<u8>, i64>,
     /// The leases of the newest file, and of the file before it.
-    leases: Leases,
-    earlier_leases: Leases,
+    leases: LeaseMap,
+    earlier_leases: LeaseMap,
 }
 
-impl History {
-    async fn copy(&mut self, from: &Input, to: &mut Output<'_>, last: i64) -> Result<(), Error> {
-        for record in from.reader.records(KEY)? {
+impl KeyHistoryCopier {
+    async fn copy(
+        &mut self,
+        from: &BoltInput,
+        to: &mut BoltOutput<'_>,
+        last_revision: i64,
+    ) -> Result<(), Error> {
+        for record in from.reader.records(KEY_BUCKET)? {
             let (key, value) = record?;
-            if from.revision(&key)? > last {
+            if from.revision(&key)? > last_revision {
                 break;
             }
             to.put(&key, &value).await?;
@@ -229,22 +236,22 @@ impl History {
     /// a key never expires, and must not get a lease.
     async fn copy_snapshot(
         &mut self,
-        snapshot: &Input,
-        to: &mut Output<'_>,
-        last: i64,
+        snapshot: &BoltInput,
+        to: &mut BoltOutput<'_>,
+        last_revision: i64,
     ) -> Result<(), Error> {
-        self.copy(snapshot, to, last).await?;
+        self.copy(snapshot, to, last_revision).await?;
         let mut orphans: HashMap<_, _> = (self.leased.iter())
             .filter(|(_, id)| !self.leases.contains_key(&id.cast_unsigned()))
             .map(|(key, id)| (&key[..], *id))
             .collect();
-        for record in snapshot.reader.records(KEY)? {
+        for record in snapshot.reader.records(KEY_BUCKET)? {
             consume_budget().await;
             if orphans.is_empty() {
                 break;
             }
             let record = record?;
-            if snapshot.revision(&record.0)? > last {
+            if snapshot.revision(&record.0)? > last_revision {
                 orphans.remove(&snapshot.decode::<KeyValue>(record)?.key[..]);
             }
         }
@@ -276,22 +283,23 @@ mod tests {
     use crate::database::samples::{database, deletion, leased};
 
     #[tokio::test]
-    async fn a_key_whose_lease_does_not_exist_gets_none() {
-        let (absent, living, revoked) = (7, 8, 9);
+    async fn a_lease_that_the_cluster_lacked_is_not_recreated() {
+        let (absent, live, revoked) = (7, 8, 9);
         let records = [
             leased("orphan", 2, absent),
-            leased("living", 3, living),
+            leased("living", 3, live),
             leased("revoked", 4, revoked),
             deletion("revoked", 5),
         ];
-        let snapshot = database(&records, &[living]).await;
-        for (revision, expected) in [(5, vec![living]), (4, vec![living, revoked])] {
+        let snapshot = database(&records, &[live]).await;
+        for (revision, expected) in [(5, vec![live]), (4, vec![live, revoked])] {
             let file = PendingFile::temporary().expect("created");
-            let (mut output, mut history) = (Output::new(&file).expect("new"), History::default());
-            output.bucket(KEY).expect("written");
-            history.copy_snapshot(&snapshot, &mut output, revision).await.expect("copied");
-            assert_eq!(history.add_missing_leases(60), expected.len() - 1);
-            assert_eq!(Vec::from_iter(history.leases.values().map(|lease| lease.id)), expected);
+            let (mut output, mut copier) =
+                (BoltOutput::new(&file).expect("new"), KeyHistoryCopier::default());
+            output.bucket(KEY_BUCKET).expect("written");
+            copier.copy_snapshot(&snapshot, &mut output, revision).await.expect("copied");
+            assert_eq!(copier.add_missing_leases(60), expected.len() - 1);
+            assert_eq!(Vec::from_iter(copier.leases.values().map(|lease| lease.id)), expected);
         }
     }
 }

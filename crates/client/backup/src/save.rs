@@ -7,23 +7,27 @@ use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 use proto::autopilotpb::BackupFactsRequest;
 use recovery::TimelineRelation;
-use recovery::succession::{BackupAttempt, BackupRefusal, Continuity, Placement, Succession};
+use recovery::succession::{
+    BackupAttempt, BackupDecision, BackupRefusal, ClusterPlacement, Continuity,
+};
 
 use crate::catalog::Catalog;
-use crate::commit::{Hold, commit};
+use crate::commit::{RetentionHold, commit};
 use crate::database;
 use crate::error::Error;
-use crate::manifest::{BackupKind, Chain, Encryption, Extension, Manifest, ManualSave};
+use crate::manifest::{
+    BackupKind, ChainSummary, EncryptionInfo, Manifest, ManifestExtension, ManualSave,
+};
 use crate::names::{hold_name, new_data_name};
-use crate::overview::Overview;
+use crate::overview::StoreOverview;
 use crate::pending::PendingFile;
-use crate::prune::release;
-use crate::source::{Contents, HashInput, Source};
-use crate::store::Store;
+use crate::prune::release_holds;
+use crate::source::{DataFileInfo, HashInput, SourceMember};
+use crate::store::BackupStore;
 
 /// A chain ends when its changes exceed its snapshot, because a restored database contains all of
 /// them. Changes up to this size are allowed in any case: they are 3 % of etcd's default quota.
-const CHANGES_BYTES_ALLOWED: u64 = 64 << 20;
+const CHANGES_ALLOWANCE_BYTES: u64 = 64 << 20;
 
 /// The numbers that are left to another writer during an upload. They last for a quarter of an hour
 /// at the shortest interval.
@@ -60,13 +64,13 @@ pub struct ScheduledSave<'a> {
 /// The result of [`save`].
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct Saved {
+pub struct SaveOutcome {
     /// The new backup.
     pub backup: Manifest,
     /// Why this backup may not continue the one before it. It has a hold then.
-    pub doubt: Option<&'static str>,
+    pub hold_reason: Option<&'static str>,
     /// Why holds, or files that no backup needs, were not removed.
-    pub leftover: Option<Error>,
+    pub cleanup_error: Option<Error>,
     /// A recipient whose private key has leaked. The backup lacks the CAs then.
     pub leaked_recipient: Option<String>,
 }
@@ -74,15 +78,15 @@ pub struct Saved {
 /// What a new backup is to the earlier ones.
 struct BackupPlan {
     kind: BackupKind,
-    hold: Option<Hold>,
-    extension: Extension,
+    hold: Option<RetentionHold>,
+    extension: ManifestExtension,
 }
 
 /// The newest backup of a store, and the member from which the next one is made.
-struct Predecessor<'a> {
-    store: &'a Store,
+struct BackupPlanner<'a> {
+    store: &'a BackupStore,
     catalog: &'a Catalog<'a>,
-    source: &'a Source,
+    source: &'a SourceMember,
     options: SaveOptions<'a>,
     previous: &'a Manifest,
 }
@@ -91,23 +95,23 @@ struct Predecessor<'a> {
 /// `progress` while it receives a snapshot.
 pub async fn save(
     cluster: &Client,
-    store: &Store,
+    store: &BackupStore,
     options: SaveOptions<'_>,
     progress: impl FnMut(&Download),
-) -> Result<Saved, Error> {
+) -> Result<SaveOutcome, Error> {
     let (staged, draft) = (store.stage()?, store.draft()?);
-    let abandoned = store.remove_abandoned(&staged).await.err();
+    let abandoned_error = store.remove_abandoned(&staged).await.err();
     let data = draft.as_ref().unwrap_or(&staged);
     let catalog = Catalog::read(store).await?;
     // The previous backup exists by now, so its clock has not counted any later time.
-    let began = Instant::now();
-    let wanted = proto::message!(BackupFactsRequest {
-        names_history: store.encrypts() || options.scheduled.is_some(),
-        wants_authorities: store.encrypts(),
+    let started = Instant::now();
+    let request = proto::message!(BackupFactsRequest {
+        names_history: store.is_encrypted() || options.scheduled.is_some(),
+        wants_authorities: store.is_encrypted(),
         compares_clocks: true,
         checks_recipients: true,
     });
-    let source = &Source::choose(cluster, wanted).await?;
+    let source = &SourceMember::choose(cluster, request).await?;
     let previous = match options.scheduled {
         // No operator is there to move a damaged manifest away.
         Some(_) => catalog.readable_before(u64::MAX).await?,
@@ -115,8 +119,8 @@ pub async fn save(
     };
     let BackupPlan { mut kind, hold, mut extension } = match &previous {
         Some(previous) => {
-            check_not_exposed(store, previous)?;
-            Predecessor { store, catalog: &catalog, source, options, previous }.plan().await?
+            check_stays_encrypted(store, previous)?;
+            BackupPlanner { store, catalog: &catalog, source, options, previous }.plan().await?
         }
         None => BackupPlan::new(source, options, BackupKind::First),
     };
@@ -133,11 +137,11 @@ pub async fn save(
         None => source.snapshot(data, progress).await?,
     };
     source.add_times(&contents, &mut extension).await?;
-    let backup = describe(catalog.next_number(), kind, source, contents, data)?;
+    let backup = new_manifest(catalog.next_number(), kind, source, contents, data)?;
     let mut backup = Manifest { extension, ..backup };
-    seal(store, source, &mut backup, (draft, &staged)).await?;
+    finish_data(store, source, &mut backup, (draft, &staged)).await?;
     if let Some(previous) = previous.filter(|_| kind == BackupKind::Changes) {
-        backup.chain = Chain {
+        backup.chain = ChainSummary {
             changes_bytes: previous.chain.changes_bytes.saturating_add(backup.bytes),
             previous_sha256: Some(previous.sha256),
             ..previous.chain
@@ -146,85 +150,90 @@ pub async fn save(
         renumber(store, source, options, &mut backup).await?;
     }
     let commit_identity = options.scheduled.map(|it| it.commit_identity);
-    let saved = commit(store, (backup, staged), began, hold, commit_identity).await?;
-    let mut unreleased = None;
+    let saved = commit(store, (backup, staged), started, hold, commit_identity).await?;
+    let mut release_error = None;
     // Credentials that may only add objects can still give the target to a new cluster.
     if options.allow_new_cluster
-        && let Err(error) = release(store).await
+        && let Err(error) = release_holds(store).await
     {
-        unreleased =
+        release_error =
             Some(Error::new(format!("the backup is saved, but the holds remain: {error}")));
     }
-    let (leftover, leaked_recipient) =
-        (unreleased.or(saved.leftover).or(abandoned), leaked_recipient(store, source));
-    Ok(Saved { leftover, leaked_recipient, ..saved })
+    let (cleanup_error, leaked_recipient) = (
+        release_error.or(saved.cleanup_error).or(abandoned_error),
+        leaked_recipient(store, source),
+    );
+    Ok(SaveOutcome { cleanup_error, leaked_recipient, ..saved })
 }
 
 impl BackupPlan {
-    fn new(source: &Source, options: SaveOptions<'_>, kind: BackupKind) -> Self {
+    fn new(source: &SourceMember, options: SaveOptions<'_>, kind: BackupKind) -> Self {
         let manual = ManualSave { scheduled_ms: None, is_confirmed: options.allow_new_cluster };
         let manual = options.scheduled.is_none().then_some(manual);
-        let extension =
-            Extension { provenance: source.provenance.clone(), manual, ..Extension::default() };
+        let extension = ManifestExtension {
+            provenance: source.provenance.clone(),
+            manual,
+            ..ManifestExtension::default()
+        };
         Self { kind, hold: None, extension }
     }
 }
 
-impl Predecessor<'_> {
+impl BackupPlanner<'_> {
     /// Decides how the next backup follows.
     async fn plan(&self) -> Result<BackupPlan, Error> {
         let Self { source, options, previous, .. } = *self;
         let kind =
             if self.is_broken().await? { BackupKind::ChainIncomplete } else { self.next_kind() };
-        let attempt = self.attempt(kind).await?;
+        let attempt = self.assess(kind).await?;
         let mut plan = BackupPlan::new(source, options, BackupKind::NewHistory);
         match attempt.decide() {
-            Succession::Continue => plan.kind = kind,
-            Succession::NewChain if kind != BackupKind::Changes => plan.kind = kind,
-            Succession::NewChain => {
+            BackupDecision::Continue => plan.kind = kind,
+            BackupDecision::NewChain if kind != BackupKind::Changes => plan.kind = kind,
+            BackupDecision::NewChain => {
                 plan.kind = BackupKind::Compacted;
                 if source.provenance.has_corruption_after(previous.origin.raft_index) {
                     plan.extension.reason = "a member was corrupt, or was repaired".to_owned();
                 }
             }
             _ if options.allow_new_cluster => {}
-            Succession::Hold if attempt.relation.differs() => {
-                let doubt = "the backup before it is of another timeline";
-                plan.hold = Some(Hold { doubt, follows_copy: false });
+            BackupDecision::Hold if attempt.relation.differs() => {
+                let reason = "the backup before it is of another timeline";
+                plan.hold = Some(RetentionHold { reason, follows_copy: false });
             }
-            Succession::Hold => {
-                let doubt = match attempt.is_foreign {
+            BackupDecision::Hold => {
+                let reason = match attempt.is_foreign {
                     true => "another writer has saved the backup before it",
                     false => "its data may not continue the backup before it",
                 };
                 let follows_copy =
                     attempt.is_foreign && !source.provenance.shares_address(previous.provenance());
-                plan.hold = Some(Hold { doubt, follows_copy });
-                doubt.clone_into(&mut plan.extension.reason);
+                plan.hold = Some(RetentionHold { reason, follows_copy });
+                reason.clone_into(&mut plan.extension.reason);
             }
-            Succession::Refuse(why) => return Err(self.refuse(attempt, why).await),
+            BackupDecision::Refuse(cause) => return Err(self.refusal_error(attempt, cause).await),
         }
         let identity = previous.provenance().identity.filter(|_| !attempt.relation.differs());
-        plan.extension.provenance.identity = identity.map(|it| it.repeated(&source.ledger));
+        plan.extension.provenance.identity = identity.map(|it| it.carried_forward(&source.ledger));
         if let Some(manual) = &mut plan.extension.manual
             && plan.kind != BackupKind::NewHistory
         {
             manual.scheduled_ms = previous.scheduled_time().map(Timestamp::as_millisecond);
-            manual.is_confirmed |= previous.confirms_target();
+            manual.is_confirmed |= previous.is_target_confirmed();
         }
         let clock = previous.clock();
         let waited = options.scheduled.map(|it| it.waited).filter(|it| it.0 == clock.elapsed_ms);
-        plan.extension.clock = clock.after(waited.unwrap_or_default().1);
+        plan.extension.clock = clock.advanced_by(waited.unwrap_or_default().1);
         Ok(plan)
     }
 
     /// Gathers the evidence. It skips the hash and the addresses if they cannot change the outcome.
-    async fn attempt(&self, kind: BackupKind) -> Result<BackupAttempt, Error> {
+    async fn assess(&self, kind: BackupKind) -> Result<BackupAttempt, Error> {
         let Self { store, catalog, source, previous, .. } = *self;
         let mut attempt = BackupAttempt {
             relation: source.provenance.timeline.compare(previous.timeline()),
             is_foreign: previous.provenance().is_foreign_to(&source.ledger),
-            placement: Placement::Elsewhere,
+            placement: ClusterPlacement::Elsewhere,
             data: Continuity::Differs,
         };
         if attempt.decide() != (BackupAttempt { data: Continuity::Continues, ..attempt }).decide() {
@@ -232,8 +241,8 @@ impl Predecessor<'_> {
             let input = if is_incremental { HashInput::Cached } else { HashInput::Stored };
             attempt.data = source.compare(previous, input).await?;
         }
-        if matches!(attempt.decide(), Succession::Refuse(_)) {
-            let overview = Overview::read(catalog).await?;
+        if matches!(attempt.decide(), BackupDecision::Refuse(_)) {
+            let overview = StoreOverview::read(catalog).await?;
             attempt.placement = overview.placement(store, &source.provenance).await?;
         }
         Ok(attempt)
@@ -241,11 +250,11 @@ impl Predecessor<'_> {
 
     /// The backups of a copy, or of a cluster that has lost its data, must not displace the good
     /// ones.
-    async fn refuse(&self, attempt: BackupAttempt, why: BackupRefusal) -> Error {
+    async fn refusal_error(&self, attempt: BackupAttempt, cause: BackupRefusal) -> Error {
         let (stored, current) = (self.previous.cluster_id(), &self.source.origin.cluster_id);
         let refusal = Error::refusal(format!(
             "{} has backups of cluster {stored:?}, and the data of cluster {current:?} at the \
-             endpoint does not continue them ({why}){}",
+             endpoint does not continue them ({cause}){}",
             self.store.describe(""),
             match self.options.scheduled {
                 Some(_) => "",
@@ -259,7 +268,7 @@ impl Predecessor<'_> {
             && !self.catalog.is_held_at(next)
             && let Err(error) = self.store.create(&hold_name(next), Vec::new()).await
         {
-            return refusal.and(&error);
+            return refusal.with_cleanup_error(&error);
         }
         refusal
     }
@@ -290,7 +299,7 @@ impl Predecessor<'_> {
             BackupKind::RegistryChanged
         } else if age >= options.full_every {
             BackupKind::Due
-        } else if chain.changes_bytes > chain.snapshot_bytes.max(CHANGES_BYTES_ALLOWED) {
+        } else if chain.changes_bytes > chain.snapshot_bytes.max(CHANGES_ALLOWANCE_BYTES) {
             BackupKind::ChainTooLarge
         } else {
             BackupKind::Changes
@@ -302,8 +311,8 @@ impl Predecessor<'_> {
 /// more often than this backup takes would always come first. If that has happened during the
 /// upload, too, the next attempt skips numbers.
 async fn renumber(
-    store: &Store,
-    source: &Source,
+    store: &BackupStore,
+    source: &SourceMember,
     options: SaveOptions<'_>,
     backup: &mut Manifest,
 ) -> Result<(), Error> {
@@ -330,38 +339,39 @@ async fn renumber(
 }
 
 /// A forgotten flag must not put plain data into a store that was chosen for encrypted data.
-fn check_not_exposed(store: &Store, previous: &Manifest) -> Result<(), Error> {
-    if previous.encryption.is_none() || store.encrypts() {
+fn check_stays_encrypted(store: &BackupStore, previous: &Manifest) -> Result<(), Error> {
+    if previous.encryption.is_none() || store.is_encrypted() {
         return Ok(());
     }
-    let place = store.describe("");
+    let location = store.describe("");
     Err(Error::new(format!(
-        "{place} has encrypted backups; name a recipient (--encrypt-to, or --backup-encrypt-to for \
+        "{location} has encrypted backups; name a recipient (--encrypt-to, or --backup-encrypt-to for \
          a member), or choose another target"
     )))
 }
 
 /// Moves the data from its draft to the staged file, and describes the encryption.
-async fn seal(
-    store: &Store,
-    source: &Source,
+async fn finish_data(
+    store: &BackupStore,
+    source: &SourceMember,
     backup: &mut Manifest,
     (draft, staged): (Option<PendingFile>, &PendingFile),
 ) -> Result<(), Error> {
     let Some(draft) = draft else { return Ok(()) };
-    store.recipients.drain(draft.path(), staged).await?;
-    if store.encrypts() {
-        (backup.bytes, backup.sha256) = database::whole_digest(staged.path()).await?;
+    store.recipients.move_encrypting(draft.path(), staged).await?;
+    if store.is_encrypted() {
+        (backup.bytes, backup.sha256) = database::file_digest(staged.path()).await?;
         let is_safe = leaked_recipient(store, source).is_none();
-        let authorities =
+        let sealed_cas =
             store.recipients.seal(if is_safe { &source.facts.authorities } else { "" })?;
         let recipients = store.recipients.names.clone();
-        (backup.sample, backup.encryption) = (None, Some(Encryption { recipients, authorities }));
+        (backup.sample, backup.encryption) =
+            (None, Some(EncryptionInfo { recipients, authorities: sealed_cas }));
     }
     Ok(())
 }
 
-fn leaked_recipient(store: &Store, source: &Source) -> Option<String> {
+fn leaked_recipient(store: &BackupStore, source: &SourceMember) -> Option<String> {
     let is_leaked = |name: &&String| {
         source.facts.leaked_recipients.iter().any(|leaked| leaked.eq_ignore_ascii_case(name))
     };
@@ -369,14 +379,14 @@ fn leaked_recipient(store: &Store, source: &Source) -> Option<String> {
 }
 
 /// The manifest of a data file, as the beginning of a chain.
-fn describe(
+fn new_manifest(
     number: u64,
     kind: BackupKind,
-    source: &Source,
-    contents: Contents,
+    source: &SourceMember,
+    contents: DataFileInfo,
     data: &PendingFile,
 ) -> Result<Manifest, Error> {
-    let Contents { time, oldest_revision, revision, compact_revision, hash, sample } = contents;
+    let DataFileInfo { time, oldest_revision, revision, compact_revision, hash, sample } = contents;
     let (bytes, sha256) = database::trailer(data.path())?;
     Ok(Manifest {
         number,
@@ -389,10 +399,10 @@ fn describe(
         file: new_data_name(number, kind),
         bytes,
         sha256,
-        chain: Chain::starting_at(number, time, bytes),
+        chain: ChainSummary::starting_at(number, time, bytes),
         origin: source.origin.clone(),
         sample,
         encryption: None,
-        extension: Extension::default(),
+        extension: ManifestExtension::default(),
     })
 }

@@ -5,20 +5,20 @@ use recovery::scrub::ScrubBudget;
 use crate::catalog::Catalog;
 use crate::error::{Error, ReadFailure};
 use crate::manifest::Manifest;
-use crate::store::Store;
+use crate::store::BackupStore;
 
 /// Checks the next backups in the chain of one that was just saved. Returns the first damage. An
 /// error means that a file could not be read, which says nothing about its content.
 pub async fn scrub(
-    store: &Store,
+    store: &BackupStore,
     saved: &Manifest,
     budget: &mut ScrubBudget,
 ) -> Result<Option<Error>, Error> {
     let catalog = Catalog::read(store).await?;
     let check = async {
-        for number in budget.saved(saved.chain.first..=saved.number, saved.bytes) {
+        for number in budget.record_save(saved.chain.first..=saved.number, saved.bytes) {
             let backup = catalog.manifest(number).await?;
-            if !budget.take(backup.bytes, saved.number) {
+            if !budget.try_take(backup.bytes, saved.number) {
                 break;
             }
             store.fetch(&backup).await?;

@@ -13,13 +13,13 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use recovery::TimelineRelation;
 use recovery::retention::select_by_time;
-use recovery::times::{Ambiguity, AmbiguousTime, TimeMap};
+use recovery::times::{AmbiguityCause, AmbiguousTime, TimeMap};
 
-use crate::catalog::{Catalog, READS_MAX};
+use crate::catalog::{CONCURRENT_READS_MAX, Catalog};
 use crate::error::{Error, ReadFailure};
 use crate::manifest::{BackupKind, Manifest};
-use crate::overview::Overview;
-use crate::store::Store;
+use crate::overview::StoreOverview;
+use crate::store::BackupStore;
 
 /// The candidates that an error lists. More would not fit on a screen.
 const CANDIDATES_MAX: usize = 20;
@@ -43,7 +43,7 @@ pub enum RestorePoint {
 /// What a [`RestorePoint`] selects.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Selection {
+pub struct BackupSelection {
     /// The newest backup that is needed.
     pub backup: Manifest,
     /// The revision to restore from it.
@@ -63,26 +63,26 @@ pub struct Selection {
 }
 
 /// Consecutive backups of which each continues the one before.
-struct History<'a> {
+struct BackupHistory<'a> {
     /// Is not empty.
     backups: &'a [Manifest],
     times: TimeMap,
 }
 
 /// Finds the backup and the revision of a point.
-pub async fn select(store: &Store, point: RestorePoint) -> Result<Selection, Error> {
+pub async fn select(store: &BackupStore, point: RestorePoint) -> Result<BackupSelection, Error> {
     Catalog::read(store).await?.select(point).await
 }
 
 /// The map from time to revision of the newest history up to the backup `last`.
 /// A damaged manifest leaves a gap.
-pub async fn times(store: &Store, last: Option<u64>) -> Result<TimeMap, Error> {
+pub async fn times(store: &BackupStore, last: Option<u64>) -> Result<TimeMap, Error> {
     let catalog = Catalog::read(store).await?;
     let (backups, _) = catalog.manifests_up_to(last).await?;
-    joined_times(catalog.histories(&backups).last().unwrap_or_default())
+    merged_time_map(catalog.histories(&backups).last().unwrap_or_default())
 }
 
-impl Selection {
+impl BackupSelection {
     /// A point that selects the same keys, even if backups are added.
     pub fn point(&self) -> RestorePoint {
         match self.revision == self.backup.revision {
@@ -91,7 +91,7 @@ impl Selection {
         }
     }
 
-    fn whole(backup: Manifest) -> Self {
+    fn entire_backup(backup: Manifest) -> Self {
         Self {
             revision: backup.revision,
             backup,
@@ -105,11 +105,11 @@ impl Selection {
 }
 
 impl Catalog<'_> {
-    pub(crate) async fn select(&self, point: RestorePoint) -> Result<Selection, Error> {
+    pub(crate) async fn select(&self, point: RestorePoint) -> Result<BackupSelection, Error> {
         // A number names its writer, and must work although a later manifest cannot be read.
         let overview = match point.number() {
-            Some(_) => Overview::default(),
-            None => Overview::read(self).await?,
+            Some(_) => StoreOverview::default(),
+            None => StoreOverview::read(self).await?,
         };
         if overview.has_second_writer {
             return Err(Error::new(format!(
@@ -119,29 +119,31 @@ impl Catalog<'_> {
             )));
         }
         let found = match point {
-            RestorePoint::Newest => self.newest().await?.map(Selection::whole),
-            RestorePoint::Number(number) => self.find(number).await?.map(Selection::whole),
+            RestorePoint::Newest => self.newest().await?.map(BackupSelection::entire_backup),
+            RestorePoint::Number(number) => {
+                self.find(number).await?.map(BackupSelection::entire_backup)
+            }
             RestorePoint::Revision(revision, last) => self.find_revision(revision, last).await?,
             RestorePoint::Time(time, last) => self.find_time(time, last).await?,
         };
-        let mut selection = found.ok_or_else(|| self.missing(point))?;
+        let mut selection = found.ok_or_else(|| self.not_found(point))?;
         if matches!(point, RestorePoint::Newest) {
             let earlier = overview.tips().iter().rev().nth(1);
-            selection.warnings.extend(earlier.and_then(|tip| overview.lead_of(tip)));
+            selection.warnings.extend(earlier.and_then(|tip| overview.describe_lost_writes(tip)));
         }
-        selection.warnings.extend(overview.unread);
-        selection.warnings.extend(self.suspicion(&selection.backup).await);
+        selection.warnings.extend(overview.read_error);
+        selection.warnings.extend(self.corruption_warning(&selection.backup).await);
         Ok(selection)
     }
 
-    fn missing(&self, point: RestorePoint) -> Error {
+    fn not_found(&self, point: RestorePoint) -> Error {
         Error::new(format!("{} has no {point}", self.store.describe("")))
     }
 
     /// A warning if a later backup records that this one's member was corrupt.
-    async fn suspicion(&self, backup: &Manifest) -> Option<String> {
+    async fn corruption_warning(&self, backup: &Manifest) -> Option<String> {
         let later = self.numbers.range(backup.number + 1..).rev().copied();
-        let mut later = self.each(later.filter(|_| backup.provenance().member != 0));
+        let mut later = self.manifests(later.filter(|_| backup.provenance().member != 0));
         let mut warning = None;
         while let Some(read) = later.next().await {
             match read {
@@ -162,9 +164,9 @@ impl Catalog<'_> {
         &self,
         revision: i64,
         last: Option<u64>,
-    ) -> Result<Option<Selection>, Error> {
+    ) -> Result<Option<BackupSelection>, Error> {
         let numbers = self.numbers.range(..=last.unwrap_or(u64::MAX));
-        let mut backups = self.each(numbers.rev().copied());
+        let mut backups = self.manifests(numbers.rev().copied());
         // The oldest backup with the revision has the users and leases that are closest to it.
         let (mut found, mut later) = (None, None::<Manifest>);
         while let Some(backup) = backups.try_next().await? {
@@ -185,61 +187,64 @@ impl Catalog<'_> {
                 break;
             }
         }
-        Ok(found.map(|backup| Selection { revision, ..Selection::whole(backup) }))
+        Ok(found
+            .map(|backup| BackupSelection { revision, ..BackupSelection::entire_backup(backup) }))
     }
 
     async fn find_time(
         &self,
         time: Timestamp,
         last: Option<u64>,
-    ) -> Result<Option<Selection>, Error> {
+    ) -> Result<Option<BackupSelection>, Error> {
         if let Some(number) = last.filter(|number| !self.numbers.contains(number)) {
-            return Err(self.missing(RestorePoint::Number(number)));
+            return Err(self.not_found(RestorePoint::Number(number)));
         }
         let (backups, damage) = self.manifests_up_to(last).await?;
         let mut histories = Vec::new();
         for backups in self.histories(&backups) {
-            histories.push(History { backups, times: joined_times(backups)? });
+            histories.push(BackupHistory { backups, times: merged_time_map(backups)? });
         }
         let Some(newest) = histories.len().checked_sub(1) else {
             return damage.into_iter().next().map_or(Ok(None), |(_, error)| Err(error));
         };
-        let at = if last.is_some() { newest } else { history_at(&histories, time)? };
-        let is_trusted = histories[at].prefer_agreeing_clocks(time)?;
-        let History { backups: history, times } = &histories[at];
+        let index = if last.is_some() { newest } else { history_at(&histories, time)? };
+        let clocks_agree = histories[index].prefer_agreeing_clocks(time)?;
+        let BackupHistory { backups: history, times } = &histories[index];
         let lookup = times.revision_of_date(time.as_second());
         let mut selection = match (history.iter().rfind(|it| it.time == time), lookup) {
-            (Some(backup), _) => Selection::whole(backup.clone()),
-            (None, Ok(revision)) => match earlier_choice(&backups, time) {
+            (Some(backup), _) => BackupSelection::entire_backup(backup.clone()),
+            (None, Ok(revision)) => match before_history_error(&backups, time) {
                 Some(error) if revision < history[0].oldest_revision => return Err(error),
-                _ => self.find_mapped(&histories[at], time, revision).await?,
+                _ => self.find_by_mapped_revision(&histories[index], time, revision).await?,
             },
             (None, Err(ambiguous)) => {
-                match histories[at].fallback(time, &ambiguous, &backups, damage)? {
+                match histories[index].fallback(time, &ambiguous, &backups, damage)? {
                     Some(previous) => self.approximate(previous)?,
-                    None => return earlier_choice(&backups, time).map_or(Ok(None), Err),
+                    None => return before_history_error(&backups, time).map_or(Ok(None), Err),
                 }
             }
         };
-        selection.is_of_earlier_history = at < newest;
+        selection.is_of_earlier_history = index < newest;
         // The times after a backup come from the member that has saved the next one.
         let sources = history.iter().skip_while(|it| it.number < selection.backup.number).take(2);
-        selection.warnings.extend(sources.filter(|_| !is_trusted).filter_map(skew_warning).take(1));
+        selection
+            .warnings
+            .extend(sources.filter(|_| !clocks_agree).filter_map(skew_warning).take(1));
         Ok(Some(selection))
     }
 
     /// Finds a backup with the revision that the map has for the start of a time's second.
-    async fn find_mapped(
+    async fn find_by_mapped_revision(
         &self,
-        history: &History<'_>,
+        history: &BackupHistory<'_>,
         time: Timestamp,
         revision: i64,
-    ) -> Result<Selection, Error> {
+    ) -> Result<BackupSelection, Error> {
         // A backup from before the time is more exact than the map, and has the users of that time.
         let end = history.times.revision_of_date(time.as_second() + 1).unwrap_or(i64::MAX);
         let is_exact = |it: &&Manifest| it.time < time && (revision..=end).contains(&it.revision);
         if let Some(backup) = history.backups.iter().rfind(is_exact) {
-            return Ok(Selection::whole(backup.clone()));
+            return Ok(BackupSelection::entire_backup(backup.clone()));
         }
         let mut found = None;
         for backup in history.backups.iter().rev() {
@@ -252,23 +257,24 @@ impl Catalog<'_> {
         let found = found.map(|backup| {
             let is_before = |it: &&Manifest| it.number < backup.number && it.time <= time;
             let before = history.backups.iter().rfind(is_before);
-            let differs = |it: &&Manifest| !it.origin.has_settings_of(&backup.origin);
-            Selection {
+            let differs = |it: &&Manifest| !it.origin.has_same_settings(&backup.origin);
+            BackupSelection {
                 revision,
                 before_time: before.filter(|_| backup.time > time).filter(differs).cloned(),
                 is_before_first_backup: backup.time > time && before.is_none(),
-                ..Selection::whole(backup.clone())
+                ..BackupSelection::entire_backup(backup.clone())
             }
         });
         found.ok_or_else(|| {
-            let at = history.backups.partition_point(|backup| backup.revision < revision);
-            let why = format!("revision {revision} was current at that time, but no backup has it");
-            choice(&why, history.backups[at.saturating_sub(1)..].iter().take(2))
+            let index = history.backups.partition_point(|backup| backup.revision < revision);
+            let reason =
+                format!("revision {revision} was current at that time, but no backup has it");
+            candidates_error(&reason, history.backups[index.saturating_sub(1)..].iter().take(2))
         })
     }
 
     /// Selects the last backup before a time, because no later state is known.
-    fn approximate(&self, backup: &Manifest) -> Result<Selection, Error> {
+    fn approximate(&self, backup: &Manifest) -> Result<BackupSelection, Error> {
         let Manifest { number, time, .. } = backup;
         if self.is_before_gap(*number) {
             return Err(Error::new(format!(
@@ -276,9 +282,13 @@ impl Catalog<'_> {
                  history; to restore it, select it by its number"
             )));
         }
-        let why = "the backups of its history have no times for later writes";
-        let warnings = vec![format!("using backup {number} of {time:.3}, because {why}")];
-        Ok(Selection { warnings, is_approximate: true, ..Selection::whole(backup.clone()) })
+        let reason = "the backups of its history have no times for later writes";
+        let warnings = vec![format!("using backup {number} of {time:.3}, because {reason}")];
+        Ok(BackupSelection {
+            warnings,
+            is_approximate: true,
+            ..BackupSelection::entire_backup(backup.clone())
+        })
     }
 
     /// The intact manifests up to a number, and the numbers and errors of the damaged ones.
@@ -288,7 +298,7 @@ impl Catalog<'_> {
     ) -> Result<(Vec<Manifest>, Vec<(u64, Error)>), Error> {
         let mut all = stream::iter(self.numbers.range(..=last.unwrap_or(u64::MAX)).copied())
             .map(async |number| (number, self.manifest(number).await))
-            .buffered(READS_MAX);
+            .buffered(CONCURRENT_READS_MAX);
         let (mut intact, mut damage) = (Vec::new(), Vec::new());
         while let Some((number, read)) = all.next().await {
             match read {
@@ -339,7 +349,7 @@ impl fmt::Display for RestorePoint {
     }
 }
 
-impl History<'_> {
+impl BackupHistory<'_> {
     fn first(&self) -> &Manifest {
         &self.backups[0]
     }
@@ -352,7 +362,7 @@ impl History<'_> {
     /// whether they do.
     fn prefer_agreeing_clocks(&mut self, time: Timestamp) -> Result<bool, Error> {
         let agreeing = self.backups.iter().filter(|it| it.extension.clock_ahead_s.is_none());
-        let times = joined_times(agreeing)?;
+        let times = merged_time_map(agreeing)?;
         let has_time = times.revision_of_date(time.as_second()).is_ok();
         if has_time {
             self.times = times;
@@ -377,59 +387,64 @@ impl History<'_> {
             return Err(error);
         }
         match ambiguous.cause {
-            Ambiguity::BeforeStart | Ambiguity::AfterEnd => previous,
-            _ => Err(self.revision_choice(time, ambiguous)),
+            AmbiguityCause::BeforeStart | AmbiguityCause::AfterEnd => previous,
+            _ => Err(self.ambiguous_time_error(time, ambiguous)),
         }
     }
 
     /// An error that offers the revisions next to an ambiguous time, and the backups near them.
-    fn revision_choice(&self, time: Timestamp, ambiguous: &AmbiguousTime) -> Error {
+    fn ambiguous_time_error(&self, time: Timestamp, ambiguous: &AmbiguousTime) -> Error {
         let AmbiguousTime { cause, nearest } = ambiguous;
         let revisions = Vec::from_iter(nearest.iter().map(|sample| {
             let time = Timestamp::from_second(sample.second).expect("a map has only valid times");
             format!("{} ({time})", sample.revision)
         }));
-        let why = format!(
+        let reason = format!(
             "{time:.0} {}; the nearest revisions are {}",
             cause.description(),
             revisions.join(" and ")
         );
         let positions = BTreeSet::from_iter(
-            nearest.iter().map(|it| self.backups.partition_point(|at| at.revision < it.revision)),
+            nearest
+                .iter()
+                .map(|it| self.backups.partition_point(|index| index.revision < it.revision)),
         );
-        choice(&why, positions.into_iter().filter_map(|at| self.backups.get(at)))
+        candidates_error(&reason, positions.into_iter().filter_map(|index| self.backups.get(index)))
     }
 
     /// Whether it had a backup at this time, or a revision that the history before it lacks. An
     /// inherited revision does not count, because a forced member may have been behind.
-    fn has_begun(&self, earlier: &Manifest, time: Timestamp) -> bool {
-        let (own, other) = (self.first().timeline(), earlier.timeline());
-        let shared = own.fork_point(other).unwrap_or(0).min(earlier.revision);
+    fn has_started(&self, earlier: &Manifest, time: Timestamp) -> bool {
+        let (timeline, other) = (self.first().timeline(), earlier.timeline());
+        let shared = timeline.fork_point(other).unwrap_or(0).min(earlier.revision);
         self.first().time <= time
-            || own.compare(other).differs()
-                && own.compare(other) != TimelineRelation::Ancestor
+            || timeline.compare(other).differs()
+                && timeline.compare(other) != TimelineRelation::Ancestor
                 && self.times.revision_of_date(time.as_second()).is_ok_and(|it| it > shared)
     }
 }
 
 /// The position of the last history that had begun at a time. Fails if another one may have run
 /// then: an earlier one that has saved later, or one whose timeline returns.
-fn history_at(histories: &[History<'_>], time: Timestamp) -> Result<usize, Error> {
-    let has_begun = |at: &usize| histories[*at].has_begun(histories[at - 1].last(), time);
-    let at = (1..histories.len()).rfind(has_begun).unwrap_or(0);
-    let (begun, later) = histories.split_at(at + 1);
-    let returns = |start: &&Manifest| {
-        begun.iter().map(History::last).any(|end| match start.timeline().compare(end.timeline()) {
-            TimelineRelation::Same => end.time < time,
-            relation => relation == TimelineRelation::Ancestor,
+fn history_at(histories: &[BackupHistory<'_>], time: Timestamp) -> Result<usize, Error> {
+    let has_started =
+        |index: &usize| histories[*index].has_started(histories[index - 1].last(), time);
+    let index = (1..histories.len()).rfind(has_started).unwrap_or(0);
+    let (started, later) = histories.split_at(index + 1);
+    let resumes_timeline = |start: &&Manifest| {
+        started.iter().map(BackupHistory::last).any(|end| {
+            match start.timeline().compare(end.timeline()) {
+                TimelineRelation::Same => end.time < time,
+                relation => relation == TimelineRelation::Ancestor,
+            }
         })
     };
-    let outlasting = begun[..at].iter().map(History::last).find(|end| end.time > time);
-    match outlasting.or(later.iter().map(History::first).find(returns)) {
-        None => Ok(at),
-        Some(rival) => {
-            let why = "the backups before and after that time have different histories";
-            Err(choice(why, [begun[at].last(), rival].into_iter()))
+    let overlapping = started[..index].iter().map(BackupHistory::last).find(|end| end.time > time);
+    match overlapping.or(later.iter().map(BackupHistory::first).find(resumes_timeline)) {
+        None => Ok(index),
+        Some(conflicting) => {
+            let reason = "the backups before and after that time have different histories";
+            Err(candidates_error(reason, [started[index].last(), conflicting].into_iter()))
         }
     }
 }
@@ -438,18 +453,21 @@ fn history_at(histories: &[History<'_>], time: Timestamp) -> Result<usize, Error
 fn last_before(history: &[Manifest], time: Timestamp) -> Result<Option<&Manifest>, Error> {
     let times = Vec::from_iter(history.iter().map(|backup| backup.time));
     let found = select_by_time(&times, &time).map_err(|candidates| {
-        let candidates = candidates.into_iter().map(|at| &history[at]);
-        choice("the times of the backups are out of order, so a clock was wrong", candidates)
+        let candidates = candidates.into_iter().map(|index| &history[index]);
+        candidates_error(
+            "the times of the backups are out of order, so a clock was wrong",
+            candidates,
+        )
     })?;
-    Ok(found.map(|at| &history[at]))
+    Ok(found.map(|index| &history[index]))
 }
 
 /// An error that offers the backups around a time, if the selected history begins after it.
-fn earlier_choice(backups: &[Manifest], time: Timestamp) -> Option<Error> {
-    let at = backups.iter().rposition(|backup| backup.time <= time)?;
+fn before_history_error(backups: &[Manifest], time: Timestamp) -> Option<Error> {
+    let index = backups.iter().rposition(|backup| backup.time <= time)?;
     // Two writers take turns, so these include a backup of each from before and after the time.
-    let around = backups[at.saturating_sub(1)..].iter().take(4);
-    Some(choice("the history of that backup begins after that time", around))
+    let around = backups[index.saturating_sub(1)..].iter().take(4);
+    Some(candidates_error("the history of that backup begins after that time", around))
 }
 
 fn skew_warning(backup: &Manifest) -> Option<String> {
@@ -463,20 +481,26 @@ fn skew_warning(backup: &Manifest) -> Option<String> {
     ))
 }
 
-fn joined_times<'a>(history: impl IntoIterator<Item = &'a Manifest>) -> Result<TimeMap, Error> {
+fn merged_time_map<'a>(history: impl IntoIterator<Item = &'a Manifest>) -> Result<TimeMap, Error> {
     let decode = |backup: &Manifest| match STANDARD.decode(&backup.extension.times) {
         Ok(bytes) => Ok(TimeMap::decode(&bytes)),
-        Err(why) => Err(Error::new(format!("backup {} has invalid times: {why}", backup.number))),
+        Err(reason) => {
+            Err(Error::new(format!("backup {} has invalid times: {reason}", backup.number)))
+        }
     };
-    Ok(TimeMap::joined(&history.into_iter().map(decode).collect::<Result<Vec<_>, _>>()?))
+    Ok(TimeMap::join(&history.into_iter().map(decode).collect::<Result<Vec<_>, _>>()?))
 }
 
 /// An error that asks the user to choose among these backups.
-fn choice<'a>(why: &str, candidates: impl Iterator<Item = &'a Manifest>) -> Error {
+fn candidates_error<'a>(reason: &str, candidates: impl Iterator<Item = &'a Manifest>) -> Error {
     let lines = candidates.take(CANDIDATES_MAX).map(|backup| {
         let Manifest { number, time, oldest_revision, revision, .. } = backup;
-        let (revisions, writer) = (format!("{oldest_revision} to {revision}"), backup.writer());
+        let (revisions, writer) =
+            (format!("{oldest_revision} to {revision}"), backup.describe_writer());
         format!("\n  backup {number}: {time:.3}, revisions {revisions}, from {writer}")
     });
-    Error::new(format!("{why}; {SELECT_NUMBER}, also for a revision:{}", String::from_iter(lines)))
+    Error::new(format!(
+        "{reason}; {SELECT_NUMBER}, also for a revision:{}",
+        String::from_iter(lines)
+    ))
 }

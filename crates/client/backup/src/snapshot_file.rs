@@ -5,9 +5,9 @@ use std::path::Path;
 use jiff::Timestamp;
 use serde::Deserialize;
 
-use crate::database::{self, Input, KEY};
+use crate::database::{self, BoltInput, KEY_BUCKET};
 use crate::error::Error;
-use crate::manifest::{BackupKind, Chain, Extension, Manifest, Origin};
+use crate::manifest::{BackupKind, ChainSummary, Manifest, ManifestExtension, SourceState};
 
 /// The name of the file in that store.
 pub(crate) const DATA_NAME: &str = "backup-0000000001-00000000.snapshot";
@@ -21,17 +21,17 @@ struct StoredMember {
 
 /// The manifest of a snapshot file. Its time is that of the file.
 pub(crate) fn manifest(path: &Path) -> Result<Manifest, Error> {
-    let input = Input::open(path, format!("{path:?}"))?;
+    let input = BoltInput::open(path, format!("{path:?}"))?;
     let compact_revision = input.compact_revision()?;
     let oldest_revision = compact_revision.max(1);
-    let last = input.reader.last(KEY)?.map(|(key, _)| input.revision(&key)).transpose()?;
+    let last = input.reader.last(KEY_BUCKET)?.map(|(key, _)| input.revision(&key)).transpose()?;
     let modified =
         path.metadata().and_then(|it| it.modified()).map_err(Error::file("read", path))?;
     let time = Timestamp::try_from(modified).unwrap_or_default();
     let (bytes, sha256) = database::trailer(path)?;
 
-    let mut extension = Extension::default();
-    let invalid = |what: &str| Error::new(format!("{path:?} has {what}"));
+    let mut extension = ManifestExtension::default();
+    let invalid = |problem: &str| Error::new(format!("{path:?} has {problem}"));
     if let Some(text) = input.reader.get(b"etcdd_timeline", b"timeline")? {
         let timeline = String::from_utf8_lossy(&text).parse();
         extension.provenance.timeline = timeline.map_err(|_| invalid("an invalid timeline"))?;
@@ -52,8 +52,8 @@ pub(crate) fn manifest(path: &Path) -> Result<Manifest, Error> {
         file: DATA_NAME.to_owned(),
         bytes,
         sha256,
-        chain: Chain::starting_at(1, time, bytes),
-        origin: Origin::default(),
+        chain: ChainSummary::starting_at(1, time, bytes),
+        origin: SourceState::default(),
         sample: None,
         encryption: None,
         extension,

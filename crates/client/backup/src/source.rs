@@ -21,27 +21,29 @@ use recovery::succession::{Continuity, Provenance};
 use recovery::times::{TOLERANCE_S, TimeMap};
 use tokio::time::timeout;
 
-use crate::database::{Input, KEY, LEASE, Leases, Output, TOMBSTONE, revision_key};
+use crate::database::{
+    BoltInput, BoltOutput, KEY_BUCKET, LEASE_BUCKET, LeaseMap, TOMBSTONE, revision_key,
+};
 use crate::error::Error;
-use crate::manifest::{Extension, Manifest, Origin, Sample, sha256};
+use crate::manifest::{KeySample, Manifest, ManifestExtension, SourceState, sha256};
 use crate::pending::PendingFile;
 
 /// How long a watch may send nothing although the member has more changes. A watch has no timeout
 /// of its own, and would wait for a stopped member for ever.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Leases whose TTL is requested at once. More would compete with the cluster's clients.
 const LEASE_REQUESTS_MAX: usize = 32;
 /// How long a request retries once the member is chosen. No other member can take its place.
 const RETRY_TIME: Duration = Duration::from_secs(5);
 
 /// One member. All requests go to it, so that no answer is older than the one before.
-pub(crate) struct Source {
+pub(crate) struct SourceMember {
     client: Client,
     /// The revision of the cluster when the backup began.
     revision: i64,
     /// Whether a proxy shows only a namespace to reads and watches. Snapshots still have all keys.
     has_namespace: bool,
-    pub(crate) origin: Origin,
+    pub(crate) origin: SourceState,
     pub(crate) provenance: Provenance,
     pub(crate) ledger: BackupLedger,
     pub(crate) facts: BackupFactsResponse,
@@ -57,38 +59,38 @@ pub(crate) enum HashInput {
 }
 
 /// What a data file contains. [`Manifest`] describes the fields.
-pub(crate) struct Contents {
+pub(crate) struct DataFileInfo {
     pub(crate) time: Timestamp,
     pub(crate) oldest_revision: i64,
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
     pub(crate) hash: Option<u32>,
-    pub(crate) sample: Option<Sample>,
+    pub(crate) sample: Option<KeySample>,
 }
 
-impl Source {
+impl SourceMember {
     /// Chooses the first endpoint that is up to date.
     pub(crate) async fn choose(
         cluster: &Client,
-        wanted: BackupFactsRequest,
+        request: BackupFactsRequest,
     ) -> Result<Self, Error> {
         if cluster.endpoints().is_empty() {
-            return Self::connect(cluster.clone(), wanted).await;
+            return Self::connect(cluster.clone(), request).await;
         }
         let mut failures = Vec::new();
         for endpoint in cluster.endpoints() {
-            match Self::connect(cluster.at(endpoint)?, wanted).await {
+            match Self::connect(cluster.at(endpoint)?, request).await {
                 Ok(source) => return Ok(source),
                 Err(error) => failures.push(format!("endpoint {endpoint:?}: {error}")),
             }
         }
         // A read replica lacks the CAs, which an encrypted backup needs.
-        let voters = match wanted.wants_authorities {
+        let voters = match request.wants_authorities {
             true => voters_behind_replica(cluster).await,
             false => Vec::new(),
         };
         for url in voters.into_iter().filter(|url| !cluster.endpoints().contains(url)) {
-            match Self::connect(cluster.separate(vec![url.clone()])?, wanted).await {
+            match Self::connect(cluster.separate(vec![url.clone()])?, request).await {
                 Ok(source) => return Ok(source),
                 Err(error) => failures.push(format!("voter {url:?}: {error}")),
             }
@@ -96,7 +98,7 @@ impl Source {
         Err(Error::new(failures.join("; ")))
     }
 
-    async fn connect(client: Client, wanted: BackupFactsRequest) -> Result<Self, Error> {
+    async fn connect(client: Client, request: BackupFactsRequest) -> Result<Self, Error> {
         let client = client.waiting_at_rate_limit();
         // After a linearizable read, the member has applied all acknowledged writes.
         let header = client.get(Get::new("backup").count_only()).await?.header.unwrap_or_default();
@@ -107,15 +109,15 @@ impl Source {
         };
         let status = client.status().await?;
         // An alarm without a member means that no majority has the same data.
-        let own = format!("memberID:{} ", header.member_id);
+        let own_member = format!("memberID:{} ", header.member_id);
         let mut alarms = status.errors.iter().filter(|alarm| alarm.contains("alarm:CORRUPT"));
-        if alarms.any(|alarm| alarm.contains(&own) || !alarm.contains("memberID:")) {
+        if alarms.any(|alarm| alarm.contains(&own_member) || !alarm.contains("memberID:")) {
             return Err(Error::new(
                 "the alarm CORRUPT is active for this member's data".to_owned(),
             ));
         }
         let v2_index = match client.hash_kv(V2_PROBE_REVISION).await {
-            Ok(answer) => Some(answer.hash_revision),
+            Ok(response) => Some(response.hash_revision),
             Err(error) if error.reason() == Reason::FutureRevision => None,
             Err(error) => return Err(error.into()),
         };
@@ -124,11 +126,11 @@ impl Source {
             Err(client::Error::Refused { code: Code::Unimplemented, .. }) => None,
             Err(error) => return Err(error.into()),
         };
-        let (facts, ledger) = read_facts(&client, wanted).await?;
+        let (facts, ledger) = fetch_backup_facts(&client, request).await?;
         let registry_version = Some(facts.registry_version).filter(|version| *version > 0);
         let history = Some(facts.history.clone()).filter(|id| !id.is_empty());
         let (cluster_id, raft_index) = (format!("{:x}", header.cluster_id), status.raft_index);
-        let origin = Origin {
+        let origin = SourceState {
             cluster_id,
             raft_index,
             auth,
@@ -155,7 +157,7 @@ impl Source {
     /// The ledger, with the backups that the cluster has saved since this one began.
     pub(crate) async fn current_ledger(&self) -> Result<BackupLedger, Error> {
         self.client.get(Get::new("backup").count_only()).await?;
-        Ok(read_facts(&self.client, BackupFactsRequest::default()).await?.1)
+        Ok(fetch_backup_facts(&self.client, BackupFactsRequest::default()).await?.1)
     }
 
     /// Whether the member's data continues a backup.
@@ -187,29 +189,31 @@ impl Source {
         let Some(hash) = backup.hash else { return Ok(Continuity::Unknown) };
         // For its compacted revision, a member returns the hash from before the compaction, unless
         // it is asked for the newest revision.
-        let asked = if backup.revision == backup.compact_revision { 0 } else { backup.revision };
+        let hash_revision =
+            if backup.revision == backup.compact_revision { 0 } else { backup.revision };
         // Hashes are comparable only if the same revisions are compacted.
-        let now = unless_compacted(self.hash(asked, input).await)?.filter(|now| {
-            (now.hash_revision, now.compact_revision) == (backup.revision, backup.compact_revision)
+        let current = unless_compacted(self.hash(hash_revision, input).await)?.filter(|current| {
+            (current.hash_revision, current.compact_revision)
+                == (backup.revision, backup.compact_revision)
         });
-        let Some(now) = now else { return Ok(Continuity::Unknown) };
-        if hash == now.hash || is_former_hash(&self.client, backup.revision, hash).await? {
+        let Some(current) = current else { return Ok(Continuity::Unknown) };
+        if hash == current.hash || matches_legacy_hash(&self.client, backup.revision, hash).await? {
             return Ok(Continuity::Continues);
         }
-        let is_unclear = self.may_be_of_compaction(&now).await?;
-        Ok(if is_unclear { Continuity::Unknown } else { Continuity::Differs })
+        let is_inconclusive = self.may_be_compaction_hash(&current).await?;
+        Ok(if is_inconclusive { Continuity::Unknown } else { Continuity::Differs })
     }
 
     /// Adds the times of the revisions in a data file, and any doubt about the member's clock.
     pub(crate) async fn add_times(
         &self,
-        contents: &Contents,
-        extension: &mut Extension,
+        contents: &DataFileInfo,
+        extension: &mut ManifestExtension,
     ) -> Result<(), Error> {
         let sent_s = Timestamp::now().as_second();
         let Some(times) = self.client.revision_times().await? else { return Ok(()) };
-        let own_s = times.now_seconds.min(Timestamp::now().as_second()).max(sent_s);
-        let offsets = [self.facts.clock_ahead_seconds, times.now_seconds.saturating_sub(own_s)];
+        let local_s = times.now_seconds.min(Timestamp::now().as_second()).max(sent_s);
+        let offsets = [self.facts.clock_ahead_seconds, times.now_seconds.saturating_sub(local_s)];
         extension.clock_ahead_s = offsets.into_iter().find(|it| it.saturating_abs() > TOLERANCE_S);
         let revisions = contents.oldest_revision..=contents.revision;
         extension.times =
@@ -222,38 +226,38 @@ impl Source {
         &self,
         file: &PendingFile,
         mut progress: impl FnMut(&Download),
-    ) -> Result<Contents, Error> {
+    ) -> Result<DataFileInfo, Error> {
         let snapshot = self.client.snapshot().await?;
         // The content is fixed once its first chunk has arrived. A later time would delay the next
         // backup by the whole download, until its changes may be compacted.
-        let mut began = None;
+        let mut started = None;
         let progress = |download: &Download| {
-            began.get_or_insert_with(Timestamp::now);
+            started.get_or_insert_with(Timestamp::now);
             progress(download);
         };
         snapshot.download(file.buffered(), progress).await.map_err(|error| match &error {
             client::DownloadError::Write(cause) => Error::io(cause, error.to_string()),
             _ => Error::new(error.to_string()),
         })?;
-        let time = began.expect("a verified snapshot has at least one chunk");
-        let input = Input::open(file.path(), "the member's snapshot".to_owned())?;
+        let time = started.expect("a verified snapshot has at least one chunk");
+        let input = BoltInput::open(file.path(), "the member's snapshot".to_owned())?;
         let compacted = input.compact_revision()?;
         let oldest_revision = compacted.max(1);
-        let record = input.reader.last(KEY)?;
+        let record = input.reader.last(KEY_BUCKET)?;
         let last = record.as_ref().map(|(key, _)| input.revision(key)).transpose()?;
         let sample = record.map(|it| input.decode(it)).transpose()?.and_then(sample_of);
         let revision = last.unwrap_or_default().max(oldest_revision);
         // For its compacted revision, a member returns the hash from before the compaction. It
         // computes a new hash if it is asked for the newest revision.
-        let asked = if revision == compacted { 0 } else { revision };
-        let mut hash = unless_compacted(self.hash(asked, HashInput::Stored).await)?
+        let hash_revision = if revision == compacted { 0 } else { revision };
+        let mut hash = unless_compacted(self.hash(hash_revision, HashInput::Stored).await)?
             .filter(|hash| hash.hash_revision == revision && hash.compact_revision >= compacted);
-        if let Some(answer) = &hash
-            && self.may_be_of_compaction(answer).await?
+        if let Some(response) = &hash
+            && self.may_be_compaction_hash(response).await?
         {
             hash = None;
         }
-        Ok(Contents {
+        Ok(DataFileInfo {
             time,
             oldest_revision,
             revision,
@@ -268,7 +272,7 @@ impl Source {
         &self,
         file: &PendingFile,
         previous: &Manifest,
-    ) -> Result<Option<Contents>, Error> {
+    ) -> Result<Option<DataFileInfo>, Error> {
         if self.has_namespace {
             return Err(Error::new(
                 "the endpoint is a proxy with --namespace, which hides changes from an incremental \
@@ -277,8 +281,8 @@ impl Source {
         let hash = self.hash(0, HashInput::Cached).await?;
         let (revision, time) = (hash.hash_revision, Timestamp::now());
         let leases = self.leases().await?;
-        let mut output = Output::new(file)?;
-        output.bucket(KEY)?;
+        let mut output = BoltOutput::new(file)?;
+        output.bucket(KEY_BUCKET)?;
         let mut sample = previous.sample.clone();
         if revision != previous.revision {
             let last = self.copy_events(&mut output, previous.revision, revision).await?;
@@ -288,10 +292,10 @@ impl Source {
             }
             sample = last.and_then(sample_of);
         }
-        output.bucket(LEASE)?;
+        output.bucket(LEASE_BUCKET)?;
         output.put_leases(&leases).await?;
         output.finish().await?;
-        Ok(Some(Contents {
+        Ok(Some(DataFileInfo {
             time,
             oldest_revision: revision.min(previous.revision + 1),
             revision,
@@ -305,18 +309,20 @@ impl Source {
     /// record; `None` if revisions are missing.
     async fn copy_events(
         &self,
-        output: &mut Output<'_>,
+        output: &mut BoltOutput<'_>,
         after: i64,
         last: i64,
     ) -> Result<Option<KeyValue>, Error> {
-        let silent =
-            |at| Error::new(format!("the member stopped sending changes after revision {at}"));
+        let stalled = |stalled_at| {
+            Error::new(format!("the member stopped sending changes after revision {stalled_at}"))
+        };
         let watch = self.client.watch_fragments(Watch::new(Keys::all()).start_revision(after + 1));
-        let mut fragments = timeout(SILENCE_MAX, watch).await.map_err(|_| silent(after))??;
+        let mut fragments =
+            timeout(WATCH_IDLE_TIMEOUT, watch).await.map_err(|_| stalled(after))??;
         let (mut revision, mut sub, mut copied) = (after, 0, None);
         loop {
-            let response = timeout(SILENCE_MAX, fragments.next()).await;
-            let response = response.map_err(|_| silent(revision))?;
+            let response = timeout(WATCH_IDLE_TIMEOUT, fragments.next()).await;
+            let response = response.map_err(|_| stalled(revision))?;
             let Some(response) = unless_compacted(response)? else { return Ok(None) };
             for event in response.events {
                 let is_deletion = event.r#type() == EventType::Delete;
@@ -342,15 +348,15 @@ impl Source {
         }
     }
 
-    async fn leases(&self) -> Result<Leases, Error> {
-        let mut answers = stream::iter(self.client.leases().await?.leases)
+    async fn leases(&self) -> Result<LeaseMap, Error> {
+        let mut responses = stream::iter(self.client.leases().await?.leases)
             .map(|lease| self.client.time_to_live(lease.id))
             .buffer_unordered(LEASE_REQUESTS_MAX);
-        let mut leases = Leases::new();
-        while let Some(answer) = answers.try_next().await? {
+        let mut leases = LeaseMap::new();
+        while let Some(response) = responses.try_next().await? {
             // A lease that has ended since it was listed has no granted TTL.
-            if answer.granted_ttl > 0 {
-                let lease = Lease { id: answer.id, ttl: answer.granted_ttl, remaining_ttl: 0 };
+            if response.granted_ttl > 0 {
+                let lease = Lease { id: response.id, ttl: response.granted_ttl, remaining_ttl: 0 };
                 leases.insert(lease.id.cast_unsigned(), lease);
             }
         }
@@ -364,7 +370,7 @@ impl Source {
 
     /// A compaction leaves a hash for its revision, and the member answers with it from then on.
     /// That hash names the previous compaction, but can cover other versions than an ordinary one.
-    async fn may_be_of_compaction(&self, hash: &HashKvResponse) -> Result<bool, Error> {
+    async fn may_be_compaction_hash(&self, hash: &HashKvResponse) -> Result<bool, Error> {
         let before = hash.hash_revision - 1;
         Ok(before >= hash.compact_revision.max(1) && self.is_compacted(before).await?)
     }
@@ -372,25 +378,25 @@ impl Source {
     /// This request has no timeout, because the member may read its whole database.
     async fn hash(&self, revision: i64, input: HashInput) -> Result<HashKvResponse, client::Error> {
         let client = self.client.with_timeout(None);
-        let mut answer = match input {
+        let mut response = match input {
             HashInput::Stored => client.hash_kv(revision).await?,
             HashInput::Cached => client.cached_hash(revision).await?,
         };
         // Before 3.6, etcd does not set this field.
-        if answer.hash_revision == 0 {
-            let newest = answer.header.unwrap_or_default().revision;
-            answer.hash_revision = if revision == 0 { newest } else { revision };
+        if response.hash_revision == 0 {
+            let newest = response.header.unwrap_or_default().revision;
+            response.hash_revision = if revision == 0 { newest } else { revision };
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
 /// etcd and releases up to 0.1.2 have no facts.
-async fn read_facts(
+async fn fetch_backup_facts(
     client: &Client,
-    wanted: BackupFactsRequest,
+    request: BackupFactsRequest,
 ) -> Result<(BackupFactsResponse, BackupLedger), Error> {
-    let facts = match client.backup_facts(wanted).await {
+    let facts = match client.backup_facts(request).await {
         Err(client::Error::Refused { code: Code::Unimplemented, .. }) => Default::default(),
         facts => facts?,
     };
@@ -402,8 +408,8 @@ async fn read_facts(
 /// The client URLs of the voters, if a learner responds. The caller reports why an endpoint fails.
 async fn voters_behind_replica(cluster: &Client) -> Vec<String> {
     let list = cluster.members(Consistency::Serializable).await.unwrap_or_default();
-    let own = list.header.unwrap_or_default().member_id;
-    let is_replica = list.members.iter().any(|it| it.id == own && it.is_learner);
+    let own_id = list.header.unwrap_or_default().member_id;
+    let is_replica = list.members.iter().any(|it| it.id == own_id && it.is_learner);
     let voters = list.members.into_iter().filter(|it| is_replica && !it.is_learner);
     voters.flat_map(|voter| voter.client_urls).collect()
 }
@@ -417,13 +423,13 @@ async fn has_namespace(client: &Client) -> Result<bool, client::Error> {
 }
 
 /// Whether etcdd up to 0.1.2 had this hash at the revision. Its backups contain such hashes.
-pub(crate) async fn is_former_hash(
+pub(crate) async fn matches_legacy_hash(
     client: &Client,
     revision: i64,
     hash: u32,
 ) -> Result<bool, client::Error> {
     match client.with_timeout(None).former_hash(revision).await {
-        Ok(former) => Ok(former.hash == hash),
+        Ok(legacy) => Ok(legacy.hash == hash),
         Err(client::Error::Refused { code: Code::Unimplemented, .. }) => Ok(false),
         Err(error) if error.reason() == Reason::Compacted => Ok(false),
         Err(error) => Err(error),
@@ -431,14 +437,15 @@ pub(crate) async fn is_former_hash(
 }
 
 /// The sample for the last record of a backup. A deletion has no version.
-fn sample_of(record: KeyValue) -> Option<Sample> {
+fn sample_of(record: KeyValue) -> Option<KeySample> {
     let current = if record.version > 0 { record.encode_to_vec() } else { Vec::new() };
-    (!record.key.is_empty()).then(|| Sample { key: record.key.to_vec(), sha256: sha256(current) })
+    (!record.key.is_empty())
+        .then(|| KeySample { key: record.key.to_vec(), sha256: sha256(current) })
 }
 
-fn unless_compacted<T>(answer: Result<T, client::Error>) -> Result<Option<T>, Error> {
-    match answer {
+fn unless_compacted<T>(response: Result<T, client::Error>) -> Result<Option<T>, Error> {
+    match response {
         Err(error) if error.reason() == Reason::Compacted => Ok(None),
-        answer => Ok(Some(answer?)),
+        response => Ok(Some(response?)),
     }
 }

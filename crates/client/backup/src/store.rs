@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
-use crate::bucket::{Bucket, BucketOptions, Listed};
-use crate::database::{self, Input};
+use crate::bucket::{Bucket, BucketOptions, ListedObject};
+use crate::database::{self, BoltInput};
 use crate::encryption::{Identities, Recipients};
 use crate::error::{Error, ReadFailure};
 use crate::manifest::Manifest;
@@ -22,7 +22,7 @@ use crate::snapshot_file;
 pub(crate) const MANIFEST_BYTES_MAX: usize = 48 << 20;
 
 /// The pauses between attempts to reserve a restore. Another machine syncs its file in their sum.
-const RESERVE_PAUSES: [Duration; 20] = [Duration::from_millis(250); 20];
+const RESERVE_RETRY_DELAYS: [Duration; 20] = [Duration::from_millis(250); 20];
 
 /// An unfinished file that has not changed for this long is removed even if it is locked. NFS can
 /// keep the lock of a dead machine.
@@ -32,7 +32,7 @@ const ABANDONED_AFTER: Duration = Duration::from_hours(6);
 const UNFINISHED_PREFIX: &str = "backup-next";
 
 /// A directory, or a prefix in a bucket.
-pub struct Store {
+pub struct BackupStore {
     location: StoreLocation,
     pub(crate) recipients: Recipients,
     identities: Identities,
@@ -45,21 +45,21 @@ enum StoreLocation {
     Snapshot(PathBuf),
 }
 
-impl Store {
+impl BackupStore {
     /// A store in a directory. The first backup creates the directory, but not its parents.
     pub fn directory(path: PathBuf) -> Self {
-        Self::at(StoreLocation::Directory(path))
+        Self::new(StoreLocation::Directory(path))
     }
 
     /// A store whose only backup is a snapshot file. It can only be read.
     pub fn snapshot(path: PathBuf) -> Self {
-        Self::at(StoreLocation::Snapshot(path))
+        Self::new(StoreLocation::Snapshot(path))
     }
 
     /// A store at `bucket` or `bucket/prefix`. The bucket must exist. The scheme is `s3`, or `gs`
     /// and `az` with the features `gcs` and `azure`.
     pub fn in_bucket(scheme: &str, location: &str, options: &BucketOptions) -> Result<Self, Error> {
-        Ok(Self::at(StoreLocation::Bucket(Bucket::new(scheme, location, options)?)))
+        Ok(Self::new(StoreLocation::Bucket(Bucket::new(scheme, location, options)?)))
     }
 
     /// The same store, whose new backups are encrypted.
@@ -83,9 +83,11 @@ impl Store {
 
     /// What an encrypted backup has of the cluster's authorities; empty if it has nothing. This
     /// fails without the right private key.
-    pub fn authorities(&self, backup: &Manifest) -> Result<String, Error> {
+    pub fn decrypt_cas(&self, backup: &Manifest) -> Result<String, Error> {
         let Some(encryption) = &backup.encryption else { return Ok(String::new()) };
-        self.identities.unseal(&encryption.authorities).map_err(|error| undecrypted(backup, &error))
+        self.identities
+            .unseal(&encryption.authorities)
+            .map_err(|error| decrypt_error(backup, &error))
     }
 
     /// Records that `owner` restores a cluster that follows this backup. If another one was first,
@@ -96,17 +98,17 @@ impl Store {
         owner: &str,
     ) -> Result<Option<(String, String)>, Error> {
         let name = reservation_name(backup);
-        let (mut pauses, mut failure) = (RESERVE_PAUSES.into_iter(), None);
+        let (mut delays, mut failure) = (RESERVE_RETRY_DELAYS.into_iter(), None);
         loop {
-            match (self.read(&name).await, pauses.next()) {
-                (Ok(first), _) if first == owner.as_bytes() => return Ok(None),
-                (Ok(first), _) => {
-                    return Ok(Some((first.escape_ascii().to_string(), self.describe(&name))));
+            match (self.read(&name).await, delays.next()) {
+                (Ok(existing), _) if existing == owner.as_bytes() => return Ok(None),
+                (Ok(existing), _) => {
+                    return Ok(Some((existing.escape_ascii().to_string(), self.describe(&name))));
                 }
                 (Err(error), None) => return Err(failure.unwrap_or(error)),
-                (Err(_), Some(pause)) => {
+                (Err(_), Some(delay)) => {
                     failure = self.create(&name, owner.into()).await.err();
-                    tokio::time::sleep(pause).await;
+                    tokio::time::sleep(delay).await;
                 }
             }
         }
@@ -124,7 +126,7 @@ impl Store {
     /// [reserved](Self::reserve_restore).
     pub(crate) async fn reservations_of(&self, urls: &[String]) -> Result<Vec<u64>, Error> {
         let mut numbers = Vec::new();
-        for Listed { name, .. } in self.list("restore-").await? {
+        for ListedObject { name, .. } in self.list("restore-").await? {
             let Some((number, digest)) = name.trim_start_matches("restore-").split_once('-') else {
                 continue;
             };
@@ -141,7 +143,7 @@ impl Store {
     pub(crate) async fn remove_abandoned(&self, staged: &PendingFile) -> Result<(), Error> {
         let StoreLocation::Directory(path) = &self.location else { return Ok(()) };
         let now = modified(staged.path()).map_err(Error::file("read", staged.path()))?;
-        for Listed { name, .. } in self.list("backup-").await? {
+        for ListedObject { name, .. } in self.list("backup-").await? {
             // Release 0.1.4 names an unfinished manifest after its number.
             let is_unfinished = name.starts_with(UNFINISHED_PREFIX) && name.ends_with(".part")
                 || split_number(&name).is_some_and(|(_, end)| end == ".json.part");
@@ -152,23 +154,23 @@ impl Store {
         Ok(())
     }
 
-    fn at(location: StoreLocation) -> Self {
+    fn new(location: StoreLocation) -> Self {
         let (recipients, identities) = Default::default();
         Self { location, recipients, identities, scratch: None }
     }
 
-    pub(crate) fn encrypts(&self) -> bool {
+    pub(crate) fn is_encrypted(&self) -> bool {
         !self.recipients.names.is_empty()
     }
 
     fn temporary(&self) -> Result<PendingFile, Error> {
-        PendingFile::within(&self.scratch.clone().unwrap_or_else(std::env::temp_dir))
+        PendingFile::create_in(&self.scratch.clone().unwrap_or_else(std::env::temp_dir))
     }
 
     /// A file for the plain data of the next backup, unless that goes straight to the staged file.
     pub(crate) fn draft(&self) -> Result<Option<PendingFile>, Error> {
-        let is_apart = self.encrypts() || self.scratch.is_some() && self.bucket().is_none();
-        is_apart.then(|| self.temporary()).transpose()
+        let needs_draft = self.is_encrypted() || self.scratch.is_some() && self.bucket().is_none();
+        needs_draft.then(|| self.temporary()).transpose()
     }
 
     pub(crate) fn bucket(&self) -> Option<&Bucket> {
@@ -185,19 +187,19 @@ impl Store {
     }
 
     /// Lists the files whose names start with a prefix. Those of a directory have no times.
-    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Listed>, Error> {
-        let listed = |entry: DirEntry| Listed {
+    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<ListedObject>, Error> {
+        let listed = |entry: DirEntry| ListedObject {
             name: entry.file_name().display().to_string(),
             written_s: 0,
-            bytes: fs::metadata(entry.path()).ok().map(|about| about.len()),
+            bytes: fs::metadata(entry.path()).ok().map(|metadata| metadata.len()),
         };
-        let mut files: Vec<Listed> = match &self.location {
+        let mut files: Vec<ListedObject> = match &self.location {
             StoreLocation::Directory(path) => fs::read_dir(path)
                 .and_then(|entries| entries.map(|entry| entry.map(listed)).collect())
                 .map_err(Error::file("list", path))?,
             StoreLocation::Bucket(bucket) => bucket.list(prefix).await?,
             StoreLocation::Snapshot(_) => [manifest_name(1), snapshot_file::DATA_NAME.to_owned()]
-                .map(|name| Listed { name, written_s: 0, bytes: None })
+                .map(|name| ListedObject { name, written_s: 0, bytes: None })
                 .into(),
         };
         files.retain(|file| file.name.starts_with(prefix));
@@ -223,7 +225,7 @@ impl Store {
     pub(crate) async fn create(&self, name: &str, bytes: Vec<u8>) -> Result<(), Error> {
         match &self.location {
             StoreLocation::Directory(path) => {
-                let file = pending(path)?;
+                let file = create_pending(path)?;
                 file.append(&bytes)?;
                 file.publish(&path.join(name))
             }
@@ -241,7 +243,7 @@ impl Store {
         }
         // An attempt that was killed, or the operator, may just have created the directory.
         home::sync_ancestors(path).map_err(Error::file("fsync the path of", path))?;
-        pending(path)
+        create_pending(path)
     }
 
     /// Stores a file from [`stage`](Self::stage) as the data of a backup.
@@ -254,19 +256,19 @@ impl Store {
     }
 
     /// Opens the data of a backup. The reader keeps a copy open after its name has been removed.
-    pub(crate) async fn open(&self, backup: &Manifest) -> Result<Input, Error> {
+    pub(crate) async fn open(&self, backup: &Manifest) -> Result<BoltInput, Error> {
         // A wrong key shows before the download.
-        self.authorities(backup)?;
+        self.decrypt_cas(backup)?;
         let ((path, _copy), name) = (self.fetch(backup).await?, self.describe(&backup.file));
         if backup.encryption.is_none() {
-            return Input::open(&path, name);
+            return BoltInput::open(&path, name);
         }
-        let plain = self.temporary()?;
+        let plaintext = self.temporary()?;
         self.identities
-            .decrypt(&path, &plain)
+            .decrypt(&path, &plaintext)
             .await
-            .map_err(|error| undecrypted(backup, &error))?;
-        Input::open(plain.path(), name)
+            .map_err(|error| decrypt_error(backup, &error))?;
+        BoltInput::open(plaintext.path(), name)
     }
 
     /// Compares the data of a backup with the manifest. Returns its path, and the copy if that is
@@ -286,13 +288,13 @@ impl Store {
         };
         let name = self.describe(&backup.file);
         let damaged =
-            |why| Err(ReadFailure::Damaged(Error::new(format!("{name} is damaged: {why}"))));
+            |reason| Err(ReadFailure::Damaged(Error::new(format!("{name} is damaged: {reason}"))));
         let length = path.metadata().map_err(Error::file("read", &path))?.len();
         if length != backup.bytes {
             return damaged(format!("it has {length} bytes instead of {}", backup.bytes));
         }
         let is_intact = match backup.encryption {
-            Some(_) => database::whole_digest(&path).await?.1 == backup.sha256,
+            Some(_) => database::file_digest(&path).await?.1 == backup.sha256,
             None => database::has_digest(&path, &backup.sha256).await?,
         };
         if !is_intact {
@@ -317,7 +319,7 @@ impl Store {
     }
 }
 
-/// The name of the record of [`Store::reserve_restore`].
+/// The name of the record of [`BackupStore::reserve_restore`].
 fn reservation_name(backup: &Manifest) -> String {
     format!("restore-{}-{:.12}", backup.number, backup.sha256)
 }
@@ -338,11 +340,11 @@ fn is_abandoned(unfinished: &Path, now: SystemTime) -> bool {
 
 /// Creates a file with a name of its own, so that no other process can block it with a lock. A file
 /// of root goes to the owner of the directory, whose next backup must read it.
-fn pending(directory: &Path) -> Result<PendingFile, Error> {
+fn create_pending(directory: &Path) -> Result<PendingFile, Error> {
     let name = format!("{UNFINISHED_PREFIX}-{:016x}", fastrand::u64(..));
-    let file = PendingFile::beside(&directory.join(name))?;
-    if let (Ok(own), Ok(parent)) = (file.file().metadata(), directory.metadata())
-        && own.uid() == 0
+    let file = PendingFile::for_target(&directory.join(name))?;
+    if let (Ok(created), Ok(parent)) = (file.file().metadata(), directory.metadata())
+        && created.uid() == 0
     {
         // Some file systems have no owners, and the backup is sound without one.
         drop(fchown(file.file(), Some(parent.uid()), None));
@@ -350,7 +352,7 @@ fn pending(directory: &Path) -> Result<PendingFile, Error> {
     Ok(file)
 }
 
-fn undecrypted(backup: &Manifest, error: &std::io::Error) -> Error {
+fn decrypt_error(backup: &Manifest, error: &std::io::Error) -> Error {
     if error.raw_os_error().is_some() {
         return Error::io(error, format!("could not copy backup {}: {error}", backup.number));
     }

@@ -14,7 +14,7 @@ pub enum PastTime {
     At(Timestamp),
 }
 
-const FORMS: &str =
+const FORMAT_HINT: &str =
     "is not a time like 10m, 15:04, \"2026-01-31 15:04:05\" or 2026-01-31T15:04:05Z";
 
 impl PastTime {
@@ -23,18 +23,18 @@ impl PastTime {
         let text = text.trim().trim_end_matches(',').replace('\u{202f}', " ");
         // A bare number is probably a revision, but `1200` is also ISO 8601 for noon.
         if text.starts_with(['-', '+']) || text.parse::<f64>().is_ok() {
-            return Err(FORMS);
+            return Err(FORMAT_HINT);
         }
         let period = if text == "now" { "0s" } else { text.strip_suffix(" ago").unwrap_or(&text) };
         if let Ok(period) = go::parse_period(period) {
             return Ok(Self::Ago(period.as_secs().cast_signed()));
         }
-        if let Some(time) = parse_complete(&text).or_else(|| parse_printed(&text, now)) {
+        if let Some(time) = parse_absolute(&text).or_else(|| parse_tool_output(&text, now)) {
             return Ok(Self::At(time));
         }
         let (local, zone) = split_zone(&text, now)?;
         let local = parse_local(local.trim(), now.with_time_zone(zone.clone()).date());
-        match zone.to_ambiguous_timestamp(local.ok_or(FORMS)?).unambiguous() {
+        match zone.to_ambiguous_timestamp(local.ok_or(FORMAT_HINT)?).unambiguous() {
             Ok(time) => Ok(Self::At(time)),
             Err(_) => Err("is skipped or repeated in this time zone; add an offset such as +01:00"),
         }
@@ -53,11 +53,11 @@ impl PastTime {
     /// Whether a text means another time on another day.
     #[must_use]
     pub fn is_relative(text: &str) -> bool {
-        let on = |now: Timestamp| {
+        let resolve_at = |now: Timestamp| {
             Self::parse(text, &now.to_zoned(TimeZone::UTC)).map(|it| it.resolve(now))
         };
-        on(Timestamp::UNIX_EPOCH)
-            != on(Timestamp::UNIX_EPOCH + SignedDuration::from_hours(400 * 24))
+        resolve_at(Timestamp::UNIX_EPOCH)
+            != resolve_at(Timestamp::UNIX_EPOCH + SignedDuration::from_hours(400 * 24))
     }
 
     /// The time that it means at this one.
@@ -71,7 +71,7 @@ impl PastTime {
 }
 
 /// Parses RFC 3339, RFC 2822 and `@SECONDS`.
-fn parse_complete(text: &str) -> Option<Timestamp> {
+fn parse_absolute(text: &str) -> Option<Timestamp> {
     (text.parse().ok())
         .or_else(|| Some(rfc2822::parse(text).ok()?.timestamp()))
         .or_else(|| Timestamp::from_second(text.strip_prefix('@')?.parse().ok()?).ok())
@@ -79,13 +79,13 @@ fn parse_complete(text: &str) -> Option<Timestamp> {
 
 /// Parses the output of `date` and `systemctl`. An abbreviation such as `CST` names several zones,
 /// so it must be `UTC` or that of the local zone.
-fn parse_printed(text: &str, now: &Zoned) -> Option<Timestamp> {
+fn parse_tool_output(text: &str, now: &Zoned) -> Option<Timestamp> {
     let words = Vec::from_iter(text.split_whitespace());
     let (format, local, name) = match words[..] {
-        [_, month, day, clock, name, year] => {
-            ("%b %e %T %Y", [month, day, clock, year].join(" "), name)
+        [_, month, day, time_of_day, name, year] => {
+            ("%b %e %T %Y", [month, day, time_of_day, year].join(" "), name)
         }
-        [_, day, clock, name] => ("%F %T", [day, clock].join(" "), name),
+        [_, day, time_of_day, name] => ("%F %T", [day, time_of_day].join(" "), name),
         _ => return None,
     };
     let local = DateTime::strptime(format, local).ok()?;
@@ -101,11 +101,12 @@ fn split_zone<'a>(text: &'a str, now: &Zoned) -> Result<(&'a str, TimeZone), &'s
         return Ok((local, jiff::tz::db().get(name).map_err(|_| "names an unknown time zone")?));
     }
     // The hyphens of a date come before the first colon.
-    if let Some(at) = text.rfind(['+', '-']).filter(|at| text[..*at].contains(':')) {
-        let offset = text[at..].split(' ').next().unwrap_or_default();
-        let epoch: Timestamp = format!("1970-01-01T00:00{offset}").parse().map_err(|_| FORMS)?;
-        let offset = Offset::try_from(-epoch.as_duration()).map_err(|_| FORMS)?;
-        return Ok((&text[..at], TimeZone::fixed(offset)));
+    if let Some(index) = text.rfind(['+', '-']).filter(|index| text[..*index].contains(':')) {
+        let offset = text[index..].split(' ').next().unwrap_or_default();
+        let epoch: Timestamp =
+            format!("1970-01-01T00:00{offset}").parse().map_err(|_| FORMAT_HINT)?;
+        let offset = Offset::try_from(-epoch.as_duration()).map_err(|_| FORMAT_HINT)?;
+        return Ok((&text[..index], TimeZone::fixed(offset)));
     }
     Ok(match ["UTC", "utc", "GMT", "Z"].iter().find_map(|name| text.strip_suffix(name)) {
         Some(local) => (local, TimeZone::UTC),
@@ -116,11 +117,11 @@ fn split_zone<'a>(text: &'a str, now: &Zoned) -> Result<(&'a str, TimeZone), &'s
 /// Parses a day, a time of day, or both.
 fn parse_local(text: &str, today: Date) -> Option<DateTime> {
     let text = text.to_lowercase().replace('/', "-");
-    let (day, clock) = if let Some(clock) = text.strip_prefix("yesterday ") {
-        (today.yesterday().ok()?, clock)
+    let (day, time_of_day) = if let Some(time_of_day) = text.strip_prefix("yesterday ") {
+        (today.yesterday().ok()?, time_of_day)
     } else if text.get(4..5) == Some("-") {
-        let (day, clock) = text.split_once([' ', 't']).unwrap_or((&text, "0:00"));
-        (Date::strptime("%Y-%m-%d", day).ok()?, clock)
+        let (day, time_of_day) = text.split_once([' ', 't']).unwrap_or((&text, "0:00"));
+        (Date::strptime("%Y-%m-%d", day).ok()?, time_of_day)
     } else if let Ok(logged) = DateTime::strptime("%Y %b %e %T", format!("{} {text}", today.year()))
     {
         // The journal prints no year.
@@ -129,9 +130,9 @@ fn parse_local(text: &str, today: Date) -> Option<DateTime> {
     } else {
         (today, text.strip_prefix("today ").unwrap_or(&text))
     };
-    let clock = clock.trim_start_matches([' ', ',']).replace(' ', "");
+    let time_of_day = time_of_day.trim_start_matches([' ', ',']).replace(' ', "");
     let formats = ["%I:%M:%S%p", "%I:%M%p", "%I%p", "%H:%M:%S%.f", "%H:%M"];
-    let time = formats.iter().find_map(|format| Time::strptime(format, &clock).ok())?;
+    let time = formats.iter().find_map(|format| Time::strptime(format, &time_of_day).ok())?;
     Some(day.to_datetime(time))
 }
 
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_people_type_and_what_tools_print_is_accepted() {
+    fn common_human_and_tool_formats_are_accepted() {
         let texts = "10m|10m ago|10min|10 minutes ago|0d600s|9:05|09:05:00|9:05 AM|today 9:05|\
             10:05+02:00|8:05Z|8:05 UTC|2026-01-31 9:05|2026-01-31T08:05:00.000Z,|\
             2026-01-31T09:05:00.000000+0100|2026-01-31 08:05:00 UTC|2026-01-31 03:05:00 -0500|\
@@ -181,12 +182,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_guessed() {
+    fn ambiguous_and_invalid_times_are_rejected() {
         let texts = "|0|1200|-10m|1 month|25:00|13:00+99|13:00 EST|Sat Jan 31 09:05:00 EST 2026|\
             2026-02-30|yesterday|é-é:";
-        texts.split('|').for_each(|text| assert_eq!(parse(text), Err(FORMS), "{text}"));
+        texts.split('|').for_each(|text| assert_eq!(parse(text), Err(FORMAT_HINT), "{text}"));
         for text in ["2025-10-26 02:30", "2025-03-30 02:30"] {
-            assert!(parse(text).is_err_and(|why| why.contains("add an offset")), "{text}");
+            assert!(parse(text).is_err_and(|error| error.contains("add an offset")), "{text}");
             assert!(parse(&format!("{text}+01:00")).is_ok(), "{text}");
             assert!(parse(&format!("{text} -03:30")).is_ok(), "the console's form of {text}");
         }

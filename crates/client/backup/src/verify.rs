@@ -12,15 +12,15 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::Error;
 use crate::pending::PendingFile;
-use crate::restore::{Auth, RestoreOptions, Restored, merge};
+use crate::restore::{RestoreOptions, RestoreOutcome, RestoredAuth, merge_chain};
 use crate::select::RestorePoint;
-use crate::source::is_former_hash;
-use crate::store::Store;
+use crate::source::matches_legacy_hash;
+use crate::store::BackupStore;
 
 /// How often a child process is checked. A user does not notice this delay.
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the member may take to start. etcd needs a few minutes for its largest databases.
-const START_MAX: Duration = Duration::from_secs(30 * 60);
+const START_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// The lines of a child's output that an error shows. The reason for a failure is at the end.
 const LOG_LINES_MAX: usize = 5;
 /// The TTL of unknown leases. Any value works, because the member is read at a fixed revision.
@@ -29,7 +29,7 @@ const LEASE_TTL_S: i64 = 3600;
 /// The name of the member's socket for clients. etcd requires the form `host:port`.
 const SOCKET: &str = "localhost:1";
 /// The flags that the restore and the member share.
-const MEMBERSHIP: [&str; 4] = [
+const MEMBERSHIP_FLAGS: [&str; 4] = [
     "--name=verify",
     "--data-dir=data",
     "--initial-cluster=verify=unix://localhost:2",
@@ -38,9 +38,9 @@ const MEMBERSHIP: [&str; 4] = [
 
 /// The answers of the temporary member.
 #[derive(Clone, Debug)]
-pub struct Verified {
+pub struct VerifyOutcome {
     /// The state that the member started with.
-    pub restored: Restored,
+    pub restored: RestoreOutcome,
     /// The number of keys.
     pub keys: i64,
     /// The member's `HashKV`.
@@ -55,38 +55,44 @@ pub struct Verified {
 ///
 /// The member runs without authentication. It listens only on Unix sockets in a temporary
 /// directory that other users cannot enter.
-pub async fn verify(store: &Store, moment: RestorePoint) -> Result<Verified, Error> {
-    let etcdutl = find("etcdutl")?;
+pub async fn verify(store: &BackupStore, point: RestorePoint) -> Result<VerifyOutcome, Error> {
+    let etcdutl = find_binary("etcdutl")?;
     let renamed = etcdutl.with_file_name("etcd");
-    let etcdd = find("etcdd").or_else(|why| renamed.is_file().then_some(renamed).ok_or(why))?;
+    let etcdd =
+        find_binary("etcdd").or_else(|cause| renamed.is_file().then_some(renamed).ok_or(cause))?;
     let directory = tempfile::Builder::new()
         .prefix("etcdctl-verify-")
         .permissions(Permissions::from_mode(0o700))
         .tempdir()
         .map_err(Error::file("create a directory in", &env::temp_dir()))?;
-    let home = directory.path();
+    let work_dir = directory.path();
 
-    let snapshot = PendingFile::beside(&home.join("snapshot"))?;
-    let restored =
-        merge(store, &snapshot, RestoreOptions::new(moment, LEASE_TTL_S), Auth::Disabled).await?;
+    let snapshot = PendingFile::for_target(&work_dir.join("snapshot"))?;
+    let restored = merge_chain(
+        store,
+        &snapshot,
+        RestoreOptions::new(point, LEASE_TTL_S),
+        RestoredAuth::Disabled,
+    )
+    .await?;
     let mut command = Command::new(etcdutl);
     command.args(["snapshot", "restore"]).arg(snapshot.path());
-    Process::start(command, home)?.finish().await?;
+    ChildProcess::start(command, work_dir)?.wait().await?;
     drop(snapshot);
 
     let mut command = Command::new(etcdd);
     command.arg("--listen-peer-urls=unix://localhost:2");
     command.args(["listen", "advertise"].map(|to| format!("--{to}-client-urls=unix://{SOCKET}")));
-    let mut member = Process::start(command, home)?;
-    let client = match timeout(START_MAX, member.connect(&home.join(SOCKET))).await {
+    let mut member = ChildProcess::start(command, work_dir)?;
+    let client = match timeout(START_TIMEOUT, member.connect(&work_dir.join(SOCKET))).await {
         Ok(client) => client?,
         Err(_) => return Err(member.failure("does not serve clients")),
     };
     compare(&client, restored).await
 }
 
-async fn compare(member: &Client, restored: Restored) -> Result<Verified, Error> {
-    let Restored { backup, revision, .. } = &restored;
+async fn compare(member: &Client, restored: RestoreOutcome) -> Result<VerifyOutcome, Error> {
+    let RestoreOutcome { backup, revision, .. } = &restored;
     let failed =
         |error| Error::new(format!("the member with backup {} fails: {error}", backup.number));
     let count = Get::new(Keys::all()).revision(*revision).count_only();
@@ -94,7 +100,7 @@ async fn compare(member: &Client, restored: Restored) -> Result<Verified, Error>
     let hash = member.hash_kv(*revision).await.map_err(failed)?.hash;
     let expected = backup.hash.filter(|_| *revision == backup.revision);
     if let Some(expected) = expected.filter(|expected| *expected != hash)
-        && !is_former_hash(member, *revision, expected).await.map_err(failed)?
+        && !matches_legacy_hash(member, *revision, expected).await.map_err(failed)?
     {
         return Err(Error::new(format!(
             "backup {} differs from the cluster: its HashKV at revision {revision} is {hash} \
@@ -103,30 +109,33 @@ async fn compare(member: &Client, restored: Restored) -> Result<Verified, Error>
             backup.number
         )));
     }
-    Ok(Verified { restored, keys, hash, hash_compared: expected.is_some() })
+    Ok(VerifyOutcome { restored, keys, hash, hash_compared: expected.is_some() })
 }
 
-fn find(program: &str) -> Result<PathBuf, Error> {
-    let beside = env::current_exe().into_iter().map(|own| own.with_file_name(program));
+fn find_binary(binary: &str) -> Result<PathBuf, Error> {
+    let sibling =
+        env::current_exe().into_iter().map(|current_exe| current_exe.with_file_name(binary));
     let search = env::var_os("PATH").unwrap_or_default();
     // An empty entry would select a file in the working directory.
-    let folders = env::split_paths(&search).filter(|folder| !folder.as_os_str().is_empty());
-    let found = beside.chain(folders.map(|folder| folder.join(program))).find(|it| it.is_file());
-    let missing = || Error::new(format!("{program} is needed beside this program or in PATH"));
+    let directories =
+        env::split_paths(&search).filter(|directory| !directory.as_os_str().is_empty());
+    let found =
+        sibling.chain(directories.map(|directory| directory.join(binary))).find(|it| it.is_file());
+    let missing = || Error::new(format!("{binary} is needed beside this program or in PATH"));
     let found = found.ok_or_else(missing)?;
     path::absolute(&found).map_err(Error::file("find", &found))
 }
 
 /// A child process. It is killed when it is dropped.
-struct Process {
+struct ChildProcess {
     child: Child,
-    program: PathBuf,
+    binary: PathBuf,
     log: PathBuf,
 }
 
-impl Process {
-    fn start(mut command: Command, home: &Path) -> Result<Self, Error> {
-        let (program, log) = (PathBuf::from(command.get_program()), home.join("log"));
+impl ChildProcess {
+    fn start(mut command: Command, work_dir: &Path) -> Result<Self, Error> {
+        let (binary, log) = (PathBuf::from(command.get_program()), work_dir.join("log"));
         let output = File::create(&log).map_err(Error::file("create", &log))?;
         // On the machine of a real member, these variables may name its files and its service.
         for (name, _) in env::vars_os() {
@@ -134,26 +143,26 @@ impl Process {
                 command.env_remove(name);
             }
         }
-        command.args(MEMBERSHIP).current_dir(home);
+        command.args(MEMBERSHIP_FLAGS).current_dir(work_dir);
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(output).spawn();
-        let child = child.map_err(Error::file("run", &program))?;
-        Ok(Self { child, program, log })
+        let child = child.map_err(Error::file("run", &binary))?;
+        Ok(Self { child, binary, log })
     }
 
-    async fn finish(mut self) -> Result<(), Error> {
+    async fn wait(mut self) -> Result<(), Error> {
         loop {
             match self.status()? {
                 Some(status) if status.success() => return Ok(()),
                 Some(status) => return Err(self.failure(&format!("failed ({status})"))),
-                None => sleep(POLL).await,
+                None => sleep(POLL_INTERVAL).await,
             }
         }
     }
 
     /// Waits until the member answers at `socket`.
     async fn connect(&mut self, socket: &Path) -> Result<Client, Error> {
-        std::os::unix::net::SocketAddr::from_pathname(socket).map_err(|why| {
-            Error::new(format!("{socket:?}: {why}; set TMPDIR to a shorter path"))
+        std::os::unix::net::SocketAddr::from_pathname(socket).map_err(|cause| {
+            Error::new(format!("{socket:?}: {cause}; set TMPDIR to a shorter path"))
         })?;
         let client = Client::new(Options::new([format!("unix://{}", socket.display())]))?;
         loop {
@@ -163,23 +172,24 @@ impl Process {
             if socket.exists() && client.status().await.is_ok() {
                 return Ok(client.with_timeout(None));
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     fn status(&mut self) -> Result<Option<ExitStatus>, Error> {
-        self.child.try_wait().map_err(Error::file("wait for", &self.program))
+        self.child.try_wait().map_err(Error::file("wait for", &self.binary))
     }
 
-    fn failure(&self, what: &str) -> Error {
-        let log = fs::read_to_string(&self.log).unwrap_or_else(|why| format!("no output: {why}"));
+    fn failure(&self, problem: &str) -> Error {
+        let log =
+            fs::read_to_string(&self.log).unwrap_or_else(|cause| format!("no output: {cause}"));
         let lines: Vec<_> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(LOG_LINES_MAX)..].join("\n");
-        Error::new(format!("{:?} {what}:\n{last}", self.program))
+        Error::new(format!("{:?} {problem}:\n{last}", self.binary))
     }
 }
 
-impl Drop for Process {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         // Neither call fails for a child of this process, even if it has exited.
         drop(self.child.kill().and_then(|()| self.child.wait()));

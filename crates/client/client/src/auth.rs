@@ -73,7 +73,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`] with [`Reason::AuthFailed`](crate::Reason::AuthFailed) if the user does
+    /// [`Error::Refused`] with [`ActionReason::AuthFailed`](crate::ActionReason::AuthFailed) if the user does
     /// not exist or the password is wrong. Otherwise as in every call.
     pub async fn log_in(&self) -> Result<(), Error> {
         self.tokens.get(self.deadline()).await.map(drop)

@@ -23,22 +23,22 @@ use state::{Member, Version};
 use tracing::{info, warn};
 use units::NodeId;
 
-use crate::facts::{Flags, MemberView, Membership};
+use crate::facts::{MemberView, Membership, StartFlags};
 use crate::peer_versions::{self, IncompatiblePeer, ProbedPeer};
 use crate::stop::StopReason;
 
 /// The pause between two rounds of a founder that ignores peers. It is a heartbeat's interval, so
 /// a new cluster is hardly delayed.
-const FOUNDER_PAUSE: Duration = Duration::from_millis(100);
+const UNTRUSTED_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The pause between all other rounds. It is as long as an election.
-const PAUSE: Duration = Duration::from_secs(1);
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The revision of a store without any write.
 const EMPTY_REVISION: i64 = 1;
 
 /// The first etcd that applies the entries with which a closed cluster begins.
-const FIRST_LATE_ETCD: Version = Version { major: 3, minor: 5, patch: 0 };
+const LATE_JOIN_VERSION_MIN: Version = Version { major: 3, minor: 5, patch: 0 };
 
 /// What the owner must do next. [`Event::Done`] follows, unless a variant names another event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,14 +49,14 @@ pub enum Effect {
     Pause(Duration),
     /// Wait until the member knows no leader.
     AwaitLeaderLoss,
-    /// Ask these members for their lists of members: [`Event::Listed`].
-    AskMembers(Vec<Member>),
+    /// Ask these members for their lists of members: [`Event::MembersListed`].
+    FetchMembers(Vec<Member>),
     /// Let the node accept the messages of this peer, or of all peers.
     Trust(Option<NodeId>),
     /// Ask which programs these members run: [`Event::Probed`].
     Probe(Vec<Member>),
     /// Open the cluster for etcd of this version, if it [is still undecided](MemberView).
-    OpenForEtcd(Version),
+    EnableMixedMode(Version),
     /// Stop the member. No event follows.
     Stop(StopReason),
 }
@@ -69,7 +69,7 @@ pub enum Event {
     /// What the member knows.
     Observed(Box<MemberView>),
     /// The answers by their senders, and what the member knew after the last one.
-    Listed(Vec<(NodeId, Membership)>, Box<MemberView>),
+    MembersListed(Vec<(NodeId, Membership)>, Box<MemberView>),
     /// What the members have answered.
     Probed(Vec<ProbedPeer>),
 }
@@ -77,9 +77,9 @@ pub enum Event {
 /// Looks at the peers of a running member.
 #[derive(Debug)]
 pub struct BootstrapCheck {
-    flags: Flags,
+    flags: StartFlags,
     /// While the node ignores peers: the members that the answers have named.
-    named: Option<BTreeMap<u64, Member>>,
+    known_peers: Option<BTreeMap<u64, Member>>,
     /// What the member knew at the beginning of this round.
     view: Option<Box<MemberView>>,
     has_warned: bool,
@@ -92,11 +92,11 @@ impl BootstrapCheck {
     /// The machine of a member that was started by [`Run`](crate::Effect::Run); `None` if it has a
     /// journal, because it then keeps no promises on its disk.
     #[must_use]
-    pub fn new(flags: Flags, distrusts: bool) -> Option<Self> {
-        let (named, steps) = (distrusts.then(BTreeMap::new), VecDeque::new());
+    pub fn new(flags: StartFlags, ignores_peers: bool) -> Option<Self> {
+        let (known_peers, steps) = (ignores_peers.then(BTreeMap::new), VecDeque::new());
         (!flags.has_journal).then_some(Self {
             flags,
-            named,
+            known_peers,
             view: None,
             has_warned: false,
             empty_peers: BTreeSet::new(),
@@ -109,60 +109,70 @@ impl BootstrapCheck {
         let steps = match event {
             Event::Done => Vec::new(),
             Event::Observed(view) => self.begin_round(view),
-            Event::Listed(answers, view) => self.listed(answers, &view),
-            Event::Probed(others) => self.probed(&others).into_iter().collect(),
+            Event::MembersListed(responses, view) => self.on_members_listed(responses, &view),
+            Event::Probed(peers) => self.on_probed(&peers).into_iter().collect(),
         };
         steps.into_iter().rev().for_each(|step| self.steps.push_front(step));
         self.steps.pop_front().unwrap_or(Effect::Observe)
     }
 
     fn begin_round(&mut self, view: Box<MemberView>) -> Vec<Effect> {
-        let (mut steps, others) = (Vec::new(), view.others());
+        let (mut steps, peers) = (Vec::new(), view.peers());
         let own = view.members.current.get(&view.identity.node);
-        let has_run = view.was_led() || own.is_some_and(|own| !own.client_urls.is_empty());
-        if self.named.take_if(|_| has_run).is_some() {
+        let has_run = view.has_leader_entry() || own.is_some_and(|own| !own.client_urls.is_empty());
+        if self.known_peers.take_if(|_| has_run).is_some() {
             steps.push(Effect::Trust(None));
         }
-        if let Some(named) = &mut self.named {
-            named.extend(others.iter().map(|member| (member.id, member.clone())));
-            steps.push(Effect::AskMembers(named.values().cloned().collect()));
+        if let Some(known_peers) = &mut self.known_peers {
+            known_peers.extend(peers.iter().map(|member| (member.id, member.clone())));
+            steps.push(Effect::FetchMembers(known_peers.values().cloned().collect()));
         }
-        let is_doubtful = if view.is_open { !view.has_leader } else { view.is_undecided };
-        let is_doubtful = is_doubtful && self.flags.speaks_etcd && !others.is_empty();
-        if is_doubtful {
-            steps.push(Effect::Probe(others));
+        let must_probe = if view.is_mixed { !view.has_leader } else { view.is_undecided };
+        let must_probe = must_probe && self.flags.speaks_etcd && !peers.is_empty();
+        if must_probe {
+            steps.push(Effect::Probe(peers));
         }
-        if self.named.is_none() && !is_doubtful {
+        if self.known_peers.is_none() && !must_probe {
             steps.push(Effect::AwaitLeaderLoss);
         }
-        steps.push(Effect::Pause(if self.named.is_some() { FOUNDER_PAUSE } else { PAUSE }));
+        steps.push(Effect::Pause(if self.known_peers.is_some() {
+            UNTRUSTED_INTERVAL
+        } else {
+            ROUND_INTERVAL
+        }));
         self.view = Some(view);
         steps
     }
 
-    fn listed(&mut self, answers: Vec<(NodeId, Membership)>, view: &MemberView) -> Vec<Effect> {
+    fn on_members_listed(
+        &mut self,
+        responses: Vec<(NodeId, Membership)>,
+        view: &MemberView,
+    ) -> Vec<Effect> {
         let (own, mut steps) = (view.identity.node, Vec::new());
-        for (witness, known) in answers {
-            if known.cluster != view.identity.cluster {
+        for (peer, list) in responses {
+            if list.cluster != view.identity.cluster {
                 continue;
             }
-            if !known.has_run(own) {
-                let first_revision = known.first_revision.filter(|_| !view.was_led());
-                let peer_began_empty = first_revision.map(|it| it == EMPTY_REVISION);
-                match (view.revision == EMPTY_REVISION, peer_began_empty) {
+            if !list.has_run(own) {
+                let first_revision = list.first_revision.filter(|_| !view.has_leader_entry());
+                let peer_started_empty = first_revision.map(|it| it == EMPTY_REVISION);
+                match (view.revision == EMPTY_REVISION, peer_started_empty) {
                     (true, Some(false)) => {
-                        return alloc::vec![Effect::Stop(StopReason::NotRestored(witness))];
+                        return alloc::vec![Effect::Stop(StopReason::NotRestored(peer))];
                     }
-                    (false, Some(true)) => self.log_empty_peer(witness),
-                    _ => steps.push(Effect::Trust(Some(witness))),
+                    (false, Some(true)) => self.log_empty_peer(peer),
+                    _ => steps.push(Effect::Trust(Some(peer))),
                 }
-            } else if !view.was_led() && !view.has_leader {
+            } else if !view.has_leader_entry() && !view.has_leader {
                 // With a leader, the member may have published its URLs during the question.
-                return alloc::vec![Effect::Stop(StopReason::Emptied { own, witness })];
+                return alloc::vec![Effect::Stop(StopReason::Emptied { own, witness: peer })];
             }
             // The leader may be a member that was added later.
-            let others = known.members.into_iter().filter(|member| member.id != own.0);
-            self.named.get_or_insert_default().extend(others.map(|member| (member.id, member)));
+            let peers = list.members.into_iter().filter(|member| member.id != own.0);
+            self.known_peers
+                .get_or_insert_default()
+                .extend(peers.map(|member| (member.id, member)));
         }
         steps
     }
@@ -177,21 +187,21 @@ impl BootstrapCheck {
         }
     }
 
-    fn probed(&mut self, others: &[ProbedPeer]) -> Option<Effect> {
+    fn on_probed(&mut self, peers: &[ProbedPeer]) -> Option<Effect> {
         let view = self.view.as_ref()?;
-        if view.is_open {
+        if view.is_mixed {
             let is_closed = |id: NodeId| {
-                others.iter().any(|other| other.member.id == id.0 && other.has_closed())
+                peers.iter().any(|other| other.member.id == id.0 && other.is_etcdd_only())
             };
             return view
                 .members
                 .is_majority(is_closed)
                 .then_some(Effect::Stop(StopReason::LeftOpen));
         }
-        let why = match peer_versions::founding(others).transpose()? {
-            Ok(version) if version >= FIRST_LATE_ETCD || !view.was_led() => {
+        let why = match peer_versions::decide_bootstrap(peers).transpose()? {
+            Ok(version) if version >= LATE_JOIN_VERSION_MIN || !view.has_leader_entry() => {
                 info!("version" = %version, "a founder runs etcd; opening the cluster for it");
-                return Some(Effect::OpenForEtcd(version));
+                return Some(Effect::EnableMixedMode(version));
             }
             Ok(_) => IncompatiblePeer::LateEtcd34,
             Err(why) => why,

@@ -9,16 +9,16 @@ use upkeep::{HEALTHY_AFTER, RequestError};
 
 /// The settings that decide which changes an operator may request.
 #[derive(Clone, Copy, Debug)]
-pub struct ChangeRules {
+pub struct ReconfigRules {
     /// `--strict-reconfig-check`
     pub is_strict: bool,
     /// The most members that the consensus supports.
     pub members_max: Option<usize>,
     /// Whether each member adds itself, and none is a learner.
-    pub members_register: bool,
+    pub members_self_register: bool,
 }
 
-impl ChangeRules {
+impl ReconfigRules {
     /// Checks a change. `connected_for` says for how long the checking member has been connected to
     /// a member; for itself, that is [`Duration::MAX`].
     ///
@@ -38,12 +38,12 @@ impl ChangeRules {
         let is_healthy = |voter: &&Member| connected_for(NodeId(voter.id)) >= Some(HEALTHY_AFTER);
         let (count, healthy) = (members.voters(), voters(members).filter(is_healthy).count());
         // A member that has started has published its name.
-        let started = |but: Option<NodeId>| {
+        let started = |except: Option<NodeId>| {
             voters(members)
-                .filter(|one| Some(NodeId(one.id)) != but && !one.name.is_empty())
+                .filter(|other| Some(NodeId(other.id)) != except && !other.name.is_empty())
                 .count()
         };
-        let (has_started, is_healthy) = match change {
+        let (enough_started, is_healthy) = match change {
             // A new voter raises the quorum at once, but counts only after it has started. A single
             // voter may add a second one, although the cluster has no quorum until then.
             MemberChange::Add(member) => (
@@ -60,7 +60,7 @@ impl ChangeRules {
             ),
             MemberChange::Remove { .. } | MemberChange::Update { .. } => (true, true),
         };
-        match (has_started, is_healthy) {
+        match (enough_started, is_healthy) {
             (false, _) => Err(RequestError::NotEnoughStarted),
             (true, false) => Err(RequestError::Unhealthy),
             (true, true) => Ok(()),
@@ -70,7 +70,7 @@ impl ChangeRules {
     fn check_supported(self, change: &MemberChange, members: &Members) -> Result<(), RequestError> {
         let is_full = self.members_max.is_some_and(|max| members.current.len() >= max);
         match change {
-            MemberChange::Add(_) if self.members_register => {
+            MemberChange::Add(_) if self.members_self_register => {
                 warn!(
                     "cannot add a member: with a journal, each member registers itself at its start"
                 );
@@ -79,7 +79,7 @@ impl ChangeRules {
                 let max = self.members_max;
                 warn!(max, "cannot add a member: the part chosen by --consensus allows no more");
             }
-            MemberChange::Promote { .. } if self.members_register => {}
+            MemberChange::Promote { .. } if self.members_self_register => {}
             _ => return Ok(()),
         }
         Err(RequestError::NotCapable)

@@ -21,12 +21,12 @@ const RETRY_AFTER_TIMEOUTS: u32 = 10;
 
 /// The former checkpoint stays this many times as long as it took to store the new one. A new
 /// member that has just begun to read it can finish, and then shows itself to the leader.
-const READING_FACTOR: u32 = 4;
+const READER_GRACE_FACTOR: u32 = 4;
 
 /// A member that lags delays the trim until the journal has this many times its usual size, and for
-/// at least [`LAG_PATIENCE`]. One that has not caught up by then is slower than the writes.
-const GROWTH_MAX: u64 = 8;
-const LAG_PATIENCE: Duration = Duration::from_secs(60);
+/// at least [`LAG_GRACE_PERIOD`]. One that has not caught up by then is slower than the writes.
+const GROWTH_FACTOR_MAX: u64 = 8;
+const LAG_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// What a leader's state says about checkpoints.
 #[derive(Clone, Copy, Debug)]
@@ -51,10 +51,12 @@ impl StateSummary {
     /// a checkpoint, because every new member would begin with the data that may be wrong.
     #[must_use]
     pub fn is_due(self, head: &Head, bytes_min: u64) -> bool {
-        head.bytes > self.usual_bytes(bytes_min) && self.applied > head.trimmed && !self.is_corrupt
+        head.bytes > self.threshold_bytes(bytes_min)
+            && self.applied > head.trimmed
+            && !self.is_corrupt
     }
 
-    fn usual_bytes(self, bytes_min: u64) -> u64 {
+    fn threshold_bytes(self, bytes_min: u64) -> u64 {
         bytes_min.max(self.bytes / 2)
     }
 }
@@ -89,7 +91,7 @@ pub enum Event {
     /// The fence of the append.
     Appended(Fence),
     /// What the member knows.
-    Observed(Observation),
+    Observed(CheckpointObservation),
     /// The result of the call.
     Written(Result<Head, Error>),
     /// The checkpoint whose pieces are stored.
@@ -100,20 +102,20 @@ pub enum Event {
 
 /// What a member with a journal knows.
 #[derive(Clone, Copy, Debug)]
-pub struct Observation {
+pub struct CheckpointObservation {
     /// The time of its clock.
     pub now: Time,
     /// The term that it leads.
-    pub led: Option<Term>,
+    pub led_term: Option<Term>,
     /// Its state.
     pub state: StateSummary,
     /// The size of the journal's entries.
     pub journal_bytes: u64,
     /// The end of the shortest log among the peers that it hears.
-    pub slowest: Option<Index>,
+    pub slowest_match: Option<Index>,
 }
 
-impl Observation {
+impl CheckpointObservation {
     /// What a member with this status and this state knows.
     #[must_use]
     pub fn of(
@@ -122,32 +124,33 @@ impl Observation {
         state: &Published,
         journal_bytes: u64,
     ) -> Self {
-        let led = (status.leader == Some(status.id)).then_some(status.term);
-        let slowest = status.peers.iter().filter(|peer| peer.active).map(|peer| peer.matched).min();
-        Self { now, led, state: StateSummary::of(state), journal_bytes, slowest }
+        let led_term = (status.leader == Some(status.id)).then_some(status.term);
+        let slowest_match =
+            status.peers.iter().filter(|peer| peer.active).map(|peer| peer.matched).min();
+        Self { now, led_term, state: StateSummary::of(state), journal_bytes, slowest_match }
     }
 }
 
 /// Stores checkpoints while the member leads.
 #[derive(Debug)]
-pub struct Checkpointing {
+pub struct CheckpointScheduler {
     bytes_min: u64,
     election_timeout: Duration,
-    attempt: Option<Attempt>,
+    attempt: Option<CheckpointAttempt>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Attempt {
+struct CheckpointAttempt {
     fence: Fence,
-    began: Time,
-    phase: Phase,
+    started_at: Time,
+    phase: CheckpointPhase,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Phase {
+enum CheckpointPhase {
     /// The first trim removes the pieces of attempts that have failed. Its head also shows if the
     /// request is older than the last checkpoint.
-    Clearing,
+    Cleaning,
     Deciding(Head),
     Storing,
     Stored(Checkpoint),
@@ -157,11 +160,11 @@ enum Phase {
     Unverified(Checkpoint, Duration),
     Committing(Checkpoint, Duration),
     /// Since when the leader waits for readers.
-    Lingering(Checkpoint, Option<Time>),
+    AwaitingReaders(Checkpoint, Option<Time>),
     Trimming(Checkpoint),
 }
 
-impl Checkpointing {
+impl CheckpointScheduler {
     /// The machine of a member that stores no checkpoint up to `bytes_min` bytes of entries.
     #[must_use]
     pub fn new(bytes_min: u64, election_timeout: Duration) -> Self {
@@ -174,9 +177,13 @@ impl Checkpointing {
     ///
     /// When the event does not belong to that effect.
     pub fn next(&mut self, event: Event) -> Effect {
-        let Some(Attempt { fence, began, phase }) = self.attempt.take() else {
+        let Some(CheckpointAttempt { fence, started_at, phase }) = self.attempt.take() else {
             let Event::Appended(fence) = event else { return Effect::AwaitAppend };
-            self.attempt = Some(Attempt { fence, began: Time::ZERO, phase: Phase::Clearing });
+            self.attempt = Some(CheckpointAttempt {
+                fence,
+                started_at: Time::ZERO,
+                phase: CheckpointPhase::Cleaning,
+            });
             return Effect::Trim(fence);
         };
         let retry_pause = Effect::Pause(self.election_timeout * RETRY_AFTER_TIMEOUTS);
@@ -185,7 +192,7 @@ impl Checkpointing {
             (_, Event::Written(Err(Error::Fenced)) | Event::Stored(Err(Error::Fenced))) => {
                 return Effect::AwaitAppend;
             }
-            (_, Event::Observed(seen)) if seen.led != Some(fence.term) => {
+            (_, Event::Observed(obs)) if obs.led_term != Some(fence.term) => {
                 return Effect::AwaitAppend;
             }
             (
@@ -196,62 +203,83 @@ impl Checkpointing {
                 warn!("error" = %fault, "failed to store a checkpoint; retrying");
                 return retry_pause;
             }
-            (Phase::Clearing, Event::Written(Ok(head))) => (Phase::Deciding(head), Effect::Observe),
-            (Phase::Deciding(head), Event::Observed(seen)) => {
-                if !seen.state.is_due(&head, self.bytes_min) {
+            (CheckpointPhase::Cleaning, Event::Written(Ok(head))) => {
+                (CheckpointPhase::Deciding(head), Effect::Observe)
+            }
+            (CheckpointPhase::Deciding(head), Event::Observed(obs)) => {
+                if !obs.state.is_due(&head, self.bytes_min) {
                     return Effect::AwaitAppend;
                 }
-                self.attempt = Some(Attempt { fence, began: seen.now, phase: Phase::Storing });
+                self.attempt = Some(CheckpointAttempt {
+                    fence,
+                    started_at: obs.now,
+                    phase: CheckpointPhase::Storing,
+                });
                 return Effect::Store(fence);
             }
-            (Phase::Storing, Event::Stored(Ok(stored))) => (Phase::Stored(stored), Effect::Observe),
+            (CheckpointPhase::Storing, Event::Stored(Ok(stored))) => {
+                (CheckpointPhase::Stored(stored), Effect::Observe)
+            }
             // Storing can take minutes. An alarm that was raised meanwhile may be about this state.
-            (Phase::Stored(_) | Phase::Unverified(..), Event::Observed(seen))
-                if seen.state.is_corrupt =>
-            {
+            (
+                CheckpointPhase::Stored(_) | CheckpointPhase::Unverified(..),
+                Event::Observed(obs),
+            ) if obs.state.is_corrupt => {
                 return Effect::AwaitAppend;
             }
-            (Phase::Stored(stored), Event::Observed(seen)) => {
-                (Phase::Verifying(stored, seen.now.since(began)), Effect::Verify)
+            (CheckpointPhase::Stored(stored), Event::Observed(obs)) => {
+                (CheckpointPhase::Verifying(stored, obs.now.since(started_at)), Effect::Verify)
             }
-            (Phase::Unverified(stored, took), Event::Observed(_)) => {
-                (Phase::Verifying(stored, took), Effect::Verify)
+            (CheckpointPhase::Unverified(stored, took), Event::Observed(_)) => {
+                (CheckpointPhase::Verifying(stored, took), Effect::Verify)
             }
-            (Phase::Verifying(stored, took), Event::Done) if !planted!(CheckpointUnverified) => {
+            (CheckpointPhase::Verifying(stored, took), Event::Done)
+                if !planted!(CheckpointUnverified) =>
+            {
                 warn!("the members have not confirmed the state of a checkpoint; retrying");
-                (Phase::Unverified(stored, took), retry_pause)
+                (CheckpointPhase::Unverified(stored, took), retry_pause)
             }
-            (Phase::Verifying(stored, took), _) => {
-                (Phase::Committing(stored, took), Effect::Commit(fence, stored))
+            (CheckpointPhase::Verifying(stored, took), _) => {
+                (CheckpointPhase::Committing(stored, took), Effect::Commit(fence, stored))
             }
-            (Phase::Committing(stored, took), Event::Written(Ok(_))) => {
-                (Phase::Lingering(stored, None), Effect::Pause(took * READING_FACTOR))
-            }
-            (Phase::Unverified(..) | Phase::Lingering(..), Event::Done) => (phase, Effect::Observe),
-            (Phase::Lingering(stored, since), Event::Observed(seen)) => {
-                let since = since.unwrap_or(seen.now);
+            (CheckpointPhase::Committing(stored, took), Event::Written(Ok(_))) => (
+                CheckpointPhase::AwaitingReaders(stored, None),
+                Effect::Pause(took * READER_GRACE_FACTOR),
+            ),
+            (
+                CheckpointPhase::Unverified(..) | CheckpointPhase::AwaitingReaders(..),
+                Event::Done,
+            ) => (phase, Effect::Observe),
+            (CheckpointPhase::AwaitingReaders(stored, since), Event::Observed(obs)) => {
+                let since = since.unwrap_or(obs.now);
                 let pause = Effect::Pause(self.election_timeout / 4);
-                if self.awaits_reader(&seen, stored, since) {
-                    (Phase::Lingering(stored, Some(since)), pause)
+                if self.must_wait_for_reader(&obs, stored, since) {
+                    (CheckpointPhase::AwaitingReaders(stored, Some(since)), pause)
                 } else {
-                    (Phase::Trimming(stored), Effect::Trim(fence))
+                    (CheckpointPhase::Trimming(stored), Effect::Trim(fence))
                 }
             }
-            (Phase::Trimming(stored), Event::Written(Ok(_))) => {
-                return Effect::Report(stored, began);
+            (CheckpointPhase::Trimming(stored), Event::Written(Ok(_))) => {
+                return Effect::Report(stored, started_at);
             }
             (phase, event) => unreachable!("{event:?} cannot follow {phase:?}"),
         };
-        self.attempt = Some(Attempt { fence, began, phase });
+        self.attempt = Some(CheckpointAttempt { fence, started_at, phase });
         effect
     }
 
     /// Whether a member would have to start again with the new checkpoint. Under lasting writes,
     /// that could repeat forever.
-    fn awaits_reader(&self, seen: &Observation, stored: Checkpoint, since: Time) -> bool {
-        let bytes_max = seen.state.usual_bytes(self.bytes_min).saturating_mul(GROWTH_MAX);
-        let has_room = seen.journal_bytes <= bytes_max || seen.now.since(since) < LAG_PATIENCE;
-        let lags = seen.slowest.is_some_and(|slowest| slowest < stored.position.index);
-        lags && has_room && !planted!(TrimPassesReader)
+    fn must_wait_for_reader(
+        &self,
+        obs: &CheckpointObservation,
+        stored: Checkpoint,
+        since: Time,
+    ) -> bool {
+        let bytes_max = obs.state.threshold_bytes(self.bytes_min).saturating_mul(GROWTH_FACTOR_MAX);
+        let can_wait = obs.journal_bytes <= bytes_max || obs.now.since(since) < LAG_GRACE_PERIOD;
+        let lags =
+            obs.slowest_match.is_some_and(|slowest_match| slowest_match < stored.position.index);
+        lags && can_wait && !planted!(TrimPassesReader)
     }
 }

@@ -43,7 +43,7 @@ pub enum DataDirState {
 /// What a machine says about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Presence {
+pub enum MachinePresence {
     /// It has no data.
     Empty {
         /// The member that it would be. The ID is 0.
@@ -78,7 +78,7 @@ pub struct ClusterReport {
 /// Why a machine sent no usable response.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct NoResponse(pub String);
+pub struct UnusableResponse(pub String);
 
 /// The answers of one round.
 #[derive(Clone, Debug)]
@@ -88,9 +88,9 @@ pub struct DiscoveryRound {
     /// The timeline of its data.
     pub timeline: Timeline,
     /// The sorted peer URLs of the founders.
-    pub founders: Vec<String>,
+    pub bootstrap_urls: Vec<String>,
     /// The answer at each address, or why there is none. This machine answers, too.
-    pub answers: Vec<(String, Result<Presence, NoResponse>)>,
+    pub responses: Vec<(String, Result<MachinePresence, UnusableResponse>)>,
 }
 
 /// What follows from a round.
@@ -98,7 +98,7 @@ pub struct DiscoveryRound {
 pub(crate) enum JoinDecision {
     Continue,
     Enlist(String),
-    Found(Vec<Member>),
+    Bootstrap(Vec<Member>),
     Retire,
     SetAside,
     TakePlace(Membership, NodeId),
@@ -134,18 +134,22 @@ impl DiscoveryRound {
     /// Whether the cluster was forced or restored, and this member has never had a timeline.
     pub(crate) fn has_missed_recovery(&self) -> bool {
         self.timeline.is_unknown()
-            && self.running().any(|(_, it)| !it.timeline.ancestors.is_empty())
+            && self.running_reports().any(|(_, it)| !it.timeline.ancestors.is_empty())
     }
 
     pub(crate) fn decide(&self, dir_state: DataDirState) -> JoinDecision {
-        let is_own = |report: &ClusterReport| {
+        let is_own_timeline = |report: &ClusterReport| {
             dir_state == DataDirState::Nothing || accepts_removal(&self.timeline, &report.timeline)
         };
-        let current = || self.running().filter(|(_, report)| report.has_quorum && is_own(report));
+        let current = || {
+            self.running_reports()
+                .filter(|(_, report)| report.has_quorum && is_own_timeline(report))
+        };
         let Some((address, report)) = current().max_by_key(|(_, report)| report.admits) else {
-            let decision =
-                (dir_state == DataDirState::Nothing).then(|| self.without_quorum()).flatten();
-            return decision.unwrap_or_else(|| JoinDecision::Wait(self.missing(dir_state)));
+            let decision = (dir_state == DataDirState::Nothing)
+                .then(|| self.decide_without_quorum())
+                .flatten();
+            return decision.unwrap_or_else(|| JoinDecision::Wait(self.wait_message(dir_state)));
         };
         let cluster = ClusterId(report.cluster);
         let differs = |other: &ClusterReport| {
@@ -157,7 +161,7 @@ impl DiscoveryRound {
             ));
         }
         match dir_state {
-            DataDirState::Nothing => match self.place_in(report) {
+            DataDirState::Nothing => match self.own_entry(report) {
                 Some(own) => take_place(report, own),
                 None => JoinDecision::Enlist(address.clone()),
             },
@@ -177,87 +181,103 @@ impl DiscoveryRound {
         }
     }
 
-    fn without_quorum(&self) -> Option<JoinDecision> {
-        let of_founders: Option<Vec<_>> = self.founders.iter().map(|url| self.at(url)).collect();
-        let of_founders = of_founders?;
+    fn decide_without_quorum(&self) -> Option<JoinDecision> {
+        let presences: Option<Vec<_>> =
+            self.bootstrap_urls.iter().map(|url| self.presence_at(url)).collect();
+        let presences = presences?;
         // A founder that has just taken its place has no list yet.
-        let lists = || self.running().map(|(_, it)| it).filter(|it| !it.members.is_empty());
+        let lists = || self.running_reports().map(|(_, it)| it).filter(|it| !it.members.is_empty());
         if let Some(report) = lists().next() {
             // The first election needs this vote. A member that has run may have voted before.
             let own = self
-                .place_in(report)
+                .own_entry(report)
                 .filter(|own| own.client_urls.is_empty() && !own.is_learner)?;
-            let is_agreed = lists().all(|other| self.place_in(other) == Some(own))
-                && !of_founders.iter().any(|it| matches!(it, Presence::Occupied(_)));
+            let is_agreed = lists().all(|other| self.own_entry(other) == Some(own))
+                && !presences.iter().any(|it| matches!(it, MachinePresence::Occupied(_)));
             return is_agreed.then(|| take_place(report, own));
         }
-        let is_first = self.urls.contains(self.founders.first()?);
-        let founders = self.founders.iter().zip(of_founders).map(|(url, it)| self.founder(url, it));
-        let founders = founders.collect::<Result<_, _>>().ok()?;
+        let is_first = self.urls.contains(self.bootstrap_urls.first()?);
+        let members = self
+            .bootstrap_urls
+            .iter()
+            .zip(presences)
+            .map(|(url, it)| self.bootstrap_member(url, it));
+        let members = members.collect::<Result<_, _>>().ok()?;
         // Other machines may have replaced the founders as voters.
-        let all_answer = self.answers.iter().all(|(_, answer)| answer.is_ok());
-        (is_first && all_answer && !self.has_seen_data()).then_some(JoinDecision::Found(founders))
+        let all_responded = self.responses.iter().all(|(_, response)| response.is_ok());
+        (is_first && all_responded && !self.has_seen_data())
+            .then_some(JoinDecision::Bootstrap(members))
     }
 
     /// The member that a founder would be, or what keeps it from founding.
-    fn founder(&self, url: &String, presence: &Presence) -> Result<Member, UnfitForBootstrap> {
+    fn bootstrap_member(
+        &self,
+        url: &String,
+        presence: &MachinePresence,
+    ) -> Result<Member, UnfitForBootstrap> {
         match presence {
-            Presence::Empty { founders, .. } if *founders != self.founders => {
+            MachinePresence::Empty { founders, .. } if *founders != self.bootstrap_urls => {
                 Err(UnfitForBootstrap::OtherBootstrapMembers)
             }
-            Presence::Empty { member, .. } if !member.peer_urls.contains(url) => {
+            MachinePresence::Empty { member, .. } if !member.peer_urls.contains(url) => {
                 Err(UnfitForBootstrap::OtherUrls { urls: member.peer_urls.join(",") })
             }
-            Presence::Empty { member, .. } => Ok(member.clone()),
-            Presence::Occupied(what) => Err(UnfitForBootstrap::Occupied(what.clone())),
-            Presence::Running(report) if report.has_quorum => {
+            MachinePresence::Empty { member, .. } => Ok(member.clone()),
+            MachinePresence::Occupied(what) => Err(UnfitForBootstrap::Occupied(what.clone())),
+            MachinePresence::Running(report) if report.has_quorum => {
                 Err(UnfitForBootstrap::OtherTimeline { cluster: ClusterId(report.cluster) })
             }
-            Presence::Running(report) => {
+            MachinePresence::Running(report) => {
                 Err(UnfitForBootstrap::NoQuorum { cluster: ClusterId(report.cluster) })
             }
         }
     }
 
     /// What the member waits for, with each answer.
-    fn missing(&self, dir_state: DataDirState) -> String {
-        let describe = |(url, answer): &(String, Result<Presence, NoResponse>)| match answer {
-            Ok(Presence::Empty { .. }) if !self.founders.contains(url) => format!("{url} is empty"),
-            Ok(presence) => match self.founder(url, presence) {
-                Ok(_) => format!("{url} is empty"),
-                Err(what) => format!("{url} {what}"),
-            },
-            Err(why) => format!("{url} does not answer ({why})"),
+    fn wait_message(&self, dir_state: DataDirState) -> String {
+        let describe = |(url, response): &(String, Result<MachinePresence, UnusableResponse>)| {
+            match response {
+                Ok(MachinePresence::Empty { .. }) if !self.bootstrap_urls.contains(url) => {
+                    format!("{url} is empty")
+                }
+                Ok(presence) => match self.bootstrap_member(url, presence) {
+                    Ok(_) => format!("{url} is empty"),
+                    Err(what) => format!("{url} {what}"),
+                },
+                Err(why) => format!("{url} does not answer ({why})"),
+            }
         };
-        let what = match self.founders.first() {
+        let what = match self.bootstrap_urls.first() {
             Some(first) if dir_state == DataDirState::Nothing && !self.has_seen_data() => {
                 format!("{first} to found the cluster, when all machines are empty")
             }
-            _ if self.running().next().is_some() => "a cluster with a quorum; if that is lost for \
+            _ if self.running_reports().next().is_some() => {
+                "a cluster with a quorum; if that is lost for \
                 good, use --force-new-cluster on one member with data, or restore a backup"
-                .into(),
+                    .into()
+            }
             _ => "a cluster with a quorum; if that is lost for good, restore a backup".into(),
         };
-        format!("{what}: {}", self.answers.iter().map(describe).collect::<Vec<_>>().join("; "))
+        format!("{what}: {}", self.responses.iter().map(describe).collect::<Vec<_>>().join("; "))
     }
 
     fn has_seen_data(&self) -> bool {
-        let mut answers = self.answers.iter().flat_map(|(_, answer)| answer);
-        answers.any(|presence| !matches!(presence, Presence::Empty { .. }))
+        let mut responses = self.responses.iter().flat_map(|(_, response)| response);
+        responses.any(|presence| !matches!(presence, MachinePresence::Empty { .. }))
     }
 
-    fn at(&self, url: &str) -> Option<&Presence> {
-        self.answers.iter().find(|(address, _)| address == url)?.1.as_ref().ok()
+    fn presence_at(&self, url: &str) -> Option<&MachinePresence> {
+        self.responses.iter().find(|(address, _)| address == url)?.1.as_ref().ok()
     }
 
-    fn running(&self) -> impl Iterator<Item = (&String, &ClusterReport)> {
-        self.answers.iter().filter_map(|(address, answer)| match answer {
-            Ok(Presence::Running(report)) => Some((address, report)),
+    fn running_reports(&self) -> impl Iterator<Item = (&String, &ClusterReport)> {
+        self.responses.iter().filter_map(|(address, response)| match response {
+            Ok(MachinePresence::Running(report)) => Some((address, report)),
             _ => None,
         })
     }
 
-    fn place_in<'a>(&self, report: &'a ClusterReport) -> Option<&'a Member> {
+    fn own_entry<'a>(&self, report: &'a ClusterReport) -> Option<&'a Member> {
         report.members.iter().find(|it| it.peer_urls.iter().any(|url| self.urls.contains(url)))
     }
 }
@@ -278,8 +298,8 @@ mod tests {
     /// `o`ccupied, with other `f`ounders, or running a `n`ew cluster, one with a `q`uorum, or one
     /// that has `l`ost it. The first three are the founders and the members.
     fn round(own: u64, letters: &str) -> DiscoveryRound {
-        let founders: Vec<String> = (1..=3).map(|id| id.to_string()).collect();
-        let answer = |(id, letter): (u64, char)| {
+        let bootstrap_urls: Vec<String> = (1..=3).map(|id| id.to_string()).collect();
+        let response = |(id, letter): (u64, char)| {
             let member = |id: u64| Member {
                 id,
                 peer_urls: vec![id.to_string()],
@@ -288,12 +308,15 @@ mod tests {
                 client_urls: "ql".contains(letter).then(|| id.to_string()).into_iter().collect(),
             };
             let (members, has_quorum) = ((1..=3).map(member).collect(), letter == 'q');
-            let answer = match letter {
-                'e' => Ok(Presence::Empty { member: member(id), founders: founders.clone() }),
-                'f' => Ok(Presence::Empty { member: member(id), founders: vec![] }),
-                's' => Err(NoResponse("timeout".into())),
-                'o' => Ok(Presence::Occupied("has data".into())),
-                _ => Ok(Presence::Running(ClusterReport {
+            let response = match letter {
+                'e' => Ok(MachinePresence::Empty {
+                    member: member(id),
+                    founders: bootstrap_urls.clone(),
+                }),
+                'f' => Ok(MachinePresence::Empty { member: member(id), founders: vec![] }),
+                's' => Err(UnusableResponse("timeout".into())),
+                'o' => Ok(MachinePresence::Occupied("has data".into())),
+                _ => Ok(MachinePresence::Running(ClusterReport {
                     cluster: 7,
                     has_quorum,
                     admits: true,
@@ -302,28 +325,31 @@ mod tests {
                     timeline: "a".parse().unwrap(),
                 })),
             };
-            (id.to_string(), answer)
+            (id.to_string(), response)
         };
-        let answers = (1..).zip(letters.chars()).map(answer).collect();
+        let responses = (1..).zip(letters.chars()).map(response).collect();
         DiscoveryRound {
             urls: vec![own.to_string()],
             timeline: Timeline::default(),
-            founders,
-            answers,
+            bootstrap_urls,
+            responses,
         }
     }
 
     #[test]
-    fn only_the_first_founder_founds_and_only_if_all_founders_are_empty() {
-        let (letters, mut founding) = (['e', 's', 'o', 'f', 'n', 'q', 'l'], Vec::new());
+    fn only_the_first_bootstrap_member_bootstraps_and_only_if_all_are_empty() {
+        let (letters, mut bootstrappers) = (['e', 's', 'o', 'f', 'n', 'q', 'l'], Vec::new());
         for number in 0..7_usize.pow(4) {
             let word: String = [1, 7, 49, 343].iter().map(|it| letters[number / it % 7]).collect();
-            let founds = |own: &u64| {
-                matches!(round(*own, &word).decide(DataDirState::Nothing), JoinDecision::Found(_))
+            let bootstraps = |own: &u64| {
+                matches!(
+                    round(*own, &word).decide(DataDirState::Nothing),
+                    JoinDecision::Bootstrap(_)
+                )
             };
-            founding.extend((1..=4).filter(founds).map(|own| format!("{own} {word}")));
+            bootstrappers.extend((1..=4).filter(bootstraps).map(|own| format!("{own} {word}")));
         }
-        assert_eq!(founding, ["1 eeee", "1 eeef"]);
+        assert_eq!(bootstrappers, ["1 eeee", "1 eeef"]);
     }
 
     #[test]
@@ -336,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_follows_only_a_quorum_or_a_complete_founding() {
+    fn a_member_trusts_only_a_quorum_or_responses_from_all_bootstrap_members() {
         let log = |node, cluster| {
             DataDirState::Log(Identity { node: NodeId(node), cluster: ClusterId(cluster) })
         };

@@ -12,10 +12,10 @@ use state::{Member, Version};
 use units::{ClusterId, Index, NodeId};
 
 use crate::discovery::{DataDirState, DiscoveryRound};
-use crate::facts::{Directory, LogSummary, MemberView, Membership, Origin, RepairNote};
-use crate::fencing::{DataExtent, Fence, TimelineRecord, TimelineReport};
+use crate::facts::{DataDirKind, InitialCluster, LogSummary, MemberView, Membership, RepairNote};
+use crate::fencing::{DataExtent, FenceReason, TimelineRecord, TimelineReport};
 use crate::force::{ForceRecord, ForceRefusal, ForceTiming};
-use crate::peer_versions::{Others, ProbedPeer};
+use crate::peer_versions::{ConversionPeers, ProbedPeer};
 use crate::stop::StopReason;
 
 /// What the owner must do next. [`Event::Done`] follows, unless a variant names another event.
@@ -51,12 +51,12 @@ pub enum Effect {
     StartMonitor(ForceTiming),
 
     /// Begin to convert etcd's directory, or complete a conversion. If the result depends on other
-    /// members, [`Event::OthersListed`] follows before anything is changed.
+    /// members, [`Event::PeersListed`] follows before anything is changed.
     BeginConversion,
     /// Show this to the members that probe this one, until the conversion has ended.
-    Announce(ConversionStatus),
+    AnnounceStatus(ConversionStatus),
     /// Complete the conversion.
-    Convert(Others),
+    Convert(ConversionPeers),
 
     /// Replace the engine with a copy that a majority of the voters confirms.
     Repair,
@@ -67,50 +67,50 @@ pub enum Effect {
 
     /// Check the flags, and find the members that they name: [`Event::Discovered`].
     Discover,
-    /// Ask those members for their list of members: [`Event::Listed`].
-    AskMembers,
+    /// Ask those members for their list of members: [`Event::MembersListed`].
+    FetchMembers,
     /// Compare this list with the flags: [`Event::Matched`].
-    Match(Membership),
+    MatchMembers(Membership),
     /// Create the missing folders of the data directory.
     MakeDirectory,
     /// Create the engine, unless it is open.
     CreateEngine,
     /// Durably mark the empty engine as open for etcd of this version.
-    OpenForEtcd(Version),
+    EnableMixedMode(Version),
     /// Create an empty log.
     CreateLog(Identity),
     /// Durably complete the log's first entries, which add these founders.
-    Found(Vec<Member>),
+    Bootstrap(Vec<Member>),
     /// Durably note that this member has run before, and has no log.
-    NoteEmptied(NodeId),
+    NoteWiped(NodeId),
 
-    /// Read the IDs in the log, and close it again: [`Event::Identified`].
-    Identify,
+    /// Read the IDs in the log, and close it again: [`Event::IdentityRead`].
+    ReadIdentity,
     /// Show to other machines what this one holds, and ask them the same:
     /// [`Event::RoundFinished`].
     FindCluster(DataDirState),
     /// Ask the member at this address to add this one as a learner. [`Event::Declined`] can follow.
-    Enlist(String),
+    RequestJoin(String),
     /// Look into the target of backups: [`Event::BackupsListed`], or [`Event::Declined`].
     ListBackups,
     /// Stop showing this machine as empty. Draw random IDs for a cluster of these founders:
-    /// [`Event::Drawn`].
-    Draw(Vec<Member>),
-    /// Like [`Draw`](Self::Draw), and write the newest backup into the data directory.
+    /// [`Event::IdsGenerated`].
+    GenerateIds(Vec<Member>),
+    /// Like [`GenerateIds`](Self::GenerateIds), and write the newest backup into the data directory.
     Restore(Vec<Member>),
     /// End the running member as a removed one. Only [`Event::Failed`] follows.
-    Leave,
+    StopAsRemoved,
     /// Close the member's files, and rename them.
-    SetAside(Aside),
+    SetAside(SetAsideReason),
 
-    /// Open the engine and the witness of a journal's member: [`Event::CopyOpened`].
-    OpenCopy,
-    /// Read the journal's head: [`Event::JournalAnswered`].
+    /// Open the engine and the witness of a journal's member: [`Event::LocalCopyOpened`].
+    OpenLocalCopy,
+    /// Read the journal's head: [`Event::JournalResponded`].
     ReadHead,
-    /// Create the cluster, unless another member was faster: [`Event::JournalAnswered`].
+    /// Create the cluster, unless another member was faster: [`Event::JournalResponded`].
     CreateCluster,
     /// Draw a member ID, and begin a log in memory after the engine's state.
-    BeginCopy(ClusterId),
+    ResumeLocalCopy(ClusterId),
 
     /// Start the member's threads and its transport: [`Event::Running`].
     Run {
@@ -119,12 +119,12 @@ pub enum Effect {
         /// Whether it was a member before.
         is_restarted: bool,
         /// Whether it must ignore its peers until [`crate::bootstrap_check`] trusts them.
-        distrusts: bool,
+        ignores_peers: bool,
         /// Whether it first removes all other members, and begins a timeline.
-        forces: bool,
+        forces_cluster: bool,
     },
     /// Write the file that keeps etcd from starting on the directory.
-    KeepEtcdOut,
+    WritePlaceholder,
     /// Compare the keyspace with those of the other members.
     CheckData,
     /// Answer peers, and serve the metrics URLs.
@@ -132,18 +132,18 @@ pub enum Effect {
     /// Wait until the member has joined, but only for a moment: [`Event::Observed`].
     AwaitJoining,
     /// Wait until upkeep has compared the data with that of the members that run etcd.
-    CompareBesideEtcd,
+    CompareWithEtcd,
     /// Serve clients. Only [`Event::Failed`] follows, when the member ends by itself.
     Serve,
 
     /// Write this note, with the text of the failure.
-    Note(RepairNote),
+    WriteNote(RepairNote),
     /// End the member. No event follows.
-    End {
+    Exit {
         /// Why it does not start; `None` if the cause of [`Event::Failed`] says that.
         refusal: Option<StartRefusal>,
         /// What its process does afterwards.
-        next: Next,
+        next: ExitAction,
     },
 }
 
@@ -164,9 +164,9 @@ pub enum Event {
     /// The effect has no other result.
     Done,
     /// The effect has failed, or the running member has ended.
-    Failed(Cause),
+    Failed(FailureCause),
     /// What the data directory contains.
-    Inspected(Directory),
+    Inspected(DataDirKind),
     /// What the members have answered.
     Probed(Vec<ProbedPeer>),
     /// What runs at the peer URLs.
@@ -181,15 +181,15 @@ pub enum Event {
     /// How far the data reaches; `None` if it cannot be read.
     Measured(Option<DataExtent>),
     /// The other members in etcd's directory.
-    OthersListed(Vec<Member>),
+    PeersListed(Vec<Member>),
     /// What the log contains.
     Opened(LogSummary),
     /// The last index that the engine has applied.
     EngineOpened(Index),
     /// The cluster that the flags would found.
-    Discovered(Origin),
+    Discovered(InitialCluster),
     /// The answer of a member; `None` if no member has a list.
-    Listed(Option<Membership>),
+    MembersListed(Option<Membership>),
     /// How the flags fit the list.
     Matched {
         /// The list.
@@ -200,7 +200,7 @@ pub enum Event {
         mismatch: Option<String>,
     },
     /// The IDs in the log.
-    Identified(Identity),
+    IdentityRead(Identity),
     /// What the other machines have answered.
     RoundFinished(DiscoveryRound),
     /// The effect has had no result, and can be tried again. The text says what is missing.
@@ -208,9 +208,9 @@ pub enum Event {
     /// Whether there is a backup. Without a target, there is none.
     BackupsListed(bool),
     /// The cluster that the autopilot founds.
-    Drawn(Origin),
+    IdsGenerated(InitialCluster),
     /// What a journal's member has stored.
-    CopyOpened {
+    LocalCopyOpened {
         /// The cluster from which it has data.
         cluster: Option<ClusterId>,
         /// Whether its engine has applied entries.
@@ -219,7 +219,7 @@ pub enum Event {
         is_replaced: bool,
     },
     /// The cluster that the journal has under the member's name.
-    JournalAnswered(Result<Option<ClusterId>, Fault>),
+    JournalResponded(Result<Option<ClusterId>, Fault>),
     /// The member runs.
     Running(Box<MemberView>),
     /// What the member knows.
@@ -228,7 +228,7 @@ pub enum Event {
 
 /// Why the files of a member are set aside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Aside {
+pub enum SetAsideReason {
     /// They are of no use to the cluster.
     Replaced,
     /// They are from a first start that has stored neither a vote nor a committed entry.
@@ -237,7 +237,7 @@ pub enum Aside {
 
 /// What a failure means for the member's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum FailureCause {
     /// The running member has stopped.
     Stopped(StopReason),
     /// The engine is damaged, or differs from those of the other members.
@@ -254,14 +254,14 @@ pub enum ConversionStatus {
     /// It has left etcd, and waits for a majority.
     Waiting,
     /// It converts for a closed cluster.
-    Closing,
+    ToEtcddOnly,
     /// It converts for an open cluster.
-    Opening,
+    ToMixed,
 }
 
 /// What the process of a member that has ended does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Next {
+pub enum ExitAction {
     /// It reports a failure.
     #[default]
     Fail,
@@ -281,7 +281,7 @@ pub enum Next {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartRefusal {
     /// A successor has replaced its cluster.
-    Fenced(Box<Fence>),
+    Fenced(Box<FenceReason>),
     /// `--force-new-cluster` is missing, or must not act.
     Force(ForceRefusal),
     /// The note [`Forked`](RepairNote::Forked) exists, with this text.
@@ -293,21 +293,21 @@ pub enum StartRefusal {
     /// There is no log, but the engine has applied this index.
     LogMissing(Index),
     /// The log of an interrupted start belongs to another member or cluster than the flags.
-    OtherIdentity,
+    IdentityMismatch,
     /// The member would found a cluster in which it has run.
     AlreadyBootstrapped(NodeId),
     /// The member has no log, but has run in its cluster.
-    Emptied(NodeId),
+    Wiped(NodeId),
     /// An operator has removed the member.
     Removed,
     /// No member of the cluster answers.
     ClusterUnknown,
     /// The flags list other members than the cluster has. The text is etcd's.
-    OtherMembers(String),
+    MemberMismatch(String),
     /// The cluster has more learners than `--max-learners` allows.
     TooManyLearners,
     /// The member cannot run beside the programs of its peers. The text says why.
-    Programs(String),
+    IncompatiblePeers(String),
     /// The journal refuses the member, or is damaged.
     Journal(Fault),
     /// The journal lacks the cluster, and the member must not create it.

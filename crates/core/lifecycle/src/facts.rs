@@ -11,11 +11,11 @@ use state::{Member, Members, Published};
 use units::{ClusterId, HardState, Index, NodeId, Position, Term};
 
 /// The term of the entries that add the founders. No leader has it.
-pub(crate) const FOUNDING_TERM: Term = Term(1);
+pub(crate) const BOOTSTRAP_TERM: Term = Term(1);
 
 /// The flags and parts that decide how a member starts.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Flags {
+pub struct StartFlags {
     /// `--initial-cluster-state=existing`
     pub joins: bool,
     /// `--consensus=journal`
@@ -29,7 +29,7 @@ pub struct Flags {
     /// Whether `--force-new-cluster` acts in this start. [`force`](crate::force) decides that.
     pub force_new: bool,
     /// The feature gate `InitialCorruptCheck`.
-    pub checks_data: bool,
+    pub initial_corrupt_check: bool,
     /// `--unsafe-allow-outdated-etcd`
     pub allows_outdated_etcd: bool,
     /// `--max-learners`
@@ -42,30 +42,30 @@ pub struct Flags {
     pub speaks_etcd: bool,
 }
 
-impl Flags {
+impl StartFlags {
     /// Whether there are peers that can repair this member, and files that keep the result.
     pub(crate) fn can_repair(self) -> bool {
         !(self.force_new || self.has_journal || self.has_volatile_log || self.has_volatile_engine)
     }
 
     /// Whether a start repairs damaged or lost data.
-    pub(crate) fn repairs(self) -> bool {
+    pub(crate) fn should_repair(self) -> bool {
         self.auto_repair && self.can_repair()
     }
 }
 
 /// What a data directory contains.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Directory {
+pub enum DataDirKind {
     /// The files of etcd, or a conversion that is not complete.
-    OfEtcd,
+    Etcd,
     /// The files of etcdd, or none.
-    Own(Contents),
+    Etcdd(DataDirContents),
 }
 
 /// The files of etcdd in a data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Contents {
+pub struct DataDirContents {
     /// Whether there is an engine, empty or not.
     pub has_engine: bool,
     /// Whether there is a raft log, or the witness of a journal's member.
@@ -114,20 +114,20 @@ impl LogSummary {
     }
 
     /// Whether the log has the founders, and no entry of a leader.
-    pub(crate) fn is_of_founder(self) -> bool {
-        self.last.term == FOUNDING_TERM
+    pub(crate) fn is_bootstrap_only(self) -> bool {
+        self.last.term == BOOTSTRAP_TERM
     }
 
     /// Whether the log is as a restore leaves it: it begins after the entries that add the
     /// founders. The old cluster has the same IDs if its token was the same.
     pub(crate) fn is_restored(self) -> bool {
-        self.is_of_founder() && self.last == self.start
+        self.is_bootstrap_only() && self.last == self.start
     }
 
     /// Whether the log has neither a vote nor a committed entry.
     pub(crate) fn is_unused(self) -> bool {
         let HardState { term, commit, .. } = self.hard_state;
-        term.max(self.last.term) <= FOUNDING_TERM && commit.max(self.start.index) == Index(0)
+        term.max(self.last.term) <= BOOTSTRAP_TERM && commit.max(self.start.index) == Index(0)
     }
 }
 
@@ -138,7 +138,7 @@ pub struct Membership {
     pub cluster: ClusterId,
     /// Its members.
     pub members: Vec<Member>,
-    /// The [first revision](crate::fencing::ForkFacts::first_revision) of the member that lists
+    /// The [first revision](crate::fencing::ForkHistory::first_revision) of the member that lists
     /// them, if it was asked for that.
     pub first_revision: Option<i64>,
 }
@@ -161,15 +161,15 @@ impl Membership {
 
 /// The identity of a new member, and the members of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Origin {
+pub struct InitialCluster {
     /// The IDs of the member and its cluster.
     pub identity: Identity,
     /// All members, including this one.
     pub members: Vec<Member>,
 }
 
-impl Origin {
-    pub(crate) fn others(&self) -> Vec<Member> {
+impl InitialCluster {
+    pub(crate) fn peers(&self) -> Vec<Member> {
         self.members.iter().filter(|member| member.id != self.identity.node.0).cloned().collect()
     }
 }
@@ -190,11 +190,11 @@ pub struct MemberView {
     /// The timeline of its applied state.
     pub timeline: Arc<Timeline>,
     /// Whether the cluster is open for etcd.
-    pub is_open: bool,
+    pub is_mixed: bool,
     /// See [`Published::is_undecided`].
     pub is_undecided: bool,
     /// Whether the member checks permissions.
-    pub has_users: bool,
+    pub is_auth_enabled: bool,
     /// Whether it knows a leader.
     pub has_leader: bool,
     /// Whether the cluster lists its client URLs, and it has applied what was committed then.
@@ -220,9 +220,9 @@ impl MemberView {
             revision: state.snapshot.revision().0,
             last: state.applied,
             timeline: Arc::clone(state.timeline()),
-            is_open: state.open_version().is_some(),
+            is_mixed: state.open_version().is_some(),
             is_undecided: state.is_undecided(),
-            has_users: state.auth.is_enabled() && state.out_of_service().is_none(),
+            is_auth_enabled: state.auth.is_enabled() && state.out_of_service().is_none(),
             has_leader: false,
             has_joined: false,
             unconnected: Vec::new(),
@@ -232,13 +232,13 @@ impl MemberView {
         }
     }
 
-    pub(crate) fn others(&self) -> Vec<Member> {
+    pub(crate) fn peers(&self) -> Vec<Member> {
         let members = self.members.current.values();
         members.filter(|member| member.id != self.identity.node.0).cloned().collect()
     }
 
     /// Whether the member has applied an entry of a leader.
-    pub(crate) fn was_led(&self) -> bool {
-        self.applied.term > FOUNDING_TERM
+    pub(crate) fn has_leader_entry(&self) -> bool {
+        self.applied.term > BOOTSTRAP_TERM
     }
 }

@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 use tracing::{error, info};
 use units::{Position, planted};
 
-pub use self::fence::{DataExtent, Fence};
+pub use self::fence::{DataExtent, FenceReason};
 use crate::facts::MemberView;
 
 /// The former peers that a member keeps dialing. This is enough for two clusters of nine voters.
@@ -61,13 +61,13 @@ pub struct TimelineReport {
     pub removed: Option<Vec<u64>>,
     /// What it has recorded about forks. Release 0.1.4 reports none of this.
     #[serde(flatten)]
-    pub forks: ForkFacts,
+    pub forks: ForkHistory,
 }
 
 /// Facts about forks that the text form of a timeline has no room for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-pub struct ForkFacts {
+pub struct ForkHistory {
     /// The restored timelines that have run next to a quorum of the original, the newest first.
     coexisting: Vec<TimelineId>,
     /// For each timeline that this member has left by a force: the term and the index of the last
@@ -95,17 +95,17 @@ pub struct TimelineRecord {
     unstarted: Vec<String>,
     /// The peer URLs of the voters that `--force-new-cluster` has removed. They may still run.
     pub former_peers: Vec<String>,
-    fence: Option<Fence>,
+    fence: Option<FenceReason>,
     /// The successors that an operator has rejected.
     rejected: Vec<TimelineId>,
     /// What the member passes on in its reports.
     #[serde(flatten)]
-    pub forks: ForkFacts,
+    pub forks: ForkHistory,
 }
 
 /// Which members a restore can begin on, so that it replaces the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum RestoreSites {
+pub enum RestoreScope {
     /// In a static cluster, a restore at a learner's URL is a drill.
     #[default]
     Voters,
@@ -115,19 +115,19 @@ pub enum RestoreSites {
 
 impl TimelineRecord {
     /// Records the member's present state. A new timeline is not fenced.
-    pub(crate) fn update(&mut self, view: &MemberView, sites: RestoreSites) {
+    pub(crate) fn update(&mut self, view: &MemberView, scope: RestoreScope) {
         let (mut voters, mut learners) = (Vec::new(), Vec::new());
         self.unstarted.clear();
         self.member = Some(view.identity.node.0);
-        for member in view.others() {
+        for member in view.peers() {
             // An added member gets its name when it starts, and a bootstrap member from the flags.
             if member.client_urls.is_empty() && member.name.is_empty() {
                 self.unstarted.extend_from_slice(&member.peer_urls);
             }
-            let is_site = !member.is_learner || sites == RestoreSites::AllMembers;
-            if is_site { &mut voters } else { &mut learners }.extend(member.peer_urls);
+            let is_in_scope = !member.is_learner || scope == RestoreScope::AllMembers;
+            if is_in_scope { &mut voters } else { &mut learners }.extend(member.peer_urls);
         }
-        let former = mem::replace(&mut self.voters, voters);
+        let old_voters = mem::replace(&mut self.voters, voters);
         let relation = self.timeline.compare(&view.timeline);
         // Other data was copied over this directory, and the recorded forces are not part of it.
         if relation.differs() && relation != TimelineRelation::Ancestor {
@@ -135,7 +135,7 @@ impl TimelineRecord {
         }
         if relation.differs() {
             (self.fence, self.rejected) = (None, Vec::new());
-            self.former_peers.splice(..0, former);
+            self.former_peers.splice(..0, old_voters);
             self.former_peers.truncate(FORMER_PEERS_MAX);
         }
         self.former_peers.retain(|url| !self.voters.contains(url) && !learners.contains(url));
@@ -144,11 +144,11 @@ impl TimelineRecord {
     }
 
     /// Records the last entry of the log with which a force has begun the present timeline.
-    pub(crate) fn note_force(&mut self, last: Position) {
+    pub(crate) fn record_force(&mut self, last: Position) {
         let ancestors = &self.timeline.ancestors;
-        let noted = &mut self.forks.forced_after;
-        noted.retain(|(parent, ..)| ancestors.iter().any(|fork| fork.parent == *parent));
-        noted.extend(ancestors.first().map(|fork| (fork.parent, last.term.0, last.index.0)));
+        let recorded = &mut self.forks.forced_after;
+        recorded.retain(|(parent, ..)| ancestors.iter().any(|fork| fork.parent == *parent));
+        recorded.extend(ancestors.first().map(|fork| (fork.parent, last.term.0, last.index.0)));
     }
 
     /// The peer URLs of all other members.
@@ -162,10 +162,10 @@ impl TimelineRecord {
     pub fn conflicts_with(&self, url: &String, report: &TimelineReport) -> bool {
         let relation = self.timeline.compare(&report.timeline);
         let is_reused = self.former_peers.contains(url) && report.cluster != self.cluster;
-        let serves_apart = report.has_leader
+        let serves_separately = report.has_leader
             && report.revision > 1
             && !accepts_removal(&self.timeline, &report.timeline);
-        relation.is_fork() || (relation.differs() || serves_apart) && !is_reused
+        relation.is_fork() || (relation.differs() || serves_separately) && !is_reused
     }
 
     /// The IDs under which another side could fence this member because of a restore, and which
@@ -173,14 +173,14 @@ impl TimelineRecord {
     pub(crate) fn restore_ids(
         &self,
         other: &TimelineReport,
-        sites: RestoreSites,
+        scope: RestoreScope,
     ) -> Vec<TimelineId> {
         let relation = self.timeline.compare(&other.timeline);
-        let is_other = other.cluster != self.cluster || relation.differs();
-        let branch = match self.departure(other) {
-            Some(Departure { restore: Some(branch), .. }) => Some(branch),
-            None if sites == RestoreSites::AllMembers
-                && is_other
+        let is_foreign = other.cluster != self.cluster || relation.differs();
+        let branch = match self.fork_path(other) {
+            Some(ForkPath { restore: Some(branch), .. }) => Some(branch),
+            None if scope == RestoreScope::AllMembers
+                && is_foreign
                 && relation != TimelineRelation::Descendant =>
             {
                 None
@@ -192,7 +192,7 @@ impl TimelineRecord {
     }
 
     /// Records that these timelines have run next to a quorum of the original.
-    pub(crate) fn note_coexisting(&mut self, ids: impl IntoIterator<Item = TimelineId>) {
+    pub(crate) fn record_coexisting(&mut self, ids: impl IntoIterator<Item = TimelineId>) {
         let known = &mut self.forks.coexisting;
         for id in ids {
             if !known.contains(&id) && !planted!(CoexistenceForgotten) {
@@ -206,37 +206,38 @@ impl TimelineRecord {
     /// could push out the ones that matter here.
     pub(crate) fn adopt_coexisting(&mut self, mut ids: Vec<TimelineId>, from: &TimelineReport) {
         ids.retain(|id| from.forks.coexisting.contains(id));
-        self.note_coexisting(ids);
+        self.record_coexisting(ids);
     }
 
     /// Whether the other side was restored from this timeline, and is known to coexist with it.
     pub(crate) fn coexists_with(&self, report: &TimelineReport) -> bool {
-        let restore = self.departure(report).and_then(|it| it.restore);
+        let restore = self.fork_path(report).and_then(|it| it.restore);
         restore.is_some_and(|branch| self.forks.coexisting.contains(&branch))
     }
 
     /// Learns what the peers know about restores. Returns the fence that their reports call for;
     /// that of a force comes first. `restored` is a restore that only `etcdd init` has recorded.
-    pub(crate) fn examine(
+    pub(crate) fn evaluate_reports(
         &mut self,
         reports: &[(String, TimelineReport)],
         restored: Option<(String, TimelineId)>,
-    ) -> Option<Fence> {
-        let unknown = reports.iter().flat_map(|(_, it)| self.restore_ids(it, RestoreSites::Voters));
+    ) -> Option<FenceReason> {
+        let unknown = reports.iter().flat_map(|(_, it)| self.restore_ids(it, RestoreScope::Voters));
         let mut ids = Vec::from_iter(unknown);
-        ids.extend(self.fence.as_ref().and_then(Fence::restore));
+        ids.extend(self.fence.as_ref().and_then(FenceReason::restore));
         ids.extend(restored.as_ref().map(|(_, id)| *id));
         reports.iter().for_each(|(_, report)| self.adopt_coexisting(ids.clone(), report));
 
         // A cluster with a leader is about to see the restore, and to record it as coexisting.
-        let is_led = reports.iter().any(|(_, report)| {
+        let has_leader = reports.iter().any(|(_, report)| {
             report.has_leader && self.timeline.compare(&report.timeline) == TimelineRelation::Same
         });
-        let found = reports.iter().filter_map(|(url, report)| self.successor_at(url, report));
-        let found = found.chain(restored.map(|(url, id)| Fence::of_machine(url, id)));
-        let applies = |fence: &Fence| {
-            let is_spared = |id| is_led || self.forks.coexisting.contains(&id);
-            !self.rejected.contains(&fence.successor()) && !fence.restore().is_some_and(is_spared)
+        let found = reports.iter().filter_map(|(url, report)| self.fence_from(url, report));
+        let found =
+            found.chain(restored.map(|(url, id)| FenceReason::for_machine_restore(url, id)));
+        let applies = |fence: &FenceReason| {
+            let is_exempt = |id| has_leader || self.forks.coexisting.contains(&id);
+            !self.rejected.contains(&fence.successor()) && !fence.restore().is_some_and(is_exempt)
         };
         found.filter(applies).min_by_key(|fence| fence.restore().is_some())
     }
@@ -250,7 +251,7 @@ impl TimelineRecord {
         }
     }
 
-    pub(crate) fn set_fence(&mut self, fence: Fence) {
+    pub(crate) fn set_fence(&mut self, fence: FenceReason) {
         self.fence = Some(fence);
     }
 
@@ -266,7 +267,7 @@ impl TimelineRecord {
 
     /// Why the member must stay out, if it must.
     #[must_use]
-    pub fn fence(&self) -> Option<&Fence> {
+    pub fn fence(&self) -> Option<&FenceReason> {
         self.fence.as_ref()
     }
 
@@ -283,23 +284,23 @@ impl TimelineRecord {
         Some(successor)
     }
 
-    fn successor_at(&self, url: &String, report: &TimelineReport) -> Option<Fence> {
+    fn fence_from(&self, url: &String, report: &TimelineReport) -> Option<FenceReason> {
         let is_claimed = self.member_urls().any(|it| it == url)
             && report.peer_urls.contains(url)
             && !self.unstarted.contains(url);
         let successor = report.timeline.id.filter(|_| is_claimed)?;
         if self.is_second_bootstrap(report) {
-            return Some(Fence::of_second_bootstrap(url.clone(), successor));
+            return Some(FenceReason::for_second_bootstrap(url.clone(), successor));
         }
-        let Departure { revision, restore } = self.departure(report)?;
+        let ForkPath { revision, restore } = self.fork_path(report)?;
         let mut positions = report.forks.forced_after.iter();
         let last = positions.find(|it| Some(it.0) == self.timeline.id).map(|it| (it.1, it.2));
         // A forced member knows the end of its log, which a restored member does not.
         if let Some(branch) = restore.filter(|_| last.is_none()) {
-            let fence = Fence::of_restore(url.clone(), successor, revision, branch);
+            let fence = FenceReason::for_restore(url.clone(), successor, revision, branch);
             return self.voters.contains(url).then_some(fence);
         }
-        Some(Fence::of_force(url.clone(), successor, revision, last, restore))
+        Some(FenceReason::for_force(url.clone(), successor, revision, last, restore))
     }
 
     /// Whether this member was bootstrapped again with an ID that a forced voter has removed.
@@ -317,13 +318,13 @@ impl TimelineRecord {
 
     /// How another timeline has left this one. A restored member without an ID has never had a
     /// leader, and may never get one.
-    fn departure(&self, report: &TimelineReport) -> Option<Departure> {
+    fn fork_path(&self, report: &TimelineReport) -> Option<ForkPath> {
         let (own, other) = (self.timeline.id?, &report.timeline);
         let steps = Vec::from_iter(lineage(other).zip(&other.ancestors));
         let steps = &steps[..=steps.iter().position(|(_, fork)| fork.parent == own)?];
         let restore = steps.iter().rfind(|(_, fork)| fork.cause != ForkCause::Forced);
         let old_copy = steps.last().filter(|_| self.is_removed_in(report) == Some(false));
-        Some(Departure {
+        Some(ForkPath {
             revision: steps.iter().map(|(_, fork)| fork.revision).min()?,
             restore: restore.or(old_copy).map(|(branch, _)| *branch),
         })
@@ -331,7 +332,7 @@ impl TimelineRecord {
 }
 
 /// How a successor has left a timeline, in one step or several.
-struct Departure {
+struct ForkPath {
     /// The lowest revision from which a step has continued.
     revision: i64,
     /// The timeline that the first restore has begun; `None` if a force has ended the member.

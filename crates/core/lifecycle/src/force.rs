@@ -6,7 +6,7 @@
 //! | the flag | the member |
 //! |---|---|
 //! | is new, or comes with the token | forces, and replaces the token |
-//! | is repeated | starts as usual; a voter forces if no other responds within [`WAIT`] |
+//! | is repeated | starts as usual; a voter forces if no other responds within [`REPEAT_TIMEOUT`] |
 //! | is repeated, and [acts once](ForceFlag::acts_once) | starts as usual |
 //! | is repeated at another peer URL | refuses if it has other voters; otherwise it forces |
 //! | has an ID that an earlier start had | starts as usual |
@@ -23,10 +23,10 @@ use core::time::Duration;
 use tracing::warn;
 use units::planted;
 
-use crate::fencing::{RestoreSites, TimelineRecord};
+use crate::fencing::{RestoreScope, TimelineRecord};
 
 /// How long a repeated flag waits for another voter. Members that restart together meet sooner.
-pub const WAIT: Duration = Duration::from_secs(10);
+pub const REPEAT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The stored form of [`LastStart::Unfinished`].
 const UNFINISHED: &str = "unfinished";
@@ -72,7 +72,7 @@ pub enum LastStart {
 
 /// What a member knows about forces and restores before it opens its data.
 #[derive(Clone, Debug, Default)]
-pub struct RecoveryFacts {
+pub struct RecoveryInputs {
     /// `None` if no flag asks this member to force.
     pub flag: Option<ForceFlag>,
     /// What its directory remembers about that flag.
@@ -88,7 +88,7 @@ pub struct RecoveryFacts {
     /// The peer URLs of the other members in `--initial-cluster`.
     pub initial_peers: Vec<String>,
     /// Where a restore of its cluster can begin.
-    pub restore_sites: RestoreSites,
+    pub restore_sites: RestoreScope,
     /// A random number, for a new token.
     pub random: u32,
 }
@@ -99,15 +99,15 @@ pub enum ForceTiming {
     /// It does not.
     Never,
     /// Before the member runs, unless it has no data.
-    AtOnce,
-    /// When no other voter has responded within [`WAIT`].
+    Immediately,
+    /// When no other voter has responded within [`REPEAT_TIMEOUT`].
     IfAlone,
 }
 
 /// What a start has decided about the flag.
 #[derive(Debug)]
 pub(crate) struct ForcePlan {
-    pub(crate) facts: RecoveryFacts,
+    pub(crate) facts: RecoveryInputs,
     pub(crate) timing: ForceTiming,
     /// What is stored once the member runs.
     pub(crate) next_record: ForceRecord,
@@ -134,7 +134,7 @@ pub enum ForceRefusal {
     OtherPeerUrl(String),
     /// The cluster does not need the force. The text says why, and what later starts do.
     #[error("{0}")]
-    ClusterWorks(String),
+    ClusterIsAlive(String),
 }
 
 impl LastStart {
@@ -152,7 +152,7 @@ impl LastStart {
 
     /// The stored form; `None` if nothing is stored.
     #[must_use]
-    pub fn text(&self) -> Option<String> {
+    pub fn to_text(&self) -> Option<String> {
         match self {
             Self::WithoutFlag => None,
             Self::Unfinished => Some(UNFINISHED.into()),
@@ -161,7 +161,7 @@ impl LastStart {
     }
 }
 
-impl RecoveryFacts {
+impl RecoveryInputs {
     /// Decides when this start forces, and what it stores once the member runs.
     pub(crate) fn decide(
         &self,
@@ -172,7 +172,7 @@ impl RecoveryFacts {
         let is_replayed = id.as_ref().is_some_and(|id| used_ids.contains(id));
         used_ids.extend(id.filter(|_| !is_replayed));
         let (timing, last_start) = match &self.flag {
-            Some(flag) if !is_replayed => self.decide_for(flag, has_autopilot)?,
+            Some(flag) if !is_replayed => self.decide_with_flag(flag, has_autopilot)?,
             _ if self.force.last_start == LastStart::Unfinished && self.has_data => {
                 return Err(ForceRefusal::Interrupted);
             }
@@ -186,13 +186,13 @@ impl RecoveryFacts {
         Ok((timing, ForceRecord { last_start, used_ids }))
     }
 
-    fn decide_for(
+    fn decide_with_flag(
         &self,
         flag: &ForceFlag,
         has_autopilot: bool,
     ) -> Result<(ForceTiming, LastStart), ForceRefusal> {
         if flag.has_more_steps {
-            return Ok((ForceTiming::AtOnce, LastStart::Unfinished));
+            return Ok((ForceTiming::Immediately, LastStart::Unfinished));
         }
         // Without the autopilot, an empty member bootstraps or joins by its flags, as in etcd.
         if !self.has_data && has_autopilot && !planted!(EmptyMemberForced) {
@@ -206,31 +206,31 @@ impl RecoveryFacts {
             {
                 (token, peer_urls)
             }
-            _ => return Ok((ForceTiming::AtOnce, self.new_token())),
+            _ => return Ok((ForceTiming::Immediately, self.new_token())),
         };
         // A copy must leave its timeline, and a member that has moved must not remove the others.
         if *peer_urls != self.peer_urls {
             return if self.timeline.voters.is_empty() {
-                Ok((ForceTiming::AtOnce, self.new_token()))
+                Ok((ForceTiming::Immediately, self.new_token()))
             } else {
                 Err(ForceRefusal::OtherPeerUrl(token.clone()))
             };
         }
-        let again = format!("--force-new-cluster-again={token}");
+        let override_flag = format!("--force-new-cluster-again={token}");
         if flag.acts_once {
             warn!(
-                "override" = again,
+                "override" = override_flag,
                 "ignoring --force-new-cluster, because the previous start had it too; remove the \
                  flag, or add the override to remove all other members"
             );
             return Ok((ForceTiming::Never, last_start.clone()));
         }
         warn!(
-            "override" = again,
+            "override" = override_flag,
             "the previous start had --force-new-cluster too, so it acts only if this member has \
              other voters, and none responds within {} seconds; remove the flag, or add the \
              override to remove all other members at once",
-            WAIT.as_secs()
+            REPEAT_TIMEOUT.as_secs()
         );
         Ok((ForceTiming::IfAlone, last_start.clone()))
     }

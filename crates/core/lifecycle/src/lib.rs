@@ -17,8 +17,8 @@
 //! | [`force`] | what `--force-new-cluster` does | [`start`] |
 //! | [`fencing`] | which successor keeps a member out | [`start`], [`timeline_monitor`] |
 //! | [`changes`] | whether a change of members is safe | `host` |
-//! | [`Stalls`] | whether a leader must ask a quorum before it renews a lease | `host` |
-//! | [`Condition`] | whether the member can serve a call, a stream or a health page | `api` |
+//! | [`StallDetector`] | whether a leader must ask a quorum before it renews a lease | `host` |
+//! | [`ServingStatus`] | whether the member can serve a call, a stream or a health page | `api` |
 //!
 //! The first five are state machines. `next` takes an event, and returns one effect. The owner
 //! carries out that effect, and passes its result to `next`. The first event is `Done`. Only the
@@ -30,7 +30,7 @@
 //! - A crash after any effect leaves a directory from which the next start continues.
 //! - A member that may have forgotten votes or entries takes part in no election.
 //! - A force ends the old cluster. A restore never ends one that it has met with a quorum.
-//! - A member that does not serve yet has a [`Wait`] that says why.
+//! - A member that does not serve yet has a [`WaitReason`] that says why.
 //!
 //! # What it does not know
 //!
@@ -44,17 +44,17 @@
 
 extern crate alloc;
 
+mod availability;
 pub mod bootstrap_check;
 pub mod changes;
 pub mod checkpoints;
 mod compat;
-mod condition;
 pub mod discovery;
 mod effect;
 mod facts;
 pub mod fencing;
-mod fitness;
 pub mod force;
+mod health;
 pub mod peer_versions;
 pub mod registration;
 mod stalls;
@@ -63,14 +63,18 @@ mod stop;
 pub mod timeline_monitor;
 mod wait;
 
+pub use availability::{Requirements, ServingStatus, UnavailableReason};
 pub use compat::Ending;
-pub use condition::{Condition, Need, Obstacle};
-pub use effect::{Aside, Cause, ConversionStatus, Effect, Event, ForceHazard, Next, StartRefusal};
-pub use facts::{
-    Contents, Directory, Flags, LogSummary, MemberView, Membership, Origin, RepairNote,
+pub use effect::{
+    ConversionStatus, Effect, Event, ExitAction, FailureCause, ForceHazard, SetAsideReason,
+    StartRefusal,
 };
-pub use fitness::{Fitness, Patience, PeerReports};
-pub use stalls::Stalls;
+pub use facts::{
+    DataDirContents, DataDirKind, InitialCluster, LogSummary, MemberView, Membership, RepairNote,
+    StartFlags,
+};
+pub use health::{PeerReports, ProbeGracePeriod, ServingHealth};
+pub use stalls::StallDetector;
 pub use start::Lifecycle;
 pub use stop::StopReason;
-pub use wait::Wait;
+pub use wait::WaitReason;

@@ -12,14 +12,14 @@ use tracing::warn;
 use transport::PeerProgram;
 use units::NodeId;
 
-use crate::facts::Flags;
+use crate::facts::StartFlags;
 
 /// The version of a cluster whose leader does not know the versions of all members yet.
-const UNDECIDED: [u16; 3] = [3, 0, 0];
+const UNDECIDED_VERSION: [u16; 3] = [3, 0, 0];
 
 /// The oldest and the newest minor version of etcd that etcdd can run beside.
-const OLDEST: [u16; 2] = [3, 4];
-const NEWEST: [u16; 2] = [3, 7];
+const ETCD_VERSION_MIN: [u16; 2] = [3, 4];
+const ETCD_VERSION_MAX: [u16; 2] = [3, 7];
 
 /// Why this member cannot start alongside the other members.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,13 +45,13 @@ pub(crate) enum IncompatiblePeer {
     Release { other: String },
     #[error("{other} with the cluster version {major}.{minor}: {}", supported_releases())]
     ClusterVersion { other: String, major: u16, minor: u16 },
-    #[error("{}", outdated_etcd(*id, *release))]
+    #[error("{}", outdated_etcd_error(*id, *release))]
     OutdatedEtcd { id: NodeId, release: [u16; 3] },
 }
 
 /// What the other members do while a directory of etcd is converted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Others {
+pub enum ConversionPeers {
     /// They are stopped, or were converted while all were stopped. The cluster becomes closed.
     Stopped,
     /// They run etcd, or etcdd in an open cluster. The member continues in that cluster.
@@ -68,26 +68,26 @@ pub struct ProbedPeer {
     /// The member.
     pub member: Member,
     /// Its answer.
-    pub finding: Finding,
+    pub outcome: ProbeOutcome,
 }
 
 /// The result of probing a member.
 #[derive(Clone, Debug)]
-pub enum Finding {
+pub enum ProbeOutcome {
     /// It runs this program, and reports this version of its cluster.
     Runs(PeerProgram, Option<[u16; 3]>),
     /// It runs etcdd on etcd's directory, and waits for other members before the conversion.
     Waiting,
     /// It runs etcdd, and converts etcd's directory for a closed cluster.
-    Closing,
+    ToEtcddOnly,
     /// It runs etcdd, and has begun to convert etcd's directory for an open cluster.
-    Opening,
+    ToMixed,
     /// It accepts no connection in time, has not started yet, or another cluster has its address.
     Absent(String),
     /// It accepts connections, but TLS or HTTP fails, or no answer comes in time.
     Failed(String),
     /// It reports this version and serves etcd's protocol, which this member's transport lacks.
-    OutOfReach(String),
+    NeedsEtcdProtocol(String),
     /// This member's transport lacks etcd's protocol, and nothing shows that it is needed.
     NotProbed,
 }
@@ -95,53 +95,57 @@ pub enum Finding {
 impl ProbedPeer {
     /// Whether the probe has not shown which program the member runs.
     #[must_use]
-    pub fn is_silent(&self) -> bool {
-        use Finding::{Absent, Closing, Failed, Opening, Waiting};
-        matches!(self.finding, Waiting | Closing | Opening | Absent(_) | Failed(_))
+    pub fn is_unknown(&self) -> bool {
+        use ProbeOutcome::{Absent, Failed, ToEtcddOnly, ToMixed, Waiting};
+        matches!(self.outcome, Waiting | ToEtcddOnly | ToMixed | Absent(_) | Failed(_))
     }
 
-    fn program(&self) -> Option<PeerProgram> {
-        match self.finding {
-            Finding::Runs(program, _) => Some(program),
+    fn software(&self) -> Option<PeerProgram> {
+        match self.outcome {
+            ProbeOutcome::Runs(software, _) => Some(software),
             _ => None,
         }
     }
 
     /// Whether the member runs etcd, or etcdd in an open cluster.
     #[must_use]
-    pub fn is_open(&self) -> bool {
-        match self.finding {
-            Finding::Runs(PeerProgram::Etcd(_), _) | Finding::OutOfReach(_) => true,
-            Finding::Runs(PeerProgram::Etcdd(standing), _) => standing.open_at.is_some(),
+    pub fn is_mixed(&self) -> bool {
+        match self.outcome {
+            ProbeOutcome::Runs(PeerProgram::Etcd(_), _) | ProbeOutcome::NeedsEtcdProtocol(_) => {
+                true
+            }
+            ProbeOutcome::Runs(PeerProgram::Etcdd(status), _) => status.open_at.is_some(),
             _ => false,
         }
     }
 
     /// Whether the member has begun to convert for an open cluster, and does not run yet.
-    pub(crate) fn is_opening(&self) -> bool {
-        matches!(self.finding, Finding::Opening)
+    pub(crate) fn is_converting_to_mixed(&self) -> bool {
+        matches!(self.outcome, ProbeOutcome::ToMixed)
     }
 
     /// The member's release, if it runs an etcd that does not check all permissions.
     pub(crate) fn outdated_release(&self) -> Option<[u16; 3]> {
-        let PeerProgram::Etcd(release) = self.program()? else { return None };
+        let PeerProgram::Etcd(release) = self.software()? else { return None };
         (!ApplyRule::PermissionsInTransactions.is_in(release)).then_some(release)
     }
 
     /// Whether the member runs an etcdd that applies the entries of etcd by other rules.
-    pub(crate) fn has_closed(&self) -> bool {
-        match self.program() {
+    pub(crate) fn is_etcdd_only(&self) -> bool {
+        match self.software() {
             None | Some(PeerProgram::Etcd(_)) => false,
-            Some(PeerProgram::Etcdd(standing)) => !standing.suits_open_cluster(),
+            Some(PeerProgram::Etcdd(status)) => !status.suits_open_cluster(),
             Some(_) => true,
         }
     }
 
     /// The version of the cluster, if the member reports it and the cluster is open.
-    fn open_version(&self) -> Option<[u16; 3]> {
-        match self.finding {
-            Finding::Runs(PeerProgram::Etcd(_), version) => version.filter(|it| *it > UNDECIDED),
-            Finding::Runs(PeerProgram::Etcdd(standing), _) => standing.open_at,
+    fn mixed_version(&self) -> Option<[u16; 3]> {
+        match self.outcome {
+            ProbeOutcome::Runs(PeerProgram::Etcd(_), version) => {
+                version.filter(|it| *it > UNDECIDED_VERSION)
+            }
+            ProbeOutcome::Runs(PeerProgram::Etcdd(status), _) => status.open_at,
             _ => None,
         }
     }
@@ -149,21 +153,23 @@ impl ProbedPeer {
 
 impl fmt::Display for ProbedPeer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { member, finding } = self;
+        let Self { member, outcome: finding } = self;
         write!(f, "member {} at {} {finding}", NodeId(member.id), member.peer_urls.join(","))
     }
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for ProbeOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Runs(program, _) => write!(f, "runs {program}"),
             Self::Waiting => f.write_str("runs etcdd, and waits before its conversion"),
-            Self::Closing => f.write_str("runs etcdd, and converts for a closed cluster"),
-            Self::Opening => f.write_str("has begun its conversion for an open cluster"),
+            Self::ToEtcddOnly => f.write_str("runs etcdd, and converts for a closed cluster"),
+            Self::ToMixed => f.write_str("has begun its conversion for an open cluster"),
             Self::Absent(why) => write!(f, "does not answer ({why})"),
             Self::Failed(why) => write!(f, "cannot be probed ({why})"),
-            Self::OutOfReach(version) => write!(f, "runs etcd {version}, or etcdd beside it"),
+            Self::NeedsEtcdProtocol(version) => {
+                write!(f, "runs etcd {version}, or etcdd beside it")
+            }
             Self::NotProbed => f.write_str("was not probed"),
         }
     }
@@ -171,29 +177,29 @@ impl fmt::Display for Finding {
 
 /// Decides how a member founds a cluster with these members. Returns the version for which the
 /// cluster is open, or `None` if no founder is known to run etcd.
-pub(crate) fn founding(others: &[ProbedPeer]) -> Result<Option<Version>, IncompatiblePeer> {
-    if !others.iter().any(ProbedPeer::is_open) {
+pub(crate) fn decide_bootstrap(peers: &[ProbedPeer]) -> Result<Option<Version>, IncompatiblePeer> {
+    if !peers.iter().any(ProbedPeer::is_mixed) {
         return Ok(None);
     }
-    check_supported(others)?;
+    check_supported(peers)?;
     // The cluster will get the lowest version of its members.
-    let version = |other: &ProbedPeer| match other.program()? {
-        PeerProgram::Etcd(release) => other.open_version().or(Some(release)),
-        _ => other.open_version(),
+    let version = |other: &ProbedPeer| match other.software()? {
+        PeerProgram::Etcd(release) => other.mixed_version().or(Some(release)),
+        _ => other.mixed_version(),
     };
-    let lowest = others.iter().filter_map(version).min();
+    let lowest = peers.iter().filter_map(version).min();
     Ok(lowest.map(|[major, minor, _]| Version { major, minor, patch: 0 }))
 }
 
 /// Decides how a member with an empty directory joins these members. Returns the version for which
 /// their cluster is open, or `None` if it is closed.
-pub(crate) fn joining(others: &[ProbedPeer]) -> Result<Option<Version>, IncompatiblePeer> {
-    if !others.is_empty() && others.iter().all(ProbedPeer::is_silent) {
-        return Err(IncompatiblePeer::AllSilent { peers: list(others) });
+pub(crate) fn decide_join(peers: &[ProbedPeer]) -> Result<Option<Version>, IncompatiblePeer> {
+    if !peers.is_empty() && peers.iter().all(ProbedPeer::is_unknown) {
+        return Err(IncompatiblePeer::AllSilent { peers: describe(peers) });
     }
-    let Some(open) = others.iter().find(|other| other.is_open()) else { return Ok(None) };
-    check_supported(others)?;
-    match others.iter().filter_map(ProbedPeer::open_version).max() {
+    let Some(open) = peers.iter().find(|other| other.is_mixed()) else { return Ok(None) };
+    check_supported(peers)?;
+    match peers.iter().filter_map(ProbedPeer::mixed_version).max() {
         Some([major, minor, _]) => Ok(Some(Version { major, minor, patch: 0 })),
         None => Err(IncompatiblePeer::NoClusterVersion { open: open.to_string() }),
     }
@@ -201,59 +207,65 @@ pub(crate) fn joining(others: &[ProbedPeer]) -> Result<Option<Version>, Incompat
 
 /// Decides how the directory of etcd is converted while these are the other members. `None` means
 /// that the member must ask again: silence does not prove that etcd has stopped.
-pub(crate) fn converting(
-    others: &[ProbedPeer],
-    flags: Flags,
-) -> Result<Option<Others>, IncompatiblePeer> {
+pub(crate) fn decide_conversion(
+    peers: &[ProbedPeer],
+    flags: StartFlags,
+) -> Result<Option<ConversionPeers>, IncompatiblePeer> {
     // The member leaves the others, so neither their programs nor their failures matter.
     if flags.force_new {
-        return Ok(Some(Others::Stopped));
+        return Ok(Some(ConversionPeers::Stopped));
     }
-    let is_closing = |other: &&ProbedPeer| matches!(other.finding, Finding::Closing);
-    if let Some(closed) = others.iter().find(|other| other.has_closed() || is_closing(other)) {
-        if let Some(open) = others.iter().find(|other| other.is_open()) {
+    let is_converting = |other: &&ProbedPeer| matches!(other.outcome, ProbeOutcome::ToEtcddOnly);
+    if let Some(etcdd_only) =
+        peers.iter().find(|other| other.is_etcdd_only() || is_converting(other))
+    {
+        if let Some(open) = peers.iter().find(|other| other.is_mixed()) {
             warn!(
                 "peer" = %open,
-                "reason" = %closed,
+                "reason" = %etcdd_only,
                 "converting for a closed cluster; this member does not connect to etcd"
             );
         }
-        return Ok(Some(Others::Stopped));
+        return Ok(Some(ConversionPeers::Stopped));
     }
-    if others.iter().any(|other| other.program().is_some() || other.is_open()) {
-        check_supported(others)?;
-        let found = others.iter().find(|other| other.outdated_release().is_some());
+    if peers.iter().any(|other| other.software().is_some() || other.is_mixed()) {
+        check_supported(peers)?;
+        let found = peers.iter().find(|other| other.outdated_release().is_some());
         let found = found.filter(|_| !flags.allows_outdated_etcd);
-        return Ok(Some(Others::Running { outdated: found.map(ToString::to_string) }));
+        return Ok(Some(ConversionPeers::Running { outdated: found.map(ToString::to_string) }));
     }
     // A closed cluster would leave that member out. It has decided, so it waits for no other one.
     // Its notice does not suffice to follow it, because its conversion can still be refused.
-    if others.iter().any(ProbedPeer::is_opening) {
+    if peers.iter().any(ProbedPeer::is_converting_to_mixed) {
         return Ok(None);
     }
     // Without etcd's protocol, only the closed conversion exists.
-    let cannot_ask = others.iter().any(|other| matches!(other.finding, Finding::NotProbed));
+    let cannot_probe = peers.iter().any(|other| matches!(other.outcome, ProbeOutcome::NotProbed));
     // Without a majority, etcd commits nothing, and the closed cluster could not serve either. This
     // member counts as a voter.
-    let voters = || others.iter().filter(|other| !other.member.is_learner);
-    let waiting = 1 + voters().filter(|other| matches!(other.finding, Finding::Waiting)).count();
-    Ok((cannot_ask || 2 * waiting > 1 + voters().count()).then_some(Others::Stopped))
+    let voters = || peers.iter().filter(|other| !other.member.is_learner);
+    let waiting =
+        1 + voters().filter(|other| matches!(other.outcome, ProbeOutcome::Waiting)).count();
+    Ok((cannot_probe || 2 * waiting > 1 + voters().count()).then_some(ConversionPeers::Stopped))
 }
 
 /// Keeps the finding of each member that was opening in the `earlier` probe, until it answers
 /// again. Such a member is silent between its conversion and its start.
-pub(crate) fn remember_opening(others: &mut [ProbedPeer], earlier: &[ProbedPeer]) {
-    for other in others {
+pub(crate) fn keep_converting_status(peers: &mut [ProbedPeer], earlier: &[ProbedPeer]) {
+    for other in peers {
         let id = other.member.id;
-        let was_opening = earlier.iter().any(|one| one.member.id == id && one.is_opening());
-        if was_opening && matches!(other.finding, Finding::Absent(_) | Finding::Failed(_)) {
-            other.finding = Finding::Opening;
+        let was_converting =
+            earlier.iter().any(|old| old.member.id == id && old.is_converting_to_mixed());
+        if was_converting
+            && matches!(other.outcome, ProbeOutcome::Absent(_) | ProbeOutcome::Failed(_))
+        {
+            other.outcome = ProbeOutcome::ToMixed;
         }
     }
 }
 
 /// The error of a member that must not serve beside this release of etcd.
-pub(crate) fn outdated_etcd(id: NodeId, release: [u16; 3]) -> String {
+pub(crate) fn outdated_etcd_error(id: NodeId, release: [u16; 3]) -> String {
     let rule = ApplyRule::PermissionsInTransactions;
     let upgrade = match rule.first_release(release) {
         Some(first) => format!("upgrade it to {} or later", PeerProgram::Etcd(first)),
@@ -268,23 +280,29 @@ pub(crate) fn outdated_etcd(id: NodeId, release: [u16; 3]) -> String {
 
 fn supported_releases() -> String {
     let dotted = |[major, minor]: [u16; 2]| format!("{major}.{minor}");
-    format!("etcdd can run only beside etcd {} to {}", dotted(OLDEST), dotted(NEWEST))
+    format!(
+        "etcdd can run only beside etcd {} to {}",
+        dotted(ETCD_VERSION_MIN),
+        dotted(ETCD_VERSION_MAX)
+    )
 }
 
 /// Checks that this member can run beside the members of an open cluster.
-fn check_supported(others: &[ProbedPeer]) -> Result<(), IncompatiblePeer> {
-    let is_supported = |[major, minor, _]: [u16; 3]| (OLDEST..=NEWEST).contains(&[major, minor]);
-    for other in others {
+fn check_supported(peers: &[ProbedPeer]) -> Result<(), IncompatiblePeer> {
+    let is_supported = |[major, minor, _]: [u16; 3]| {
+        (ETCD_VERSION_MIN..=ETCD_VERSION_MAX).contains(&[major, minor])
+    };
+    for other in peers {
         let has_quic = other.member.peer_urls.iter().any(|url| url.starts_with("quic://"));
-        if has_quic || matches!(other.finding, Finding::OutOfReach(_)) {
+        if has_quic || matches!(other.outcome, ProbeOutcome::NeedsEtcdProtocol(_)) {
             return Err(IncompatiblePeer::NeedsTransport { other: other.to_string() });
         }
-        if matches!(other.program(), Some(PeerProgram::Etcd(release)) if !is_supported(release)) {
+        if matches!(other.software(), Some(PeerProgram::Etcd(release)) if !is_supported(release)) {
             return Err(IncompatiblePeer::Release { other: other.to_string() });
         }
     }
     // A member that is behind reports an older version than its cluster has.
-    let versions = others.iter().filter_map(|other| Some((other.open_version()?, other)));
+    let versions = peers.iter().filter_map(|other| Some((other.mixed_version()?, other)));
     match versions.max_by_key(|(version, _)| *version) {
         Some((version @ [major, minor, _], other)) if !is_supported(version) => {
             Err(IncompatiblePeer::ClusterVersion { other: other.to_string(), major, minor })
@@ -294,8 +312,8 @@ fn check_supported(others: &[ProbedPeer]) -> Result<(), IncompatiblePeer> {
 }
 
 /// The members and their findings, in one line.
-pub(crate) fn list(others: &[ProbedPeer]) -> String {
-    others.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+pub(crate) fn describe(peers: &[ProbedPeer]) -> String {
+    peers.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]

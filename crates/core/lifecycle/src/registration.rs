@@ -22,13 +22,13 @@ use crate::stop::StopReason;
 pub const EXPIRY_ROUNDS: u32 = 10;
 
 /// A leader that has heard no member for this many election timeouts suspects its own peer URL.
-const DEAF_ROUNDS: u32 = 2;
+const SELF_CHECK_ROUNDS: u32 = 2;
 
 /// A member with this member's peer URL is running if another leader has kept it for this many
 /// election timeouts. That is well after its expiry, although a round with a question can take two.
-const TWIN_TIMEOUTS: u32 = 3 * EXPIRY_ROUNDS;
+const URL_HOLDER_TIMEOUTS: u32 = 3 * EXPIRY_ROUNDS;
 
-/// The settings of a [`Registration`].
+/// The settings of a [`MemberRegistration`].
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This member, as the list must show it.
@@ -50,8 +50,8 @@ pub enum Effect {
     Pause(Duration),
     /// Wait until the member knows a leader.
     AwaitLeader,
-    /// Send any question to this member: [`Event::Answered`] if it answers.
-    Ask(NodeId),
+    /// Send any question to this member: [`Event::Responded`] if it answers.
+    Ping(NodeId),
     /// Propose this change: [`Event::Changed`] if it is applied.
     Propose(MemberChange),
     /// Transfer the leadership to this member.
@@ -66,16 +66,16 @@ pub enum Event {
     /// The effect has no other result.
     Done,
     /// What the member knows.
-    Observed(Observation),
+    Observed(RegistrationObservation),
     /// This member has answered.
-    Answered(NodeId),
+    Responded(NodeId),
     /// This change was applied.
     Changed(MemberChange),
 }
 
 /// What a member with a journal knows.
 #[derive(Clone, Debug)]
-pub struct Observation {
+pub struct RegistrationObservation {
     /// The time of its clock.
     pub now: Time,
     /// The members in its applied state.
@@ -90,39 +90,39 @@ pub struct Observation {
     pub head: Option<Head>,
 }
 
-impl Observation {
+impl RegistrationObservation {
     /// The value of the field `leading` for this status.
     #[must_use]
     pub fn leading(status: &consensus::Status) -> Option<(Term, Vec<NodeId>)> {
-        let heard = status.peers.iter().filter(|peer| peer.active).map(|peer| peer.id);
-        (status.leader == Some(status.id)).then(|| (status.term, heard.collect()))
+        let active = status.peers.iter().filter(|peer| peer.active).map(|peer| peer.id);
+        (status.leader == Some(status.id)).then(|| (status.term, active.collect()))
     }
 }
 
 /// Registers a member, and then expires others whenever it leads.
 #[derive(Debug)]
-pub struct Registration {
+pub struct MemberRegistration {
     config: Config,
     steps: VecDeque<Effect>,
     is_registered: bool,
     /// The member that had one of this member's peer URLs at the last observation.
-    twin: Option<Member>,
+    url_holder: Option<Member>,
     /// The time and the head at that observation.
-    former: Option<(Time, Head)>,
+    previous: Option<(Time, Head)>,
     /// For how long a leader that this member does not hear has kept that member.
-    twin_kept: Duration,
+    holder_alive_for: Duration,
     /// The former members whose peer URLs this one has taken.
     replaced: Vec<NodeId>,
     /// The term that this member led in the last round.
     term: Option<Term>,
     /// For how many rounds it has not heard each member. Rounds are counted instead of time, so a
     /// pause of the leader's own process expires no member.
-    silences: BTreeMap<NodeId, u32>,
+    silent_rounds: BTreeMap<NodeId, u32>,
     /// The members that this round has yet to remove.
     expired: Vec<NodeId>,
 }
 
-impl Registration {
+impl MemberRegistration {
     /// The machine of a member that has just started.
     #[must_use]
     pub fn new(config: Config) -> Self {
@@ -130,12 +130,12 @@ impl Registration {
             config,
             steps: VecDeque::new(),
             is_registered: false,
-            twin: None,
-            former: None,
-            twin_kept: Duration::ZERO,
+            url_holder: None,
+            previous: None,
+            holder_alive_for: Duration::ZERO,
             replaced: Vec::new(),
             term: None,
-            silences: BTreeMap::new(),
+            silent_rounds: BTreeMap::new(),
             expired: Vec::new(),
         }
     }
@@ -144,16 +144,16 @@ impl Registration {
     pub fn next(&mut self, event: Event) -> Effect {
         match event {
             Event::Done => {}
-            Event::Observed(seen) if self.is_registered => self.steps = self.expire(&seen).into(),
-            Event::Observed(seen) => self.steps = self.register(&seen).into(),
-            Event::Answered(id) if self.is_registered => {
+            Event::Observed(obs) if self.is_registered => self.steps = self.expire(&obs).into(),
+            Event::Observed(obs) => self.steps = self.register(&obs).into(),
+            Event::Responded(id) if self.is_registered => {
                 // The answer takes this member's own connection, so it arrives although this
                 // member's peer URL does not work.
                 let urls = &self.config.own.peer_urls;
                 warn!("peer-urls" = ?urls, "no member reaches this leader's peer URL");
                 return Effect::Transfer(id);
             }
-            Event::Answered(_) => return self.url_taken(),
+            Event::Responded(_) => return self.stop_for_taken_url(),
             Event::Changed(MemberChange::Remove { id }) => {
                 let reason = if self.replaced.contains(&id) {
                     "this member has its peer URL"
@@ -172,28 +172,28 @@ impl Registration {
         NodeId(self.config.own.id)
     }
 
-    fn register(&mut self, seen: &Observation) -> Vec<Effect> {
+    fn register(&mut self, obs: &RegistrationObservation) -> Vec<Effect> {
         let (node, own) = (self.node(), &self.config.own);
-        if seen.members.current.contains_key(&node) || seen.members.removed.contains(&node) {
+        if obs.members.current.contains_key(&node) || obs.members.removed.contains(&node) {
             let urls = &own.peer_urls;
             info!("local-member-id" = %node, "peer-urls" = ?urls, "registered local member");
             self.is_registered = true;
             return self.replaced.iter().map(|id| removal(*id)).collect();
         }
-        let is_twin =
+        let shares_url =
             |other: &&Member| other.peer_urls.iter().any(|url| own.peer_urls.contains(url));
-        self.twin = seen.members.current.values().find(is_twin).cloned();
-        if self.is_twin_kept(seen) {
-            return vec![self.url_taken()];
+        self.url_holder = obs.members.current.values().find(shares_url).cloned();
+        if self.is_holder_alive(obs) {
+            return vec![self.stop_for_taken_url()];
         }
-        let twin = self.twin.as_ref().map(|twin| NodeId(twin.id));
-        let mut steps: Vec<Effect> = twin.map(Effect::Ask).into_iter().collect();
-        if !seen.has_leader {
+        let url_holder = self.url_holder.as_ref().map(|url_holder| NodeId(url_holder.id));
+        let mut steps: Vec<Effect> = url_holder.map(Effect::Ping).into_iter().collect();
+        if !obs.has_leader {
             steps.push(Effect::AwaitLeader);
             return steps;
         }
         // The last member cannot be removed, so a former one first loses only its URLs.
-        let change = match twin.filter(|_| !planted!(FormerMemberKeepsUrl)) {
+        let change = match url_holder.filter(|_| !planted!(FormerMemberKeepsUrl)) {
             Some(id) => {
                 if !self.replaced.contains(&id) {
                     self.replaced.push(id);
@@ -209,51 +209,53 @@ impl Registration {
     /// Whether the member with this member's peer URL has outlasted its expiry, while only the
     /// journal shows a leader. Such a URL leads to different processes on different machines, like
     /// one with `localhost`, so this member can ask neither that one nor the leader.
-    fn is_twin_kept(&mut self, seen: &Observation) -> bool {
-        let former = mem::replace(&mut self.former, seen.head.map(|head| (seen.now, head)));
+    fn is_holder_alive(&mut self, obs: &RegistrationObservation) -> bool {
+        let previous = mem::replace(&mut self.previous, obs.head.map(|head| (obs.now, head)));
         let timeout = self.config.election_timeout;
-        match (former, seen.head) {
-            (Some((then, former)), Some(head))
-                if self.twin.is_some() && former.term == head.term && !seen.has_leader =>
+        match (previous, obs.head) {
+            (Some((then, previous)), Some(head))
+                if self.url_holder.is_some() && previous.term == head.term && !obs.has_leader =>
             {
-                if head.beat > former.beat && seen.applied >= former.commit {
+                if head.beat > previous.beat && obs.applied >= previous.commit {
                     // A pause of this process does not count.
-                    self.twin_kept += seen.now.since(then).min(2 * timeout);
+                    self.holder_alive_for += obs.now.since(then).min(2 * timeout);
                 }
             }
-            _ => self.twin_kept = Duration::ZERO,
+            _ => self.holder_alive_for = Duration::ZERO,
         }
-        self.twin_kept >= timeout * TWIN_TIMEOUTS
+        self.holder_alive_for >= timeout * URL_HOLDER_TIMEOUTS
     }
 
-    fn url_taken(&self) -> Effect {
-        let twin = self.twin.as_ref().expect("only a member with the same URL is asked");
-        let (holder, urls) = (NodeId(twin.id), twin.peer_urls.join(","));
+    fn stop_for_taken_url(&self) -> Effect {
+        let url_holder =
+            self.url_holder.as_ref().expect("only a member with the same URL is asked");
+        let (holder, urls) = (NodeId(url_holder.id), url_holder.peer_urls.join(","));
         Effect::Stop(StopReason::PeerUrlTaken { holder, urls })
     }
 
-    fn expire(&mut self, seen: &Observation) -> Vec<Effect> {
+    fn expire(&mut self, obs: &RegistrationObservation) -> Vec<Effect> {
         let (node, pause) = (self.node(), Effect::Pause(self.config.election_timeout));
         // An installed checkpoint can show the removal of this member without its entry.
-        if seen.members.removed.contains(&node) {
+        if obs.members.removed.contains(&node) {
             return vec![Effect::Stop(StopReason::Removed)];
         }
-        let former = mem::replace(&mut self.term, seen.leading.as_ref().map(|(term, _)| *term));
-        let Some((_, heard)) = seen.leading.as_ref().filter(|_| self.term == former) else {
-            (self.silences, self.expired) = Default::default();
+        let previous = mem::replace(&mut self.term, obs.leading.as_ref().map(|(term, _)| *term));
+        let Some((_, active)) = obs.leading.as_ref().filter(|_| self.term == previous) else {
+            (self.silent_rounds, self.expired) = Default::default();
             return vec![pause];
         };
         let mut steps = Vec::new();
         if self.expired.is_empty() {
             let is_silent = |id: &&NodeId| {
-                **id != node && (!heard.contains(id) || planted!(HeardMemberExpires))
+                **id != node && (!active.contains(id) || planted!(HeardMemberExpires))
             };
-            let rounds = |id: &NodeId| (*id, self.silences.get(id).unwrap_or(&0) + 1);
-            self.silences = seen.members.current.keys().filter(is_silent).map(rounds).collect();
-            if self.silent_for(DEAF_ROUNDS).len() + 1 == seen.members.current.len() {
+            let rounds = |id: &NodeId| (*id, self.silent_rounds.get(id).unwrap_or(&0) + 1);
+            self.silent_rounds = obs.members.current.keys().filter(is_silent).map(rounds).collect();
+            if self.silent_for(SELF_CHECK_ROUNDS).len() + 1 == obs.members.current.len() {
                 // They take turns, so that a round does not grow with their number.
-                let turn = self.silences.values().min().map_or(0, |rounds| *rounds as usize);
-                steps.extend(self.silences.keys().cycle().nth(turn).copied().map(Effect::Ask));
+                let slot = self.silent_rounds.values().min().map_or(0, |rounds| *rounds as usize);
+                steps
+                    .extend(self.silent_rounds.keys().cycle().nth(slot).copied().map(Effect::Ping));
             }
             self.expired = self.silent_for(self.config.expiry_rounds);
             if !self.expired.is_empty() {
@@ -264,7 +266,7 @@ impl Registration {
         steps.extend(
             self.expired
                 .pop()
-                .filter(|id| !heard.contains(id) || planted!(HeardMemberExpires))
+                .filter(|id| !active.contains(id) || planted!(HeardMemberExpires))
                 .map(removal),
         );
         steps.extend(self.expired.is_empty().then_some(pause));
@@ -272,7 +274,7 @@ impl Registration {
     }
 
     fn silent_for(&self, rounds_min: u32) -> Vec<NodeId> {
-        let silent = self.silences.iter().filter(|(_, rounds)| **rounds >= rounds_min);
+        let silent = self.silent_rounds.iter().filter(|(_, rounds)| **rounds >= rounds_min);
         silent.map(|(id, _)| *id).collect()
     }
 }
@@ -288,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_silent_members_expire_before_their_successors_give_up() {
+    fn many_unresponsive_members_expire_before_their_replacements_give_up() {
         let member = |id| Member {
             id,
             peer_urls: vec![],
@@ -298,7 +300,7 @@ mod tests {
         };
         let mut members = Members::default();
         members.current.extend((1..=6).map(|id| (NodeId(id), member(id))));
-        let seen = Observation {
+        let obs = RegistrationObservation {
             now: Time::ZERO,
             members: Arc::new(members),
             applied: Index(9),
@@ -307,25 +309,25 @@ mod tests {
             head: None,
         };
         let second = Duration::from_secs(1);
-        let mut registration = Registration::new(Config {
+        let mut registration = MemberRegistration::new(Config {
             own: member(1),
             heartbeat: second,
             election_timeout: second,
             expiry_rounds: EXPIRY_ROUNDS,
         });
-        let (mut timeouts, mut asked, mut event) = (0, BTreeSet::new(), Event::Done);
+        let (mut timeouts, mut pinged, mut event) = (0, BTreeSet::new(), Event::Done);
         loop {
             match registration.next(mem::replace(&mut event, Event::Done)) {
-                Effect::Observe => event = Event::Observed(seen.clone()),
+                Effect::Observe => event = Event::Observed(obs.clone()),
                 Effect::Propose(_) => break,
-                Effect::Ask(id) => {
-                    asked.insert(id);
+                Effect::Ping(id) => {
+                    pinged.insert(id);
                     timeouts += 1;
                 }
                 _ => timeouts += 1,
             }
-            assert!(timeouts < TWIN_TIMEOUTS, "no member has expired");
+            assert!(timeouts < URL_HOLDER_TIMEOUTS, "no member has expired");
         }
-        assert_eq!(asked.len(), 5);
+        assert_eq!(pinged.len(), 5);
     }
 }

@@ -15,39 +15,39 @@ const HEARTBEATS_MISSED_MAX: u32 = 3;
 
 /// Counts how often a node has stalled. The node's thread writes it, and any thread reads it.
 #[derive(Debug)]
-pub struct Stalls {
+pub struct StallDetector {
     gap_max: Duration,
     /// When the node last handled its timers, in milliseconds.
-    handled_ms: AtomicU64,
+    last_tick_ms: AtomicU64,
     count: AtomicU64,
     /// The count after which a quorum has confirmed the leadership.
     confirmed: AtomicU64,
 }
 
-impl Stalls {
+impl StallDetector {
     /// The count of a node that sends heartbeats at this interval.
     #[must_use]
     pub fn new(heartbeat: Duration) -> Self {
-        let (handled_ms, count, confirmed) = Default::default();
-        Self { gap_max: heartbeat * HEARTBEATS_MISSED_MAX, handled_ms, count, confirmed }
+        let (last_tick_ms, count, confirmed) = Default::default();
+        Self { gap_max: heartbeat * HEARTBEATS_MISSED_MAX, last_tick_ms, count, confirmed }
     }
 
     /// Records that the node has handled its timers. Returns the time since it did so before.
-    pub fn timers_handled(&self, now: Time) -> Duration {
+    pub fn record_tick(&self, now: Time) -> Duration {
         let gap = self.gap(now);
         // This comes first, so that no thread sees the timers handled and the stall uncounted.
         if gap > self.gap_max {
             self.count.fetch_add(1, Ordering::SeqCst);
         }
         let ms = u64::try_from(now.0.as_millis()).unwrap_or(u64::MAX);
-        self.handled_ms.store(ms, Ordering::SeqCst);
+        self.last_tick_ms.store(ms, Ordering::SeqCst);
         gap
     }
 
     /// `None` if the leader may answer a renewal that it has made. Otherwise it must first complete
     /// a linearizable read, and then pass this value to [`confirm`](Self::confirm).
     #[must_use]
-    pub fn unconfirmed(&self, now: Time) -> Option<u64> {
+    pub fn unconfirmed_stalls(&self, now: Time) -> Option<u64> {
         // The end of a stall that lasts will be counted.
         if self.gap(now) > self.gap_max {
             return (!planted!(StalledLeaderRenews)).then_some(0);
@@ -63,6 +63,6 @@ impl Stalls {
     }
 
     fn gap(&self, now: Time) -> Duration {
-        now.0.saturating_sub(Duration::from_millis(self.handled_ms.load(Ordering::SeqCst)))
+        now.0.saturating_sub(Duration::from_millis(self.last_tick_ms.load(Ordering::SeqCst)))
     }
 }

@@ -24,37 +24,37 @@ use recovery::{TimelineId, TimelineRelation};
 use tracing::info;
 use units::{NodeId, planted};
 
-pub use self::peers::Observation;
-use self::peers::Probe;
+pub use self::peers::MonitorObservation;
+use self::peers::PeriodicRequest;
 use self::repeated_force::{ForceProgress, RepeatedForce};
 use crate::fencing::{
-    RestoreSites, TimelineRecord, TimelineReport, accepts_removal, lineage, log_conflict,
+    RestoreScope, TimelineRecord, TimelineReport, accepts_removal, lineage, log_conflict,
 };
 use crate::force::ForceTiming;
 use crate::stop::StopReason;
 
 /// How often a silent member's URL is dialed, as in etcd. A restored member must be seen before the
 /// next failure takes the quorum away.
-const DIAL_EVERY: Duration = Duration::from_millis(100);
+const DIAL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often a member with a leader looks at its connections.
-const OBSERVE_EVERY: Duration = Duration::from_millis(250);
+const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How often a URL with a known conflict is dialed. Another restore there takes longer.
-const CONFLICT_EVERY: Duration = Duration::from_secs(1);
+const CONFLICT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often all peers are checked. Alerts are evaluated less often.
-const CHECK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a conflict is shown that the other side has announced. It repeats that at each dial.
-const ANNOUNCEMENT_LIFE: Duration = Duration::from_secs(5);
+const ANNOUNCEMENT_TTL: Duration = Duration::from_secs(5);
 
 /// The announcements that are kept. This is enough for two clusters of nine voters.
 const ANNOUNCEMENTS_MAX: usize = 16;
 
 /// A member has lost its quorum after this many election timeouts without a leader. That allows
 /// for two split votes.
-const LEADERLESS_MAX: u32 = 6;
+const LEADERLESS_TIMEOUTS: u32 = 6;
 
 /// The settings of a [`TimelineMonitor`].
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +64,7 @@ pub struct MonitorConfig {
     /// `--autopilot`
     pub has_autopilot: bool,
     /// Where a restore of the cluster can begin.
-    pub restore_sites: RestoreSites,
+    pub restore_sites: RestoreScope,
     /// When this start forces a new cluster.
     pub force: ForceTiming,
 }
@@ -84,7 +84,7 @@ pub enum Effect {
     /// effect. [`Event::SaveFailed`] can follow.
     Save(Box<TimelineRecord>),
     /// Show these conflicts to operators, each with its peer URL.
-    ShowConflicts(Vec<(String, TimelineReport)>),
+    ReportConflicts(Vec<(String, TimelineReport)>),
     /// End the member as a removed one. No event follows.
     AcceptRemoval,
     /// Stop the member. No event follows.
@@ -94,8 +94,8 @@ pub enum Effect {
 /// What has happened. The first event is [`Observed`](Self::Observed).
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// The [pause](TimelineMonitor::pause) has passed, or the members or the timeline have changed.
-    Observed(Box<Observation>),
+    /// The [pause](TimelineMonitor::poll_interval) has passed, or the members or the timeline have changed.
+    Observed(Box<MonitorObservation>),
     /// Whether a member has responded within an election timeout.
     Pinged(NodeId, bool),
     /// The report at a peer URL; `None` if no member with timelines has responded in time.
@@ -118,18 +118,18 @@ pub struct TimelineMonitor {
     /// The record on the disk, or else the time at which a failed write is retried.
     saved: Result<TimelineRecord, Duration>,
     repeated_force: Option<RepeatedForce>,
-    observed: Option<Box<Observation>>,
+    observed: Option<Box<MonitorObservation>>,
     leaderless_since: Option<Duration>,
-    pings: BTreeMap<NodeId, Probe<bool>>,
-    dials: BTreeMap<String, Probe<Option<TimelineReport>>>,
+    pings: BTreeMap<NodeId, PeriodicRequest<bool>>,
+    dials: BTreeMap<String, PeriodicRequest<Option<TimelineReport>>>,
     /// The restores that were seen before the running check of the quorum began.
     quorum_check: Option<Vec<TimelineId>>,
     /// When each peer first claimed the removal.
     removal_claims: BTreeMap<NodeId, Duration>,
     /// Since when the member has had no quorum after a claim that could not be checked.
-    unchecked_claim_since: Option<Duration>,
+    unverified_claim_since: Option<Duration>,
     announcements: BTreeMap<String, (Duration, TimelineReport)>,
-    shown: Vec<(String, TimelineReport)>,
+    reported_conflicts: Vec<(String, TimelineReport)>,
     effects: Vec<Effect>,
 }
 
@@ -149,9 +149,9 @@ impl TimelineMonitor {
             dials: BTreeMap::new(),
             quorum_check: None,
             removal_claims: BTreeMap::new(),
-            unchecked_claim_since: None,
+            unverified_claim_since: None,
             announcements: BTreeMap::new(),
-            shown: Vec::new(),
+            reported_conflicts: Vec::new(),
             effects: Vec::new(),
         }
     }
@@ -163,37 +163,37 @@ impl TimelineMonitor {
     /// When the first event is no observation.
     pub fn handle(&mut self, now: Duration, event: Event) -> Vec<Effect> {
         let is_tick = matches!(event, Event::Observed(_));
-        self.note(now, event);
+        self.apply_event(now, event);
         let observed = self.observed.take().expect("the first event is an observation");
         let reports = self.reports();
-        let end = self.check_fence(&reports);
-        let end = end.or_else(|| self.check_removal(now, &observed));
-        let end = end.or_else(|| self.check_force(now, &observed));
+        let stop = self.check_fence(&reports);
+        let stop = stop.or_else(|| self.check_removal(now, &observed));
+        let stop = stop.or_else(|| self.check_force(now, &observed));
         self.save(now);
-        self.show_conflicts(now, reports);
-        if end.is_none() {
+        self.report_conflicts(now, reports);
+        if stop.is_none() {
             self.ping(now, &observed);
             self.dial(now, &observed);
             // A failed check ends at once, so only a tick repeats it.
-            if is_tick && self.unchecked_claim_since.is_some() {
+            if is_tick && self.unverified_claim_since.is_some() {
                 self.check_quorum(Vec::new());
             }
         }
         self.observed = Some(observed);
         // An announcement must carry what the record has just learned.
         self.effects.sort_by_key(|effect| !matches!(effect, Effect::Save(_)));
-        self.effects.extend(end);
+        self.effects.extend(stop);
         mem::take(&mut self.effects)
     }
 
     /// The time between the last [`Event::Observed`] and the next.
     #[must_use]
-    pub fn pause(&self) -> Duration {
-        let is_calm = self.leaderless_since.is_none() && self.dials.is_empty();
-        if is_calm { OBSERVE_EVERY } else { DIAL_EVERY }
+    pub fn poll_interval(&self) -> Duration {
+        let is_idle = self.leaderless_since.is_none() && self.dials.is_empty();
+        if is_idle { OBSERVE_INTERVAL } else { DIAL_INTERVAL }
     }
 
-    fn note(&mut self, now: Duration, event: Event) {
+    fn apply_event(&mut self, now: Duration, event: Event) {
         match event {
             Event::Observed(observed) => {
                 // Until it has a leader, the member may still be applying the entry with its
@@ -210,30 +210,30 @@ impl TimelineMonitor {
             }
             Event::Dialed(url, report) => {
                 if let Some(report) = &report {
-                    self.note_report(&url, report);
+                    self.on_report(&url, report);
                 }
                 self.dials.entry(url).or_default().finish(report);
             }
             Event::QuorumChecked(has_quorum) => {
                 let restores = self.quorum_check.take().unwrap_or_default();
                 if has_quorum {
-                    self.record.note_coexisting(restores);
-                    self.unchecked_claim_since = None;
+                    self.record.record_coexisting(restores);
+                    self.unverified_claim_since = None;
                     let reports = self.reports();
                     reports.iter().for_each(|(url, report)| self.announce(url, report));
                 }
             }
-            Event::SaveFailed => self.saved = Err(now + CHECK_EVERY),
+            Event::SaveFailed => self.saved = Err(now + CHECK_INTERVAL),
             Event::RemovalClaimed(peers) => {
                 peers
                     .into_iter()
                     .for_each(|peer| _ = self.removal_claims.entry(peer).or_insert(now));
             }
-            Event::Announced(report) => self.note_announcement(now, report),
+            Event::Announced(report) => self.on_announcement(now, report),
         }
     }
 
-    fn note_report(&mut self, url: &str, report: &TimelineReport) {
+    fn on_report(&mut self, url: &str, report: &TimelineReport) {
         let restores = self.record.restore_ids(report, self.config.restore_sites);
         if !restores.is_empty() && self.leaderless_since.is_none() {
             self.check_quorum(restores);
@@ -251,7 +251,7 @@ impl TimelineMonitor {
     }
 
     /// An announcement can prevent a fence, but never causes one.
-    fn note_announcement(&mut self, now: Duration, report: TimelineReport) {
+    fn on_announcement(&mut self, now: Duration, report: TimelineReport) {
         let own = &self.record.timeline;
         let Some(url) = report.peer_urls.first().cloned() else { return };
         let relation = own.compare(&report.timeline);
@@ -272,11 +272,12 @@ impl TimelineMonitor {
     }
 
     fn check_fence(&mut self, reports: &[(String, TimelineReport)]) -> Option<Effect> {
-        let fence = self.record.examine(reports, None)?;
-        let ends_quorum = fence.restore().is_none() && !planted!(QuorumSurvivesForce);
+        let fence = self.record.evaluate_reports(reports, None)?;
+        let overrides_quorum = fence.restore().is_none() && !planted!(QuorumSurvivesForce);
         // The report must be from after the loss, because a newer one may say that the two coexist.
         let lost = self.leaderless_since.map(|since| since + self.quorum_timeout());
-        if !ends_quorum && lost.and_then(|lost| self.dials.get(fence.url())?.since(lost)).is_none()
+        if !overrides_quorum
+            && lost.and_then(|lost| self.dials.get(fence.url())?.result_since(lost)).is_none()
         {
             return None;
         }
@@ -285,9 +286,9 @@ impl TimelineMonitor {
     }
 
     /// Accepts a removal that a peer on the member's own timeline has claimed.
-    fn check_removal(&mut self, now: Duration, observed: &Observation) -> Option<Effect> {
+    fn check_removal(&mut self, now: Duration, observed: &MonitorObservation) -> Option<Effect> {
         for (peer, claimed) in mem::take(&mut self.removal_claims) {
-            let result = |url| self.dials.get(url)?.since(claimed);
+            let result = |url| self.dials.get(url)?.result_since(claimed);
             let results: Option<Vec<_>> = observed.urls_of(peer).iter().map(result).collect();
             let Some(results) = results else {
                 self.removal_claims.insert(peer, claimed);
@@ -301,14 +302,15 @@ impl TimelineMonitor {
             // The peer may have exited. After a wrong guess, a member without a quorum can simply
             // start again. With the autopilot it could not, so that asks all machines instead.
             if timelines.is_empty() && !self.config.has_autopilot {
-                self.unchecked_claim_since.get_or_insert(now);
+                self.unverified_claim_since.get_or_insert(now);
             }
         }
-        let is_due = self.unchecked_claim_since.is_some_and(|it| now >= it + self.quorum_timeout());
+        let is_due =
+            self.unverified_claim_since.is_some_and(|it| now >= it + self.quorum_timeout());
         is_due.then_some(Effect::AcceptRemoval)
     }
 
-    fn check_force(&mut self, now: Duration, observed: &Observation) -> Option<Effect> {
+    fn check_force(&mut self, now: Duration, observed: &MonitorObservation) -> Option<Effect> {
         match self.repeated_force.as_mut()?.progress(now, observed, &self.pings) {
             ForceProgress::Waiting => return None,
             ForceProgress::Due => return Some(Effect::Stop(StopReason::ForceDue)),
@@ -324,98 +326,107 @@ impl TimelineMonitor {
         }
     }
 
-    fn show_conflicts(&mut self, now: Duration, mut conflicts: Vec<(String, TimelineReport)>) {
+    fn report_conflicts(&mut self, now: Duration, mut conflicts: Vec<(String, TimelineReport)>) {
         conflicts.retain(|(url, report)| self.record.conflicts_with(url, report));
-        self.announcements.retain(|_, (heard, _)| now < *heard + ANNOUNCEMENT_LIFE);
+        self.announcements.retain(|_, (received_at, _)| now < *received_at + ANNOUNCEMENT_TTL);
         for (url, (_, report)) in &self.announcements {
             if !conflicts.iter().any(|(_, dialed)| dialed.peer_urls.contains(url)) {
                 conflicts.push((url.clone(), report.clone()));
             }
         }
-        if conflicts == self.shown {
+        if conflicts == self.reported_conflicts {
             return;
         }
         for (url, report) in &conflicts {
-            if !self.shown.iter().any(|(at, old)| at == url && old.timeline == report.timeline) {
+            if !self
+                .reported_conflicts
+                .iter()
+                .any(|(at, old)| at == url && old.timeline == report.timeline)
+            {
                 log_conflict(&self.record.timeline, url, report);
             }
         }
         if conflicts.is_empty() {
             info!("no reachable peer is on another timeline");
         }
-        self.shown.clone_from(&conflicts);
-        self.effects.push(Effect::ShowConflicts(conflicts));
+        self.reported_conflicts.clone_from(&conflicts);
+        self.effects.push(Effect::ReportConflicts(conflicts));
     }
 
-    fn ping(&mut self, now: Duration, observed: &Observation) {
+    fn ping(&mut self, now: Duration, observed: &MonitorObservation) {
         let is_waiting = self.repeated_force.is_some();
-        let peers =
-            if is_waiting || self.has_rivals() { observed.checked_peers() } else { Vec::new() };
-        self.pings.retain(|peer, probe| peers.contains(peer) || probe.is_running());
-        let pause =
-            if is_waiting || observed.leader.is_none() { OBSERVE_EVERY } else { CHECK_EVERY };
+        let peers = if is_waiting || self.can_be_fenced() {
+            observed.monitored_peers()
+        } else {
+            Vec::new()
+        };
+        self.pings.retain(|peer, probe| peers.contains(peer) || probe.is_in_flight());
+        let interval =
+            if is_waiting || observed.leader.is_none() { OBSERVE_INTERVAL } else { CHECK_INTERVAL };
         for peer in peers {
-            if self.pings.entry(peer).or_default().begin(now, pause) {
+            if self.pings.entry(peer).or_default().try_start(now, interval) {
                 self.effects.push(Effect::Ping(peer));
             }
         }
     }
 
-    fn dial(&mut self, now: Duration, observed: &Observation) {
-        let pauses = self.urls_to_dial(observed);
-        self.dials.retain(|url, probe| pauses.contains_key(url) || probe.is_running());
-        for (url, pause) in pauses {
-            if self.dials.entry(url.clone()).or_default().begin(now, pause) {
+    fn dial(&mut self, now: Duration, observed: &MonitorObservation) {
+        let intervals = self.urls_to_dial(observed);
+        self.dials.retain(|url, probe| intervals.contains_key(url) || probe.is_in_flight());
+        for (url, interval) in intervals {
+            if self.dials.entry(url.clone()).or_default().try_start(now, interval) {
                 self.effects.push(Effect::Dial(url));
             }
         }
     }
 
     /// The peer URLs at which another timeline may run, each with the pause between two dials.
-    fn urls_to_dial(&self, observed: &Observation) -> BTreeMap<String, Duration> {
-        let mut pauses = BTreeMap::new();
-        if self.has_rivals() {
+    fn urls_to_dial(&self, observed: &MonitorObservation) -> BTreeMap<String, Duration> {
+        let mut intervals = BTreeMap::new();
+        if self.can_be_fenced() {
             let others = observed.machine_urls.iter().chain(&self.record.former_peers);
             let members = &observed.view.members.current;
             let others =
                 others.filter(|url| !members.values().any(|it| it.peer_urls.contains(url)));
-            pauses.extend(others.map(|url| (url.clone(), CHECK_EVERY)));
+            intervals.extend(others.map(|url| (url.clone(), CHECK_INTERVAL)));
             // Before a restore fences the member, its own side may know that the two coexist.
-            let asks_all = observed.leader.is_none() && !self.shown.is_empty();
-            for peer in observed.checked_peers() {
+            let dials_all = observed.leader.is_none() && !self.reported_conflicts.is_empty();
+            for peer in observed.monitored_peers() {
                 let is_silent = observed.view.unconnected.contains(&peer)
                     || self.pings.get(&peer).is_some_and(|it| it.result() == Some(&false));
-                for url in observed.urls_of(peer).iter().filter(|_| is_silent || asks_all) {
-                    pauses.insert(url.clone(), self.pause_for(url));
+                for url in observed.urls_of(peer).iter().filter(|_| is_silent || dials_all) {
+                    intervals.insert(url.clone(), self.dial_interval(url));
                 }
             }
         }
         let claimants = self.removal_claims.keys().flat_map(|peer| observed.urls_of(*peer));
-        pauses.extend(claimants.map(|url| (url.clone(), DIAL_EVERY)));
-        pauses
+        intervals.extend(claimants.map(|url| (url.clone(), DIAL_INTERVAL)));
+        intervals
     }
 
     /// Whether anything can fence the member.
-    fn has_rivals(&self) -> bool {
-        !self.record.timeline.is_unknown() || self.config.restore_sites == RestoreSites::AllMembers
+    fn can_be_fenced(&self) -> bool {
+        !self.record.timeline.is_unknown() || self.config.restore_sites == RestoreScope::AllMembers
     }
 
     /// The pause between two dials of a member's URL.
-    fn pause_for(&self, url: &str) -> Duration {
+    fn dial_interval(&self, url: &str) -> Duration {
         let report = self.dials.get(url).and_then(|probe| probe.result()?.as_ref());
-        let Some(report) = report.filter(|it| it.timeline.id.is_some()) else { return DIAL_EVERY };
+        let Some(report) = report.filter(|it| it.timeline.id.is_some()) else {
+            return DIAL_INTERVAL;
+        };
         if self.record.timeline.compare(&report.timeline) == TimelineRelation::Same {
-            CHECK_EVERY
+            CHECK_INTERVAL
         } else if self.record.restore_ids(report, self.config.restore_sites).is_empty() {
-            CONFLICT_EVERY
+            CONFLICT_INTERVAL
         } else {
-            DIAL_EVERY
+            DIAL_INTERVAL
         }
     }
 
     /// The last report at each URL that is dialed.
     fn reports(&self) -> Vec<(String, TimelineReport)> {
-        let report = |(url, probe): (&String, &Probe<Option<TimelineReport>>)| {
+        let report = |(url, probe): (&String, &PeriodicRequest<Option<TimelineReport>>)| {
             Some((url.clone(), probe.result()?.clone()?))
         };
         self.dials.iter().filter_map(report).collect()
@@ -423,6 +434,6 @@ impl TimelineMonitor {
 
     /// For how long elections can keep a member from its quorum.
     fn quorum_timeout(&self) -> Duration {
-        LEADERLESS_MAX * self.config.election_timeout
+        LEADERLESS_TIMEOUTS * self.config.election_timeout
     }
 }

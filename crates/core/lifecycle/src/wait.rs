@@ -9,15 +9,15 @@ use journal::FaultKind;
 use state::Member;
 use units::{NodeId, Position};
 
-use crate::facts::{Flags, MemberView};
+use crate::facts::{MemberView, StartFlags};
 
 /// What a member waits for. Pages without a login show it, so it names no key, user or password.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wait {
+pub enum WaitReason {
     /// Its files are opened.
-    Data,
+    OpeningData,
     /// It asks its peers whether its cluster was restored or forced, or still works.
-    Successors,
+    SuccessorCheck,
     /// It has etcd's directory, and no other member shows whether etcd still runs.
     MajorityWithoutEtcd,
     /// It has etcd's directory, and another member converts for an open cluster.
@@ -41,28 +41,28 @@ pub enum Wait {
     /// It has a journal, and no leader has reached it.
     Registration,
     /// It knows a leader, and applies the entries that it lacks.
-    Entries,
+    CatchUp,
     /// It knows a leader, but its disk has no room for the entries that it lacks.
     DiskSpace,
     /// It compares its data with that of the other members.
     Comparison,
 }
 
-impl Wait {
+impl WaitReason {
     /// What a running member waits for that has not joined.
-    pub(crate) fn of_running(view: &MemberView, flags: Flags) -> Self {
+    pub(crate) fn for_running(view: &MemberView, flags: StartFlags) -> Self {
         if view.journal_fault.is_some() {
             Self::Journal(view.journal_fault)
         } else if view.has_leader && view.is_disk_full {
             Self::DiskSpace
         } else if view.has_leader {
-            Self::Entries
+            Self::CatchUp
         } else if flags.has_journal {
             Self::Registration
         } else {
-            let mut others = view.others();
-            others.retain(|member| view.unconnected.contains(&NodeId(member.id)));
-            Self::Leader(others, view.last)
+            let mut unconnected = view.peers();
+            unconnected.retain(|member| view.unconnected.contains(&NodeId(member.id)));
+            Self::Leader(unconnected, view.last)
         }
     }
 
@@ -108,12 +108,12 @@ impl Wait {
     }
 }
 
-impl fmt::Display for Wait {
+impl fmt::Display for WaitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("waiting for ")?;
         f.write_str(match self {
-            Self::Data => "the data directory to be opened",
-            Self::Successors => "the state of the other members",
+            Self::OpeningData => "the data directory to be opened",
+            Self::SuccessorCheck => "the state of the other members",
             Self::MajorityWithoutEtcd => "a running member, or a majority that has left etcd",
             Self::ConvertingPeer => "a member that converts its directory",
             Self::Conversion => "the conversion of etcd's data directory",
@@ -126,14 +126,18 @@ impl fmt::Display for Wait {
             Self::Journal(Some(fault)) => return write!(f, "the journal: {fault}"),
             Self::Leader(unconnected, _) if unconnected.is_empty() => "a leader",
             Self::Leader(unconnected, _) => {
-                let mut named = vec![];
+                let mut descriptions = vec![];
                 for Member { id, peer_urls, .. } in unconnected {
-                    named.push(format!("{} at {}", NodeId(*id), peer_urls.join(",")));
+                    descriptions.push(format!("{} at {}", NodeId(*id), peer_urls.join(",")));
                 }
-                return write!(f, "a leader, without a connection to {}", named.join(" and "));
+                return write!(
+                    f,
+                    "a leader, without a connection to {}",
+                    descriptions.join(" and ")
+                );
             }
             Self::Registration => "a leader that reaches this member",
-            Self::Entries => "the entries that this member lacks",
+            Self::CatchUp => "the entries that this member lacks",
             Self::DiskSpace => "free disk space for the entries that this member lacks",
             Self::Comparison => "the comparison of its data with that of the other members",
         })

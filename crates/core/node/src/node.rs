@@ -562,7 +562,7 @@ impl Node {
         }
         let (leader, committed) = (message.from, self.committed);
         let is_current = self.policy.peers_elect && message.term >= Some(self.leadership.term);
-        let stop = if !self.timeline_gate.admits(frame) {
+        let stop = if !self.timeline_gate.accepts(frame) {
             // The first member of a cluster bootstraps it again if its disk is emptied.
             let was_wiped = self.membership.is_sole_voter()
                 && matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. })

@@ -19,7 +19,7 @@ pub struct TimelineGate {
 }
 
 #[derive(Message)]
-struct Tagged {
+struct TimelineTag {
     #[prost(string, tag = "100")]
     timeline: String,
 }
@@ -29,11 +29,11 @@ impl TimelineGate {
     #[must_use]
     pub fn new(timeline: &Timeline) -> Self {
         // The parent and the root show whether two timelines differ, and whether they are related.
-        let mut short = timeline.clone();
-        if let [parent, .., root] = short.ancestors[..] {
-            short.ancestors = [parent, root].into();
+        let mut abridged = timeline.clone();
+        if let [parent, .., root] = abridged.ancestors[..] {
+            abridged.ancestors = [parent, root].into();
         }
-        let tag = Tagged { timeline: short.to_string() }.encode_to_vec();
+        let tag = TimelineTag { timeline: abridged.to_string() }.encode_to_vec();
         Self { timeline: timeline.clone(), tag }
     }
 
@@ -45,7 +45,7 @@ impl TimelineGate {
 
     /// Whether the message may be from this timeline.
     #[must_use]
-    pub fn admits(&self, message: &[u8]) -> bool {
+    pub fn accepts(&self, message: &[u8]) -> bool {
         message.ends_with(&self.tag)
             || !self.relation_to(message).differs()
             || planted!(TimelineUnchecked)
@@ -60,7 +60,7 @@ impl TimelineGate {
 
     /// A malformed message has the unknown timeline. Its own decoder rejects it.
     fn relation_to(&self, message: &[u8]) -> TimelineRelation {
-        let tagged = Tagged::decode(message.get(1..).unwrap_or_default()).unwrap_or_default();
+        let tagged = TimelineTag::decode(message.get(1..).unwrap_or_default()).unwrap_or_default();
         self.timeline.compare(&tagged.timeline.parse().unwrap_or_default())
     }
 }
@@ -77,8 +77,8 @@ mod tests {
     fn only_the_tag_of_another_timeline_is_rejected() {
         let message = |timeline| [&[1, 8, 3], gate(timeline).tag()].concat();
         let senders = ["a", "", "b", "d,c@3,b@2,a@1"].map(message);
-        assert_eq!(senders.each_ref().map(|it| gate("a").admits(it)), [true, true, false, false]);
-        assert!(senders.iter().all(|it| gate("").admits(it)));
+        assert_eq!(senders.each_ref().map(|it| gate("a").accepts(it)), [true, true, false, false]);
+        assert!(senders.iter().all(|it| gate("").accepts(it)));
         assert_eq!(
             senders.map(|it| gate("a").is_other_bootstrap(&it)),
             [false, false, true, false]
@@ -88,6 +88,6 @@ mod tests {
     #[test]
     fn a_value_that_looks_like_a_tag_is_not_one() {
         let value = gate("b").tag;
-        assert!(gate("a").admits(&[&[1, 0x3a, value.len() as u8], &value[..]].concat()));
+        assert!(gate("a").accepts(&[&[1, 0x3a, value.len() as u8], &value[..]].concat()));
     }
 }

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ledger_keeps_its_newest_records() {
+    fn a_full_ledger_drops_its_oldest_records() {
         let mut ledger = BackupLedger::default();
         for number in 0..2_000 {
             ledger.add_identity(number);

@@ -43,7 +43,7 @@ impl VersionTimer {
 impl BackupClock {
     /// The clock this much later, in the same chain.
     #[must_use]
-    pub fn after(self, waited: Duration) -> Self {
+    pub fn advanced_by(self, waited: Duration) -> Self {
         let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
         Self { elapsed_ms: self.elapsed_ms.saturating_add(waited_ms), ..self }
     }
@@ -81,9 +81,8 @@ pub fn expired_backups(kept_from: u64, last_hold: Option<u64>) -> Range<u64> {
 /// # Errors
 ///
 /// The positions of the candidates, if the times are out of order.
-pub fn select_by_time<T: Ord>(times: &[T], wanted: &T) -> Result<Option<usize>, BTreeSet<usize>> {
-    let is_last =
-        |at: &usize| times[*at] <= *wanted && times.get(at + 1).is_none_or(|it| it > wanted);
+pub fn select_by_time<T: Ord>(times: &[T], time: &T) -> Result<Option<usize>, BTreeSet<usize>> {
+    let is_last = |at: &usize| times[*at] <= *time && times.get(at + 1).is_none_or(|it| it > time);
     let mut matches = (0..times.len()).filter(is_last);
     if times.is_sorted() {
         return Ok(matches.next());
@@ -94,11 +93,11 @@ pub fn select_by_time<T: Ord>(times: &[T], wanted: &T) -> Result<Option<usize>, 
 
 /// Counts down the life of a token or certificate, and returns whether its record is still needed.
 /// `left_s` is the monotonic time that remains; `None` starts the countdown.
-pub fn keeps_credential(left_s: &mut Option<u64>, waited: Duration, expires_in_s: i64) -> bool {
+pub fn tick_credential(left_s: &mut Option<u64>, waited: Duration, expires_in_s: i64) -> bool {
     /// A member whose clock is behind must still find a revocation.
     const GRACE_S: u64 = 24 * 3_600;
-    let whole = expires_in_s.unsigned_abs().saturating_add(GRACE_S);
-    let left = left_s.map_or(whole, |left| left.saturating_sub(waited.as_secs()));
+    let full_s = expires_in_s.unsigned_abs().saturating_add(GRACE_S);
+    let left = left_s.map_or(full_s, |left| left.saturating_sub(waited.as_secs()));
     *left_s.insert(left) > 0 || expires_in_s.saturating_add_unsigned(GRACE_S) > 0
 }
 
@@ -114,13 +113,13 @@ mod tests {
     }
 
     #[test]
-    fn a_credential_is_forgotten_only_when_both_clocks_agree() {
+    fn a_credential_record_expires_only_when_both_clocks_agree() {
         let mut left_s = None;
-        let mut keeps = |waited: u64, expires_in: i64| {
-            keeps_credential(&mut left_s, Duration::from_hours(24 * waited), expires_in * 86_400)
+        let mut tick = |waited: u64, expires_in: i64| {
+            tick_credential(&mut left_s, Duration::from_hours(24 * waited), expires_in * 86_400)
         };
         assert_eq!(
-            [keeps(99, 10), keeps(1, -900), keeps(10, 5), keeps(0, -1)],
+            [tick(99, 10), tick(1, -900), tick(10, 5), tick(0, -1)],
             [true, true, true, false]
         );
     }

@@ -27,8 +27,8 @@ impl ScrubBudget {
         self.extra_bytes = interval.as_secs().saturating_mul(EXTRA_BYTES_PER_S);
     }
 
-    /// Records a save. Returns the backups to offer to [`take`](Self::take), until it declines.
-    pub fn saved(&mut self, chain: RangeInclusive<u64>, bytes: u64) -> RangeInclusive<u64> {
+    /// Records a save. Returns the backups to offer to [`try_take`](Self::try_take), until it declines.
+    pub fn record_save(&mut self, chain: RangeInclusive<u64>, bytes: u64) -> RangeInclusive<u64> {
         if !chain.contains(&self.next) {
             *self = Self { next: *chain.start(), bytes: 0, ..*self };
         }
@@ -37,7 +37,7 @@ impl ScrubBudget {
     }
 
     /// Whether the next backup, of this size, may be read. `newest` ends the chain.
-    pub fn take(&mut self, bytes: u64, newest: u64) -> bool {
+    pub fn try_take(&mut self, bytes: u64, newest: u64) -> bool {
         let Some(left) = self.bytes.checked_sub(bytes) else { return false };
         // Backups are numbered from 1, so 0 starts the next cycle.
         (self.next, self.bytes) = (if self.next == newest { 0 } else { self.next + 1 }, left);
@@ -50,13 +50,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_backup_is_read_again_and_again_within_the_budget() {
+    fn every_backup_is_scrubbed_repeatedly_within_the_budget() {
         let size = |number| if number == 1 { 40 << 20 } else { 100 };
         let (mut budget, mut reads) = (ScrubBudget::default(), [0; 101]);
         for newest in 1..=100 {
             budget.set_interval(Duration::from_mins(5));
-            let offered = budget.saved(1..=newest, size(newest));
-            let taken = offered.take_while(|number| budget.take(size(*number), newest));
+            let candidates = budget.record_save(1..=newest, size(newest));
+            let taken = candidates.take_while(|number| budget.try_take(size(*number), newest));
             taken.for_each(|number| reads[number as usize] += 1);
         }
         assert!(reads[1..50].iter().all(|count| (3..=11).contains(count)), "{reads:?}");
@@ -68,8 +68,8 @@ mod tests {
         let (mut budget, mut snapshot_reads) = (ScrubBudget::default(), 0);
         for newest in 1..=600 {
             budget.set_interval(Duration::from_secs(1));
-            let offered = budget.saved(1..=newest, size(newest));
-            let taken = offered.take_while(|number| budget.take(size(*number), newest));
+            let candidates = budget.record_save(1..=newest, size(newest));
+            let taken = candidates.take_while(|number| budget.try_take(size(*number), newest));
             snapshot_reads += taken.filter(|number| *number == 1).count();
         }
         assert_eq!(snapshot_reads, 1);

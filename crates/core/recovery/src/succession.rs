@@ -66,11 +66,11 @@ pub enum Continuity {
 
 /// Where a cluster runs, compared with the writers of a target.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Placement {
+pub enum ClusterPlacement {
     /// `etcdd init --restore` has chosen the target for it, and nothing was saved since.
-    Chosen,
+    RestoreTarget,
     /// It has an address of a cluster that has saved there, or has chosen the target earlier.
-    Known,
+    KnownWriter,
     /// It has only other addresses.
     Elsewhere,
 }
@@ -83,14 +83,14 @@ pub struct BackupAttempt {
     /// Whether the backup's identity [shows another writer](Provenance::is_foreign_to).
     pub is_foreign: bool,
     /// Where it runs.
-    pub placement: Placement,
+    pub placement: ClusterPlacement,
     /// Whether its data continues the backup.
     pub data: Continuity,
 }
 
 /// How a backup follows the newest one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Succession {
+pub enum BackupDecision {
     /// It may extend the chain.
     Continue,
     /// It starts a chain of the same history.
@@ -114,7 +114,7 @@ pub enum BackupRefusal {
 
 /// Why backups or their retention need an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProblemReason {
+pub enum BackupProblemKind {
     /// The target has the backups of another cluster.
     Refused,
     /// Two clusters have taken turns.
@@ -128,7 +128,7 @@ pub enum ProblemReason {
 impl BackupIdentity {
     /// What a cluster with this ledger records in a later backup that gets no identity of its own.
     #[must_use]
-    pub fn repeated(self, ledger: &BackupLedger) -> Self {
+    pub fn carried_forward(self, ledger: &BackupLedger) -> Self {
         let (Self::Committed(identity) | Self::Shared(identity) | Self::Missing(identity)) = self;
         match ledger.identities.contains(&identity) {
             true => Self::Shared(identity),
@@ -137,7 +137,7 @@ impl BackupIdentity {
     }
 }
 
-impl ProblemReason {
+impl BackupProblemKind {
     /// All reasons, the most urgent first.
     pub const ALL: [Self; 4] = [Self::Refused, Self::SecondWriter, Self::Hold, Self::PruneFailed];
 
@@ -156,22 +156,22 @@ impl ProblemReason {
 impl BackupAttempt {
     /// Decides how the backup follows.
     #[must_use]
-    pub fn decide(self) -> Succession {
+    pub fn decide(self) -> BackupDecision {
         use TimelineRelation::{Ancestor, Descendant, Diverged, Same, Unknown, Unrelated};
 
         match (self.relation, self.data) {
-            (Same, _) if self.is_foreign && !planted!(IdentityIgnored) => Succession::Hold,
-            (Same | Unknown, Continuity::Continues) => Succession::Continue,
-            (Same | Unknown, Continuity::Unknown) => Succession::NewChain,
-            (Same | Ancestor, _) | (Unrelated, Continuity::Continues) => Succession::Hold,
-            _ if self.placement == Placement::Chosen => Succession::Hold,
+            (Same, _) if self.is_foreign && !planted!(IdentityIgnored) => BackupDecision::Hold,
+            (Same | Unknown, Continuity::Continues) => BackupDecision::Continue,
+            (Same | Unknown, Continuity::Unknown) => BackupDecision::NewChain,
+            (Same | Ancestor, _) | (Unrelated, Continuity::Continues) => BackupDecision::Hold,
+            _ if self.placement == ClusterPlacement::RestoreTarget => BackupDecision::Hold,
             (Descendant | Diverged, _) => match self.placement {
-                Placement::Elsewhere if !planted!(CopyTakesBackups) => {
-                    Succession::Refuse(BackupRefusal::Elsewhere)
+                ClusterPlacement::Elsewhere if !planted!(CopyTakesBackups) => {
+                    BackupDecision::Refuse(BackupRefusal::Elsewhere)
                 }
-                _ => Succession::Hold,
+                _ => BackupDecision::Hold,
             },
-            (Unknown | Unrelated, _) => Succession::Refuse(BackupRefusal::OtherHistory),
+            (Unknown | Unrelated, _) => BackupDecision::Refuse(BackupRefusal::OtherHistory),
         }
     }
 }
@@ -199,13 +199,13 @@ impl Provenance {
     /// Where this cluster runs. `tips` are as for [`has_second_writer`]. `reserved` has the numbers
     /// of the backups that were the newest when one of its machines chose the target for a restore.
     #[must_use]
-    pub fn placement(&self, tips: &[&Self], newest: u64, reserved: &[u64]) -> Placement {
+    pub fn placement(&self, tips: &[&Self], newest: u64, reserved: &[u64]) -> ClusterPlacement {
         if reserved.contains(&newest) {
-            Placement::Chosen
+            ClusterPlacement::RestoreTarget
         } else if !reserved.is_empty() || tips.iter().any(|tip| self.shares_address(tip)) {
-            Placement::Known
+            ClusterPlacement::KnownWriter
         } else {
-            Placement::Elsewhere
+            ClusterPlacement::Elsewhere
         }
     }
 
@@ -218,10 +218,12 @@ impl Provenance {
     /// Whether this cluster has found the member of a backup corrupt after that Raft index.
     #[must_use]
     pub fn distrusts(&self, backup: &Self, index: u64) -> bool {
-        let names_it = |found: &Corruption| found.member == backup.member && found.index > index;
+        let is_later_corruption = |corruption: &Corruption| {
+            corruption.member == backup.member && corruption.index > index
+        };
         backup.member != 0
             && self.timeline.compare(&backup.timeline) == TimelineRelation::Same
-            && self.corruptions.iter().any(names_it)
+            && self.corruptions.iter().any(is_later_corruption)
     }
 
     /// Whether another cluster than the one with this ledger has saved this backup: only one of the
@@ -229,7 +231,7 @@ impl Provenance {
     #[must_use]
     pub fn is_foreign_to(&self, ledger: &BackupLedger) -> bool {
         let is_missing = |identity| matches!(identity, BackupIdentity::Missing(_));
-        self.identity.is_some_and(|it| is_missing(it) != is_missing(it.repeated(ledger)))
+        self.identity.is_some_and(|it| is_missing(it) != is_missing(it.carried_forward(ledger)))
     }
 
     /// Whether a backup has no identity of its own, and comes from other addresses. Only its hash
@@ -260,14 +262,14 @@ impl Provenance {
 /// that returns shows that a writer has not ended.
 #[must_use]
 pub fn has_second_writer(tips: &[&Provenance]) -> bool {
-    tips.iter().enumerate().any(|(at, earlier)| {
-        tips[at + 1..].iter().enumerate().any(|(between, later)| {
+    tips.iter().enumerate().any(|(position, earlier)| {
+        tips[position + 1..].iter().enumerate().any(|(between, later)| {
             match later.timeline.compare(&earlier.timeline) {
                 TimelineRelation::Same => {
                     let is_interrupted = |tip: &&Provenance| {
                         later.shares_run(earlier) || tip.timeline.compare(&later.timeline).differs()
                     };
-                    tips[at + 1..][..between].iter().any(is_interrupted)
+                    tips[position + 1..][..between].iter().any(is_interrupted)
                 }
                 relation => relation == TimelineRelation::Ancestor,
             }
@@ -279,29 +281,29 @@ pub fn has_second_writer(tips: &[&Provenance]) -> bool {
 mod tests {
     use alloc::vec;
 
+    use super::BackupDecision::{Continue, Hold, NewChain, Refuse};
     use super::BackupRefusal::OtherHistory;
-    use super::Succession::{Continue, Hold, NewChain, Refuse};
     use super::TimelineRelation::{Ancestor, Descendant, Diverged, Same, Unknown, Unrelated};
     use super::*;
 
-    fn at(url: &str, timeline: &str) -> Provenance {
+    fn provenance(url: &str, timeline: &str) -> Provenance {
         let (timeline, peer_urls) = (timeline.parse().unwrap(), vec![url.into()]);
         Provenance { timeline, peer_urls, ..Provenance::default() }
     }
 
     #[test]
-    fn only_three_writers_are_refused() {
+    fn backup_attempts_follow_the_decision_table() {
         let (other, copy) = (Refuse(OtherHistory), Refuse(BackupRefusal::Elsewhere));
         for (relation, is_foreign, placement, expected) in [
-            (Same, false, Placement::Elsewhere, [Continue, NewChain, Hold]),
-            (Same, true, Placement::Known, [Hold; 3]),
-            (Ancestor, true, Placement::Elsewhere, [Hold; 3]),
-            (Descendant, false, Placement::Known, [Hold; 3]),
-            (Diverged, true, Placement::Chosen, [Hold; 3]),
-            (Descendant, false, Placement::Elsewhere, [copy; 3]),
-            (Unknown, true, Placement::Known, [Continue, NewChain, other]),
-            (Unrelated, true, Placement::Known, [Hold, other, other]),
-            (Unrelated, true, Placement::Chosen, [Hold; 3]),
+            (Same, false, ClusterPlacement::Elsewhere, [Continue, NewChain, Hold]),
+            (Same, true, ClusterPlacement::KnownWriter, [Hold; 3]),
+            (Ancestor, true, ClusterPlacement::Elsewhere, [Hold; 3]),
+            (Descendant, false, ClusterPlacement::KnownWriter, [Hold; 3]),
+            (Diverged, true, ClusterPlacement::RestoreTarget, [Hold; 3]),
+            (Descendant, false, ClusterPlacement::Elsewhere, [copy; 3]),
+            (Unknown, true, ClusterPlacement::KnownWriter, [Continue, NewChain, other]),
+            (Unrelated, true, ClusterPlacement::KnownWriter, [Hold, other, other]),
+            (Unrelated, true, ClusterPlacement::RestoreTarget, [Hold; 3]),
         ] {
             let decided = [Continuity::Continues, Continuity::Unknown, Continuity::Differs]
                 .map(|data| BackupAttempt { relation, is_foreign, placement, data }.decide());
@@ -311,11 +313,11 @@ mod tests {
 
     #[test]
     fn a_chain_needs_equal_hashes_or_the_same_run_and_ends_at_a_corruption() {
-        let backup = Provenance { run: "1".into(), member: 7, ..at("here", "a") };
+        let backup = Provenance { run: "1".into(), member: 7, ..provenance("here", "a") };
         let restarted = Provenance { run: "2".into(), ..backup.clone() };
         let corruptions = vec![Corruption { member: 7, index: 10 }];
         let repaired = Provenance { corruptions, ..backup.clone() };
-        let moved = at("there", "a");
+        let moved = provenance("there", "a");
         let other = Provenance { timeline: Timeline::default(), ..repaired.clone() };
         for (cluster, index, hashes, expected) in [
             (&moved, 9, Continuity::Continues, Continuity::Continues),
@@ -334,15 +336,15 @@ mod tests {
     }
 
     #[test]
-    fn a_manual_backup_shows_its_writer() {
+    fn a_manual_backup_identifies_its_writer() {
         let (production, copy) =
             (BackupLedger { identities: vec![7], ..<_>::default() }, <_>::default());
         let scheduled = BackupIdentity::Committed(7);
         for (identity, expected) in [
             (None, [false, false]),
             (Some(scheduled), [false, true]),
-            (Some(scheduled.repeated(&production)), [false, true]),
-            (Some(scheduled.repeated(&copy)), [true, false]),
+            (Some(scheduled.carried_forward(&production)), [false, true]),
+            (Some(scheduled.carried_forward(&copy)), [true, false]),
         ] {
             let backup = Provenance { identity, ..Provenance::default() };
             assert_eq!([&production, &copy].map(|it| backup.is_foreign_to(it)), expected);
@@ -350,9 +352,9 @@ mod tests {
     }
 
     #[test]
-    fn recoveries_are_no_second_writer() {
-        let [original, moved] = [at("here", "a"), at("there", "a")];
-        let [restored, again] = [at("there", "b,a@5+0"), at("here", "c,a@4+0")];
+    fn a_restore_or_restart_is_not_a_second_writer() {
+        let [original, moved] = [provenance("here", "a"), provenance("there", "a")];
+        let [restored, again] = [provenance("there", "b,a@5+0"), provenance("here", "c,a@4+0")];
         let [first, second, third] =
             ["1", "2", "3"].map(|run| Provenance { run: run.into(), ..original.clone() });
         for (tips, expected) in [

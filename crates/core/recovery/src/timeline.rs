@@ -195,9 +195,9 @@ impl FromStr for Timeline {
 
     fn from_str(text: &str) -> Result<Self, MalformedTimeline> {
         // Surplus ancestors stay in the last part, which makes it malformed.
-        let mut parts = text.splitn(1 + ANCESTORS_MAX, ',');
-        let id = parts.next().filter(|id| !id.is_empty()).map(str::parse).transpose()?;
-        let ancestors = parts.map(parse_fork).collect::<Option<_>>().ok_or(MalformedTimeline)?;
+        let mut fields = text.splitn(1 + ANCESTORS_MAX, ',');
+        let id = fields.next().filter(|id| !id.is_empty()).map(str::parse).transpose()?;
+        let ancestors = fields.map(parse_fork).collect::<Option<_>>().ok_or(MalformedTimeline)?;
         Ok(Self { id, ancestors })
     }
 }

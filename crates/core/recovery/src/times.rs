@@ -47,14 +47,14 @@ pub struct TimeMap {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AmbiguousTime {
     /// Why it does not.
-    pub cause: Ambiguity,
+    pub cause: AmbiguityCause,
     /// The candidates, oldest revision first.
     pub nearest: Vec<TimeSample>,
 }
 
 /// Why a time does not select one revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ambiguity {
+pub enum AmbiguityCause {
     /// The map starts later, or is empty.
     BeforeStart,
     /// The map ends earlier.
@@ -69,7 +69,7 @@ pub enum Ambiguity {
 #[derive(Debug)]
 pub struct RevisionTimes(Vec<TimeSample>);
 
-impl Ambiguity {
+impl AmbiguityCause {
     /// The rest of a sentence that starts with the time.
     #[must_use]
     pub fn description(self) -> &'static str {
@@ -155,7 +155,7 @@ impl TimeMap {
 
     /// Joins consecutive slices of one history. They may overlap. The size limit does not apply.
     #[must_use]
-    pub fn joined(slices: &[Self]) -> Self {
+    pub fn join(slices: &[Self]) -> Self {
         let mut map = Self::default();
         for (at, slice) in slices.iter().enumerate() {
             // A slice can end in the middle of a second, which the next one completes.
@@ -192,11 +192,11 @@ impl TimeMap {
         nearest.dedup_by_key(|sample| sample.revision);
         let (cause, nearest) = match (&nearest[..], self.last()) {
             ([only], _) => return Ok(only.revision),
-            ([_, _], _) if matches == 1 => (Ambiguity::Gap, nearest),
-            ([_, ..], _) => (Ambiguity::ClockJump, nearest),
-            _ if !skipped.is_empty() => (Ambiguity::ClockJump, skipped),
-            (_, Some(last)) if second >= last.second => (Ambiguity::AfterEnd, [last].into()),
-            _ => (Ambiguity::BeforeStart, self.samples().take(1).collect()),
+            ([_, _], _) if matches == 1 => (AmbiguityCause::Gap, nearest),
+            ([_, ..], _) => (AmbiguityCause::ClockJump, nearest),
+            _ if !skipped.is_empty() => (AmbiguityCause::ClockJump, skipped),
+            (_, Some(last)) if second >= last.second => (AmbiguityCause::AfterEnd, [last].into()),
+            _ => (AmbiguityCause::BeforeStart, self.samples().take(1).collect()),
         };
         Err(AmbiguousTime { cause, nearest })
     }
@@ -220,7 +220,7 @@ impl TimeMap {
         };
         nearest.push(jump);
         nearest.dedup();
-        Err(AmbiguousTime { cause: Ambiguity::ClockJump, nearest })
+        Err(AmbiguousTime { cause: AmbiguityCause::ClockJump, nearest })
     }
 
     /// The revision at a time that the user has named by the calendar.

@@ -10,73 +10,80 @@ use units::{NodeId, Time};
 
 use crate::effect::{Task, TaskId};
 use crate::error::TaskError;
-use crate::io::Io;
-use crate::question::{Answer, Question};
+use crate::io::TaskIo;
+use crate::peer_rpc::{PeerRequest, PeerResponse};
 use crate::request_error::{RequestError, TimeoutCause};
 
-/// How long a member may answer [`Answer::Pending`]. This is enough for a hash of tens of
+/// How long a member may answer [`PeerResponse::Pending`]. This is enough for a hash of tens of
 /// gigabytes, and a member whose disk hangs does not prevent all later checks.
-const PATIENCE: Duration = Duration::from_secs(1_800);
+const PENDING_MAX: Duration = Duration::from_secs(1_800);
 
 /// What each member has answered.
-pub(crate) type Answers = BTreeMap<NodeId, Result<Answer, TaskError>>;
+pub(crate) type PeerResponses = BTreeMap<NodeId, Result<PeerResponse, TaskError>>;
 
 /// Whether a member's program does not know the question. A member that fails has another error.
-pub(crate) fn is_unknown(answer: &Result<Answer, TaskError>) -> bool {
-    matches!(answer, Err(TaskError::Call(CallError::NoAnswer)))
+pub(crate) fn is_unsupported(response: &Result<PeerResponse, TaskError>) -> bool {
+    matches!(response, Err(TaskError::Call(CallError::NoAnswer)))
 }
 
 /// The version of etcd that a member implements; `None` if it has not answered.
-pub(crate) fn version(answers: &Answers, id: NodeId) -> Option<Version> {
-    match answers.get(&id)? {
-        Ok(Answer::Version(text)) => text.parse().ok(),
+pub(crate) fn reported_version(responses: &PeerResponses, id: NodeId) -> Option<Version> {
+    match responses.get(&id)? {
+        Ok(PeerResponse::Version(text)) => text.parse().ok(),
         _ => None,
     }
 }
 
 /// The highest command level that a member knows; `None` if the question has failed.
-pub(crate) fn level(answers: &Answers, id: NodeId) -> Option<Level> {
-    match answers.get(&id)? {
-        Ok(Answer::Level(level)) => Some(Level(u16::try_from(*level).unwrap_or(u16::MAX))),
-        answer => is_unknown(answer).then_some(Level::FIRST),
+pub(crate) fn reported_level(responses: &PeerResponses, id: NodeId) -> Option<Level> {
+    match responses.get(&id)? {
+        Ok(PeerResponse::Level(reported_level)) => {
+            Some(Level(u16::try_from(*reported_level).unwrap_or(u16::MAX)))
+        }
+        response => is_unsupported(response).then_some(Level::FIRST),
     }
 }
 
 /// A question to several members.
 pub(crate) struct Broadcast {
-    question: Question,
-    until: Time,
-    asked: BTreeMap<NodeId, TaskId>,
-    answers: Answers,
+    request: PeerRequest,
+    deadline: Time,
+    in_flight: BTreeMap<NodeId, TaskId>,
+    responses: PeerResponses,
 }
 
 impl Broadcast {
-    pub(crate) fn begin(
-        io: &mut Io,
+    pub(crate) fn start(
+        io: &mut TaskIo,
         members: impl IntoIterator<Item = NodeId>,
-        question: Question,
+        request: PeerRequest,
     ) -> Self {
-        let asked = members.into_iter().map(|to| (to, io.run(Task::Ask { to, question })));
-        Self { question, asked: asked.collect(), until: io.now + PATIENCE, answers: Answers::new() }
+        let in_flight = members.into_iter().map(|to| (to, io.run(Task::Call { to, request })));
+        Self {
+            request,
+            in_flight: in_flight.collect(),
+            deadline: io.now + PENDING_MAX,
+            responses: PeerResponses::new(),
+        }
     }
 
     /// Waits until each member has answered or failed.
-    pub(crate) fn wait(&mut self, io: &mut Io) -> Option<Answers> {
-        self.asked.retain(|&to, task| {
-            let answer = match io.answer(*task) {
+    pub(crate) fn wait(&mut self, io: &mut TaskIo) -> Option<PeerResponses> {
+        self.in_flight.retain(|&to, task| {
+            let response = match io.response(*task) {
                 None => return true,
-                Some(Ok(Answer::Pending(()))) if io.now < self.until => {
-                    *task = io.run(Task::Ask { to, question: self.question });
+                Some(Ok(PeerResponse::Pending(()))) if io.now < self.deadline => {
+                    *task = io.run(Task::Call { to, request: self.request });
                     return true;
                 }
-                Some(Ok(Answer::Pending(()))) => {
+                Some(Ok(PeerResponse::Pending(()))) => {
                     Err(RequestError::TimedOut(TimeoutCause::Unknown).into())
                 }
-                Some(answer) => answer,
+                Some(response) => response,
             };
-            self.answers.insert(to, answer);
+            self.responses.insert(to, response);
             false
         });
-        self.asked.is_empty().then(|| mem::take(&mut self.answers))
+        self.in_flight.is_empty().then(|| mem::take(&mut self.responses))
     }
 }

@@ -8,13 +8,13 @@
 //! `keyspace` and `compactions` are the leader's two checks. Both decide by `verdict`, and raise
 //! alarms by `raising`. `sampling` computes the hash of each member.
 
+mod alarms;
 mod compactions;
+mod hashing;
 mod keyspace;
-mod raising;
-mod sampling;
 mod verdict;
 
 pub use compactions::COMPACTION_HASHES_MAX;
 pub(crate) use compactions::CompactionChecks;
+pub(crate) use hashing::CheckHasher;
 pub(crate) use keyspace::KeyspaceChecks;
-pub(crate) use sampling::Sampling;

@@ -29,7 +29,7 @@ pub struct Config {
     /// Whether the member repairs itself when the alarm CORRUPT names it.
     pub auto_repair: bool,
     /// Whether the owner can store a copy. Otherwise the member refuses its repair.
-    pub has_second_engine: bool,
+    pub supports_second_engine: bool,
     /// Whether the member's transport speaks etcd's protocol. Otherwise its cluster stays closed.
     pub speaks_etcd: bool,
 }

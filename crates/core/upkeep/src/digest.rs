@@ -11,7 +11,7 @@ use state::read::hash_all;
 use state::{Auth, Published};
 
 /// How many records a digest reads ahead. Even the largest ones then take less than 100 MB.
-const AHEAD: usize = 64;
+const READ_AHEAD: usize = 64;
 
 /// Identifies the content of a state, however an engine stores it.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -45,10 +45,13 @@ impl Digest {
             what: format!("its newest revision cannot be read: {refusal}"),
         })?;
         let (revision, mut served) = (state.snapshot.revision(), 0);
-        let walk =
-            Walk { order: Direction::Ascending, projection: Projection::Records, ahead: AHEAD };
-        state.snapshot.reader().scan(&Interval::all(), revision, walk, &mut |found| {
-            served = crc32c::crc32c_append(served, found.bytes());
+        let walk = Walk {
+            order: Direction::Ascending,
+            projection: Projection::Records,
+            ahead: READ_AHEAD,
+        };
+        state.snapshot.reader().scan(&Interval::all(), revision, walk, &mut |record| {
+            served = crc32c::crc32c_append(served, record.bytes());
             ControlFlow::Continue(())
         })?;
         let (term, index) = (state.applied.term.0, state.applied.index.0);
@@ -58,16 +61,16 @@ impl Digest {
 
 /// A hash of users, roles and their revision. It leaves out passwords, because each member of etcd
 /// 3.4 hashes them differently, and the order of permissions, which depends on the build of etcd.
-pub(crate) fn accounts_digest(auth: &Auth) -> u32 {
-    let hash = |parts: &[&[u8]]| {
-        let append = |crc, part: &&[u8]| {
-            let crc = crc32c::crc32c_append(crc, &(part.len() as u64).to_be_bytes());
-            crc32c::crc32c_append(crc, part)
+pub(crate) fn auth_digest(auth: &Auth) -> u32 {
+    let hash = |fields: &[&[u8]]| {
+        let append = |crc, field: &&[u8]| {
+            let crc = crc32c::crc32c_append(crc, &(field.len() as u64).to_be_bytes());
+            crc32c::crc32c_append(crc, field)
         };
-        parts.iter().fold(0, append)
+        fields.iter().fold(0, append)
     };
     let mut sum = hash(&[&auth.revision().to_be_bytes(), &[u8::from(auth.is_enabled())]]);
-    let mut add = |parts: &[&[u8]]| sum = sum.wrapping_add(hash(parts));
+    let mut add = |fields: &[&[u8]]| sum = sum.wrapping_add(hash(fields));
     for user in auth.users() {
         add(&[b"user", user.as_bytes()]);
         for role in auth.roles_of(user, user).unwrap_or_default() {

@@ -14,7 +14,7 @@ use units::{Index, NodeId, Revision, Term};
 use crate::digest::Digest;
 use crate::error::{RepairError, TaskError};
 use crate::incident::Incident;
-use crate::question::{Answer, Hashed, Question, Roster};
+use crate::peer_rpc::{Hashed, PeerRequest, PeerResponse, VoterList};
 
 /// Identifies a task until its result has arrived. A restarted machine uses the same ids again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,28 +22,28 @@ pub struct TaskId(pub u64);
 
 /// Identifies a question of a peer until it is answered. The owner chooses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct QuestionId(pub u64);
+pub struct PeerRequestId(pub u64);
 
 /// Something that the owner must do, in the order of the effects.
 #[derive(Debug)]
 pub enum Effect {
     /// Answer a peer's question, or an operator's [`Event::Migrate`](crate::Event::Migrate).
-    Answer {
+    Respond {
         /// The question.
-        id: QuestionId,
+        id: PeerRequestId,
         /// The answer; `None` if the peer gets none.
-        answer: Option<Answer>,
+        response: Option<PeerResponse>,
     },
     /// Report [`Event::Applied`](crate::Event::Applied) once this index is applied. It replaces the
     /// index of an earlier effect.
     AwaitIndex(Index),
     /// Do not trim entries that become durable in the engine from now on, until
-    /// [`ReleaseLog`](Self::ReleaseLog).
-    HoldLog,
+    /// [`UnpinLog`](Self::UnpinLog).
+    PinLog,
     /// Remember for operators that this member has caused the incident, for this reason.
-    Note(Incident, String),
+    RecordIncident(Incident, String),
     /// The log may be trimmed again.
-    ReleaseLog,
+    UnpinLog,
     /// Answer all operators that wait for the repair of this member.
     RepairEnded {
         /// The member.
@@ -51,7 +51,7 @@ pub enum Effect {
         /// The outcome of its repair.
         outcome: Result<(), RepairError>,
     },
-    /// Begin a task. [`Event::Finished`](crate::Event::Finished) must follow exactly once.
+    /// Begin a task. [`Event::TaskFinished`](crate::Event::TaskFinished) must follow exactly once.
     Run {
         /// Identifies the task.
         id: TaskId,
@@ -62,28 +62,28 @@ pub enum Effect {
     SetPeers(Vec<Peer>),
 }
 
-/// Work that takes time. Its output is [`Output::Done`], unless a variant names another one.
+/// Work that takes time. Its output is [`TaskOutput::Done`], unless a variant names another one.
 #[derive(Debug)]
 pub enum Task {
-    /// Send a question to a peer, and wait for [`Output::Answer`] until the transport's timeout.
-    Ask {
+    /// Send a question to a peer, and wait for [`TaskOutput::Response`] until the transport's timeout.
+    Call {
         /// The peer.
         to: NodeId,
         /// The question.
-        question: Question,
+        request: PeerRequest,
     },
-    /// Compute the [`Output::Digest`] of this state at full speed, because an alarm can stop all
+    /// Compute the [`TaskOutput::Digest`] of this state at full speed, because an alarm can stop all
     /// writes until the repair has ended.
     Digest(Arc<Published>),
     /// End [`ReceiveCopy`](Self::ReceiveCopy) if it runs. Close and remove the second engine.
     DiscardCopy,
     /// Hash the published keyspace in the background, up to this revision or up to its newest one
-    /// if that is lower. The output is [`Output::Hashed`], by the rules of
+    /// if that is lower. The output is [`TaskOutput::Hashed`], by the rules of
     /// [`legacy_hash_kv`](state::read::legacy_hash_kv).
     Hash(Revision),
     /// The same by etcd's rules.
     HashAsEtcd(Revision),
-    /// Wait for the [`Output::Hashed`] that the compaction to this revision has left.
+    /// Wait for the [`TaskOutput::Hashed`] that the compaction to this revision has left.
     HashOfCompaction(Revision),
     /// With the state machine's owner: take the state out of service for this reason.
     LeaveService(String),
@@ -102,7 +102,7 @@ pub enum Task {
     },
     /// Create a second engine, and store a copy in it durably. The content is that of the snapshot
     /// with this sender and header, or comes from [`StoreChunk`](Self::StoreChunk). The output is
-    /// [`Output::Copy`].
+    /// [`TaskOutput::Copy`].
     ReceiveCopy {
         /// The member that sends the copy.
         from: NodeId,
@@ -113,9 +113,9 @@ pub enum Task {
     Remove(NodeId, Term),
     /// With the state machine's owner: apply the log to the copy up to the applied index, and
     /// replace the engine's content with it, atomically and durably.
-    Replace,
+    ReplaceData,
     /// Apply the log to the copy, up to the published index, while the state machine continues.
-    Replay,
+    ReplayOnCopy,
     /// Report the newest state as [`Event::Applied`](crate::Event::Applied).
     ReportState,
     /// Send the records of a state as a snapshot, and wait until they have arrived. This fails
@@ -128,20 +128,20 @@ pub enum Task {
         /// The state.
         state: Arc<Published>,
     },
-    /// Get the [`Output::Status`] of consensus.
-    Status,
+    /// Get the [`TaskOutput::ConsensusStatus`] of consensus.
+    ConsensusStatus,
     /// Pass the next bytes of content to [`ReceiveCopy`](Self::ReceiveCopy). An empty chunk ends
     /// the content.
     StoreChunk(Bytes),
     /// Transfer the leadership to this voter, and wait until it leads.
-    Transfer(NodeId),
+    TransferLeader(NodeId),
 }
 
 /// The result of a [`Task`] that has succeeded.
 #[derive(Debug)]
-pub enum Output {
+pub enum TaskOutput {
     /// A member's answer.
-    Answer(Answer),
+    Response(PeerResponse),
     /// What the second engine contains.
     Copy(ReceivedCopy),
     /// The digest of a state.
@@ -151,17 +151,17 @@ pub enum Output {
     /// The hash of a keyspace.
     Hashed(Hashed),
     /// The status of consensus.
-    Status(Box<consensus::Status>),
+    ConsensusStatus(Box<consensus::Status>),
 }
 
-impl Output {
-    /// The result of [`Task::Ask`], from that of the transport's call.
+impl TaskOutput {
+    /// The result of [`Task::Call`], from that of the transport's call.
     ///
     /// # Errors
     ///
     /// When there is no answer, or it cannot be decoded.
-    pub fn of_call(result: Result<Bytes, CallError>) -> Result<Self, TaskError> {
-        Answer::from_wire(&result?).map(Self::Answer).ok_or(TaskError::UnexpectedAnswer)
+    pub fn from_call(result: Result<Bytes, CallError>) -> Result<Self, TaskError> {
+        PeerResponse::from_wire(&result?).map(Self::Response).ok_or(TaskError::UnexpectedAnswer)
     }
 }
 
@@ -184,6 +184,6 @@ impl ReceivedCopy {
     /// A fault of its engine.
     pub fn of(copy: &Published) -> Result<Self, Fault> {
         let marker = Marker { position: copy.applied, conf_state: (*copy.conf_state).clone() };
-        Ok(Self { digest: Digest::of(copy)?, voters: Roster::of(&copy.members).ids(), marker })
+        Ok(Self { digest: Digest::of(copy)?, voters: VoterList::of(&copy.members).ids(), marker })
     }
 }

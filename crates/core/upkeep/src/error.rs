@@ -85,7 +85,7 @@ pub enum RepairError {
         "no majority, so nothing is changed: {} of the {voters} voters must have the same data, \
          not counting the member that is repaired{}",
         voters / 2 + 1,
-        Votes(digests, failures)
+        VoterReports(digests, failures)
     )]
     NoMajority {
         /// The number of all voters.
@@ -122,9 +122,9 @@ pub enum RepairError {
 }
 
 /// Shows the digests and failures of voters, each after a semicolon.
-struct Votes<'a>(&'a [(NodeId, Digest)], &'a [RepairError]);
+struct VoterReports<'a>(&'a [(NodeId, Digest)], &'a [RepairError]);
 
-impl fmt::Display for Votes<'_> {
+impl fmt::Display for VoterReports<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|(id, digest)| write!(f, "; member {id}: {digest}"))?;
         self.1.iter().try_for_each(|failure| write!(f, "; {failure}"))

@@ -7,10 +7,10 @@ use state::open::ClusterTransition;
 use units::{NodeId, Revision, Term, Time};
 
 use crate::config::Introduction;
-use crate::effect::{Output, QuestionId, TaskId};
+use crate::effect::{PeerRequestId, TaskId, TaskOutput};
 use crate::error::TaskError;
-use crate::mark::Mark;
-use crate::question::Question;
+use crate::mark::RepairMark;
+use crate::peer_rpc::PeerRequest;
 
 /// An event. Those of the state machine must arrive in the order in which they have happened.
 #[derive(Debug)]
@@ -19,18 +19,18 @@ pub enum Event {
     /// changed, before the command that has changed them is answered. It must also be reported if
     /// it has reached the index of [`Effect::AwaitIndex`](crate::Effect::AwaitIndex).
     Applied(Arc<Published>),
-    /// A peer has asked a question. [`Effect::Answer`](crate::Effect::Answer) follows exactly once.
-    Asked {
+    /// A peer has asked a question. [`Effect::Respond`](crate::Effect::Respond) follows exactly once.
+    PeerRequest {
         /// Identifies the question until it is answered.
-        id: QuestionId,
+        id: PeerRequestId,
         /// The question.
-        question: Question,
+        request: PeerRequest,
     },
     /// [`Task::HashOfCompaction`](crate::Task::HashOfCompaction) knows this revision from now on.
     CompactionHashed(Revision),
     /// The member is about to serve clients in an open cluster, and waits for a comparison of its
-    /// data. [`Effect::Answer`](crate::Effect::Answer) follows exactly once.
-    Compare(QuestionId),
+    /// data. [`Effect::Respond`](crate::Effect::Respond) follows exactly once.
+    Compare(PeerRequestId),
     /// A peer has connected or disconnected.
     Connection {
         /// The peer.
@@ -39,32 +39,32 @@ pub enum Event {
         since: Option<Time>,
     },
     /// An entry was applied that some release of etcd applies differently.
-    Doubted,
+    EtcdMayDiverge,
     /// A task has ended.
-    Finished {
+    TaskFinished {
         /// The task.
         id: TaskId,
         /// Its result.
-        result: Result<Output, TaskError>,
+        result: Result<TaskOutput, TaskError>,
     },
     /// What the member tells its peers about its program.
-    Introduced(Introduction),
+    Configured(Introduction),
     /// With a term, this member leads it and has applied all entries of earlier terms. With `None`,
     /// it does not.
     Leading(Option<Term>),
     /// A mark was applied. This replaces [`Applied`](Self::Applied).
-    Marked {
+    MarkApplied {
         /// The mark.
-        mark: Mark,
+        mark: RepairMark,
         /// The state right after it.
         state: Arc<Published>,
     },
     /// An operator closes or reopens the cluster; a peer cannot.
-    /// [`Effect::Answer`](crate::Effect::Answer) follows exactly once, with `Done`, `Prevented` or
+    /// [`Effect::Respond`](crate::Effect::Respond) follows exactly once, with `Done`, `Prevented` or
     /// a refusal.
     Migrate {
         /// Identifies the request until it is answered.
-        id: QuestionId,
+        id: PeerRequestId,
         /// What the operator requests.
         transition: ClusterTransition,
     },
@@ -74,18 +74,18 @@ pub enum Event {
     /// A snapshot or a repair has replaced the data with this state. This replaces
     /// [`Applied`](Self::Applied).
     Replaced(Arc<Published>),
-    /// An operator asks about an upgrade. [`Effect::Answer`](crate::Effect::Answer) follows exactly
+    /// An operator asks about an upgrade. [`Effect::Respond`](crate::Effect::Respond) follows exactly
     /// once, with `Releases` or a refusal.
     Upgrade {
         /// Identifies the request until it is answered.
-        id: QuestionId,
+        id: PeerRequestId,
         /// What the operator requests.
         action: UpgradeAction,
     },
     /// The leader is about to rely on its state alone, and waits for a check of all keyspaces.
-    /// [`Effect::Answer`](crate::Effect::Answer) follows exactly once: with `Done` if a majority
+    /// [`Effect::Respond`](crate::Effect::Respond) follows exactly once: with `Done` if a majority
     /// has the same data and no member differs. No learner may be promoted automatically meanwhile.
-    Verify(QuestionId),
+    Verify(PeerRequestId),
 }
 
 /// What an operator requests about an upgrade.

@@ -12,12 +12,12 @@ use tracing::warn;
 use units::{NodeId, Term, Time};
 
 use crate::config::{Config, Introduction};
-use crate::digest::accounts_digest;
-use crate::io::Io;
-use crate::policy::Policy;
+use crate::digest::auth_digest;
+use crate::io::TaskIo;
+use crate::policy::UpkeepPolicy;
 
 /// What the events have told the machines.
-pub(crate) struct Facts {
+pub(crate) struct UpkeepFacts {
     pub(crate) config: Config,
     /// The newest state that was reported. It has no view, which would keep old files open.
     pub(crate) state: Published,
@@ -28,7 +28,7 @@ pub(crate) struct Facts {
     /// The term that this member leads, once it has applied all entries of earlier terms.
     pub(crate) leading: Option<Term>,
     /// When this member has last stopped leading.
-    pub(crate) led_until: Option<Time>,
+    pub(crate) lost_leadership_at: Option<Time>,
     /// Since when each peer is connected.
     pub(crate) connected: BTreeMap<NodeId, Time>,
     /// How often the data of this member was replaced, or another one has announced its repair. A
@@ -37,18 +37,18 @@ pub(crate) struct Facts {
     /// Whether this member is being repaired.
     pub(crate) is_in_repair: bool,
     /// Whether members register themselves and expire, because the cluster has a journal.
-    pub(crate) members_register: bool,
+    pub(crate) has_journal: bool,
     /// In an open cluster, the digest of the users and roles in that state.
-    pub(crate) accounts: Option<u32>,
-    pub(crate) introduction: Introduction,
+    pub(crate) auth_digest: Option<u32>,
+    pub(crate) member_info: Introduction,
 }
 
-impl Facts {
+impl UpkeepFacts {
     /// Takes a reported state, and reads what needs its view.
-    pub(crate) fn learn(&mut self, state: &Published) {
-        if !Arc::ptr_eq(&self.state.auth, &state.auth) || self.accounts.is_none() {
-            self.accounts =
-                Policy::of(state).compares_with_etcd.then(|| accounts_digest(&state.auth));
+    pub(crate) fn update(&mut self, state: &Published) {
+        if !Arc::ptr_eq(&self.state.auth, &state.auth) || self.auth_digest.is_none() {
+            self.auth_digest =
+                UpkeepPolicy::of(state).compares_with_etcd.then(|| auth_digest(&state.auth));
         }
         self.state = state.closed();
         self.has_keys = !self.policy().compares_with_etcd || has_keys(state);
@@ -57,16 +57,16 @@ impl Facts {
 
     /// Whether this member has yet to add itself to the members. It can lead before that.
     pub(crate) fn is_unregistered(&self) -> bool {
-        self.members_register && !self.state.members.current.contains_key(&self.config.node)
+        self.has_journal && !self.state.members.current.contains_key(&self.config.node)
     }
 
     /// For how long a member may be silent; `None` without the autopilot.
     pub(crate) fn replace_after(&self) -> Option<Duration> {
-        self.introduction.steering?.replace_after
+        self.member_info.steering?.replace_after
     }
 
     /// Whether the autopilot decides how many voters there are.
-    pub(crate) fn counts_voters(&self) -> bool {
+    pub(crate) fn has_voter_target(&self) -> bool {
         self.replace_after().is_some() && self.state.registry().voters > 0
     }
 
@@ -75,8 +75,8 @@ impl Facts {
         self.state.alarms.of(AlarmType::Corrupt).iter().any(|alarm| alarm.member_id == id.0)
     }
 
-    pub(crate) fn policy(&self) -> Policy {
-        Policy::of(&self.state)
+    pub(crate) fn policy(&self) -> UpkeepPolicy {
+        UpkeepPolicy::of(&self.state)
     }
 
     /// Whether this member's data must not be used.
@@ -95,7 +95,7 @@ impl Facts {
     }
 
     /// A member in a sentence.
-    pub(crate) fn called(&self, id: NodeId) -> String {
+    pub(crate) fn describe(&self, id: NodeId) -> String {
         match self.state.members.current.get(&id).map_or("", |member| &member.name) {
             "" => format!("member {id}"),
             name => format!("member {id} ({name})"),
@@ -117,27 +117,27 @@ impl Facts {
 
 /// The answer is true if the engine fails, so that no difference is excused.
 fn has_keys(state: &Published) -> bool {
-    let kept = state.snapshot.reader().keeps_any(state.snapshot.revision());
-    kept.inspect_err(|fault| warn!("error" = %fault, "failed to look for a key")).unwrap_or(true)
+    let result = state.snapshot.reader().keeps_any(state.snapshot.revision());
+    result.inspect_err(|fault| warn!("error" = %fault, "failed to look for a key")).unwrap_or(true)
 }
 
 /// The pause between two rounds of one of the leader's checks.
 #[derive(Default)]
-pub(crate) struct Pause(Option<Time>);
+pub(crate) struct LeaderTimer(Option<Time>);
 
-impl Pause {
+impl LeaderTimer {
     /// Waits for the end of a pause at which this member leads, and returns its term. The pause
     /// begins with the first call. Without a length, it never ends.
     pub(crate) fn wait(
         &mut self,
-        io: &mut Io,
-        facts: &Facts,
-        length: Option<Duration>,
+        io: &mut TaskIo,
+        facts: &UpkeepFacts,
+        interval: Option<Duration>,
     ) -> Option<Term> {
         // Time must pass between two rounds, because a round can end without an event.
-        let length = length?.max(Duration::from_millis(1));
+        let interval = interval?.max(Duration::from_millis(1));
         loop {
-            let end = *self.0.get_or_insert(io.now + length);
+            let end = *self.0.get_or_insert(io.now + interval);
             io.wait_until(end)?;
             self.0 = None;
             if facts.leading.is_some() && !facts.is_out_of_service() {

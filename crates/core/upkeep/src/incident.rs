@@ -22,7 +22,7 @@ pub enum Incident {
     /// The data of this member is replaced by a verified copy.
     Repaired(NodeId),
     /// The repair of this member has failed.
-    NotRepaired(NodeId),
+    RepairFailed(NodeId),
     /// The alarm with this name is raised for a member.
     AlarmRaised(&'static str, NodeId),
     /// That alarm is cleared.
@@ -38,7 +38,7 @@ impl Incident {
         match self {
             Self::Elected(_) => "election",
             Self::Added(_) | Self::Promoted(_) | Self::Removed(_) | Self::Drained(_) => "member",
-            Self::Repaired(_) | Self::NotRepaired(_) => "repair",
+            Self::Repaired(_) | Self::RepairFailed(_) => "repair",
             Self::AlarmRaised(..) | Self::AlarmCleared(..) => "alarm",
             Self::Backup(_) => "backup",
         }
@@ -54,7 +54,7 @@ impl fmt::Display for Incident {
             Self::Removed(id) => write!(f, "member {id} was removed"),
             Self::Drained(id) => write!(f, "member {id} was drained"),
             Self::Repaired(id) => write!(f, "member {id} was repaired"),
-            Self::NotRepaired(id) => write!(f, "the repair of member {id} failed"),
+            Self::RepairFailed(id) => write!(f, "the repair of member {id} failed"),
             Self::AlarmRaised(name, id) => write!(f, "alarm {name} was raised for member {id}"),
             Self::AlarmCleared(name, id) => write!(f, "alarm {name} was cleared for member {id}"),
             Self::Backup(text) => f.write_str(text),

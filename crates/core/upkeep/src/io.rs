@@ -8,53 +8,53 @@ use node::ProposalPriority;
 use state::Command;
 use units::{Index, NodeId, Term, Time};
 
-use crate::effect::{Effect, Output, Task, TaskId};
+use crate::effect::{Effect, Task, TaskId, TaskOutput};
 use crate::error::TaskError;
 use crate::incident::Incident;
-use crate::question::{Answer, Question};
+use crate::peer_rpc::{PeerRequest, PeerResponse};
 
 /// The effects that wait for the owner, and what the machines wait for.
-pub(crate) struct Io {
+pub(crate) struct TaskIo {
     /// This member.
     pub(crate) node: NodeId,
     pub(crate) now: Time,
     pub(crate) effects: VecDeque<Effect>,
     /// Questions of this member to itself, which do not use the transport.
-    pub(crate) own_questions: VecDeque<(TaskId, Question)>,
+    pub(crate) local_requests: VecDeque<(TaskId, PeerRequest)>,
     /// The result that has just arrived. It is dropped if no machine waits for it.
-    pub(crate) finished: Option<(TaskId, Result<Output, TaskError>)>,
+    pub(crate) finished: Option<(TaskId, Result<TaskOutput, TaskError>)>,
     /// The earliest time that a machine waits for.
     pub(crate) deadline: Option<Time>,
     /// The lowest index that a machine waits for.
-    pub(crate) awaited: Option<Index>,
-    tasks: u64,
+    pub(crate) awaited_index: Option<Index>,
+    last_task_id: u64,
     random: u64,
 }
 
-impl Io {
+impl TaskIo {
     pub(crate) fn new(now: Time, node: NodeId, seed: u64) -> Self {
-        let (effects, own_questions) = Default::default();
-        let (finished, deadline, awaited) = (None, None, None);
+        let (effects, local_requests) = Default::default();
+        let (finished, deadline, awaited_index) = (None, None, None);
         Self {
             node,
             now,
             effects,
-            own_questions,
+            local_requests,
             finished,
             deadline,
-            awaited,
-            tasks: 0,
+            awaited_index,
+            last_task_id: 0,
             random: seed,
         }
     }
 
     /// Begins a task.
     pub(crate) fn run(&mut self, task: Task) -> TaskId {
-        self.tasks += 1;
-        let id = TaskId(self.tasks);
+        self.last_task_id += 1;
+        let id = TaskId(self.last_task_id);
         match task {
-            Task::Ask { to, question } if to == self.node => {
-                self.own_questions.push_back((id, question));
+            Task::Call { to, request } if to == self.node => {
+                self.local_requests.push_back((id, request));
             }
             task => self.effects.push_back(Effect::Run { id, task }),
         }
@@ -73,19 +73,19 @@ impl Io {
         self.run(Task::Propose { command, urgency: ProposalPriority::Normal, by_leader_of })
     }
 
-    pub(crate) fn note(&mut self, incident: Incident, reason: impl ToString) {
-        self.effects.push_back(Effect::Note(incident, reason.to_string()));
+    pub(crate) fn record_incident(&mut self, incident: Incident, reason: impl ToString) {
+        self.effects.push_back(Effect::RecordIncident(incident, reason.to_string()));
     }
 
     /// Waits for the result of a task.
-    pub(crate) fn result(&mut self, task: TaskId) -> Option<Result<Output, TaskError>> {
+    pub(crate) fn result(&mut self, task: TaskId) -> Option<Result<TaskOutput, TaskError>> {
         self.finished.take_if(|(id, _)| *id == task).map(|(_, result)| result)
     }
 
-    /// Waits for the answer to a [`Task::Ask`].
-    pub(crate) fn answer(&mut self, task: TaskId) -> Option<Result<Answer, TaskError>> {
+    /// Waits for the answer to a [`Task::Call`].
+    pub(crate) fn response(&mut self, task: TaskId) -> Option<Result<PeerResponse, TaskError>> {
         Some(self.result(task)?.and_then(|output| match output {
-            Output::Answer(answer) => Ok(answer.into_result()?),
+            TaskOutput::Response(response) => Ok(response.into_result()?),
             output => unreachable!("expected an answer, got {output:?}"),
         }))
     }
@@ -102,13 +102,14 @@ impl Io {
     /// Whether the `applied` index has reached `index`. If not, an event follows when it has.
     pub(crate) fn has_reached(&mut self, applied: Index, index: Index) -> bool {
         if applied < index {
-            self.awaited = Some(self.awaited.map_or(index, |awaited| awaited.min(index)));
+            self.awaited_index =
+                Some(self.awaited_index.map_or(index, |awaited_index| awaited_index.min(index)));
         }
         applied >= index
     }
 
     /// A new id for a repair or a check. The step is the golden ratio, which spreads the high bits.
-    pub(crate) fn draw_id(&mut self) -> u64 {
+    pub(crate) fn next_id(&mut self) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         self.random
     }

@@ -55,7 +55,6 @@
 
 extern crate alloc;
 
-mod beside;
 mod broadcast;
 mod checks;
 mod config;
@@ -69,9 +68,10 @@ mod io;
 mod machine;
 mod mark;
 mod migration;
+mod mixed_cluster;
+pub mod peer_rpc;
 mod policy;
 mod promotion;
-pub mod question;
 mod reconciler;
 mod repair;
 mod request_error;
@@ -81,12 +81,12 @@ mod versions;
 pub use checks::COMPACTION_HASHES_MAX;
 pub use config::{Checks, Config, Introduction, SteeringConfig};
 pub use digest::Digest;
-pub use effect::{Effect, Output, QuestionId, ReceivedCopy, Task, TaskId};
+pub use effect::{Effect, PeerRequestId, ReceivedCopy, Task, TaskId, TaskOutput};
 pub use error::{RepairError, TaskError};
 pub use event::{Event, UpgradeAction};
 pub use incident::Incident;
 pub use machine::Upkeep;
-pub use mark::Mark;
+pub use mark::RepairMark;
 pub use promotion::HEALTHY_AFTER;
 pub use repair::OfflineRepair;
 pub use request_error::{RequestError, TimeoutCause};

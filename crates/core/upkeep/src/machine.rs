@@ -9,67 +9,67 @@ use core::mem;
 use state::Published;
 use units::{Index, Time};
 
-use crate::beside::{Comparisons, Following, Resignation};
-use crate::checks::{CompactionChecks, KeyspaceChecks, Sampling};
+use crate::checks::{CheckHasher, CompactionChecks, KeyspaceChecks};
 use crate::config::{Config, Introduction};
-use crate::digest::accounts_digest;
-use crate::effect::{Effect, Output, QuestionId, TaskId};
+use crate::digest::auth_digest;
+use crate::effect::{Effect, PeerRequestId, TaskId, TaskOutput};
 use crate::error::RepairError;
 use crate::event::Event;
-use crate::facts::{Facts, Pause};
-use crate::io::Io;
-use crate::mark::Mark;
-use crate::migration::{Migration, standing};
-use crate::policy::Policy;
+use crate::facts::{LeaderTimer, UpkeepFacts};
+use crate::io::TaskIo;
+use crate::mark::RepairMark;
+use crate::migration::{Migration, status};
+use crate::mixed_cluster::{LeaderStepDown, PeerComparisons, VersionTracker};
+use crate::peer_rpc::{PeerRequest, PeerResponse, RepairAction, RepairStep, VoterList};
+use crate::policy::UpkeepPolicy;
 use crate::promotion::Promotion;
-use crate::question::{Answer, Question, RepairAction, RepairStep, Roster};
-use crate::reconciler::{Reconciler, candidacy};
-use crate::repair::{KeptStates, OnlineRepair, RepairRequests};
+use crate::reconciler::{Reconciler, local_settings};
+use crate::repair::{OnlineRepair, RepairRequests, RetainedStates};
 use crate::request_error::RequestError;
-use crate::upgrade::Upgrades;
-use crate::versions::{Agreement, Downgrade, Publication};
+use crate::upgrade::UpgradeRequests;
+use crate::versions::{AttributePublisher, DowngradeMonitor, VersionMonitor};
 
 /// The upkeep of a running member.
 pub struct Upkeep {
-    io: Io,
-    facts: Facts,
-    publication: Publication,
-    agreement: Agreement,
-    downgrade: Downgrade,
+    io: TaskIo,
+    facts: UpkeepFacts,
+    publication: AttributePublisher,
+    version_monitor: VersionMonitor,
+    downgrade: DowngradeMonitor,
     keyspace_checks: KeyspaceChecks,
     compaction_checks: CompactionChecks,
-    sampling: Sampling,
+    hasher: CheckHasher,
     promotion: Promotion,
     reconciler: Reconciler,
     migration: Migration,
-    upgrades: Upgrades,
-    comparisons: Comparisons,
-    following: Following,
-    resignation: Resignation,
+    upgrades: UpgradeRequests,
+    comparisons: PeerComparisons,
+    version_tracker: VersionTracker,
+    step_down: LeaderStepDown,
     repair_requests: RepairRequests,
     repair: OnlineRepair,
-    kept_states: KeptStates,
+    retained_states: RetainedStates,
     /// The request that waits for a check of the keyspaces.
-    verification: Option<QuestionId>,
+    verification: Option<PeerRequestId>,
     /// The questions that cannot be answered yet. The owner limits their number.
-    open_questions: Vec<OpenQuestion>,
+    pending_requests: Vec<PendingPeerRequest>,
     /// The answers to this member's questions to itself.
-    own_answers: VecDeque<(TaskId, Answer)>,
+    local_responses: VecDeque<(TaskId, PeerResponse)>,
     /// The index of the last [`Effect::AwaitIndex`].
-    awaited: Option<Index>,
+    awaited_index: Option<Index>,
 }
 
-struct OpenQuestion {
-    asker: Asker,
-    question: Question,
+struct PendingPeerRequest {
+    origin: RequestOrigin,
+    request: PeerRequest,
     /// When the answer is [`Answer::Pending`], well before the question times out.
-    until: Option<Time>,
+    pending_at: Option<Time>,
 }
 
 #[derive(Clone, Copy)]
-enum Asker {
-    Peer(QuestionId),
-    Itself(TaskId),
+enum RequestOrigin {
+    Peer(PeerRequestId),
+    Local(TaskId),
 }
 
 impl Upkeep {
@@ -77,42 +77,42 @@ impl Upkeep {
     #[must_use]
     pub fn new(now: Time, config: Config, state: &Published) -> Self {
         let mut upkeep = Self {
-            io: Io::new(now, config.node, config.seed),
-            facts: Facts {
+            io: TaskIo::new(now, config.node, config.seed),
+            facts: UpkeepFacts {
                 has_keys: true,
                 config,
                 state: state.closed(),
                 leading: None,
-                led_until: None,
+                lost_leadership_at: None,
                 connected: BTreeMap::new(),
                 replacements: 0,
                 is_in_repair: false,
-                members_register: false,
-                accounts: Policy::of(state)
+                has_journal: false,
+                auth_digest: UpkeepPolicy::of(state)
                     .compares_with_etcd
-                    .then(|| accounts_digest(&state.auth)),
-                introduction: Introduction::default(),
+                    .then(|| auth_digest(&state.auth)),
+                member_info: Introduction::default(),
             },
-            publication: Publication::Waiting(now),
-            agreement: Agreement::new(state),
-            downgrade: Downgrade::Pausing(Pause::default()),
+            publication: AttributePublisher::Waiting(now),
+            version_monitor: VersionMonitor::new(state),
+            downgrade: DowngradeMonitor::Pausing(LeaderTimer::default()),
             keyspace_checks: KeyspaceChecks::default(),
             compaction_checks: CompactionChecks::default(),
-            sampling: Sampling::default(),
+            hasher: CheckHasher::default(),
             promotion: Promotion::default(),
             reconciler: Reconciler::default(),
             migration: Migration::default(),
-            upgrades: Upgrades::default(),
-            comparisons: Comparisons::default(),
-            following: Following::Pausing(now),
-            resignation: Resignation::default(),
+            upgrades: UpgradeRequests::default(),
+            comparisons: PeerComparisons::default(),
+            version_tracker: VersionTracker::Idle(now),
+            step_down: LeaderStepDown::default(),
             repair_requests: RepairRequests::default(),
-            repair: OnlineRepair::AT_START,
-            kept_states: KeptStates::default(),
+            repair: OnlineRepair::INITIAL,
+            retained_states: RetainedStates::default(),
             verification: None,
-            open_questions: Vec::new(),
-            own_answers: VecDeque::new(),
-            awaited: None,
+            pending_requests: Vec::new(),
+            local_responses: VecDeque::new(),
+            awaited_index: None,
         };
         upkeep.io.deadline = Some(now);
         upkeep
@@ -121,7 +121,7 @@ impl Upkeep {
     /// The same upkeep, for a member that registers itself in a cluster with a journal.
     #[must_use]
     pub fn with_journal(mut self) -> Self {
-        self.facts.members_register = true;
+        self.facts.has_journal = true;
         self
     }
 
@@ -130,19 +130,21 @@ impl Upkeep {
         self.io.now = now;
         match event {
             Event::Applied(state) => {
-                self.facts.learn(&state);
-                self.migration.reported(state);
+                self.facts.update(&state);
+                self.migration.observe_state(state);
             }
-            Event::Asked { id, question } => self.open(Asker::Peer(id), question),
+            Event::PeerRequest { id, request } => {
+                self.enqueue_request(RequestOrigin::Peer(id), request)
+            }
             Event::CompactionHashed(revision) => self.compaction_checks.add(revision),
             Event::Compare(id) => self.comparisons.request(id),
-            Event::Doubted => self.comparisons.hurry(),
-            Event::Introduced(introduction) => self.facts.introduction = introduction,
+            Event::EtcdMayDiverge => self.comparisons.speed_up(),
+            Event::Configured(member_info) => self.facts.member_info = member_info,
             Event::Upgrade { id, action } => {
                 self.upgrades.request(&mut self.io, &self.facts, id, action);
             }
             Event::Verify(id) if self.verification.is_some() => {
-                self.io.effects.push_back(Effect::Answer { id, answer: None });
+                self.io.effects.push_back(Effect::Respond { id, response: None });
             }
             Event::Verify(id) => {
                 self.verification = Some(id);
@@ -152,32 +154,34 @@ impl Upkeep {
                 self.facts.connected.insert(peer, since);
             }
             Event::Connection { peer, since: None } => _ = self.facts.connected.remove(&peer),
-            Event::Finished { id, result } => self.io.finished = Some((id, result)),
+            Event::TaskFinished { id, result } => self.io.finished = Some((id, result)),
             Event::Leading(term) => {
                 if mem::replace(&mut self.facts.leading, term).is_some() {
-                    self.facts.led_until = Some(now);
+                    self.facts.lost_leadership_at = Some(now);
                 }
             }
-            Event::Marked { mark, state } => {
-                self.facts.learn(&state);
+            Event::MarkApplied { mark, state } => {
+                self.facts.update(&state);
                 match mark {
-                    Mark::Compare(repair) => self.kept_states.marked(&mut self.io, repair, &state),
-                    Mark::Repaired(_) => self.facts.replacements += 1,
+                    RepairMark::Compare(repair) => {
+                        self.retained_states.on_mark_applied(&mut self.io, repair, &state)
+                    }
+                    RepairMark::Repaired(_) => self.facts.replacements += 1,
                 }
             }
             Event::Migrate { id, transition } => {
                 self.migration.request(&mut self.io, id, transition);
             }
-            Event::Repair(member) if !self.facts.policy().repairs => {
+            Event::Repair(member) if !self.facts.policy().allows_repairs => {
                 let outcome = Err(RepairError::OpenCluster);
                 self.io.effects.push_back(Effect::RepairEnded { member, outcome });
             }
             Event::Repair(member) => self.repair_requests.request(&mut self.io, member),
             Event::Replaced(state) => {
-                self.facts.learn(&state);
+                self.facts.update(&state);
                 self.facts.replacements += 1;
                 self.compaction_checks.clear();
-                self.comparisons.restart();
+                self.comparisons.reset();
             }
         }
         self.handle_timeout(now);
@@ -189,16 +193,16 @@ impl Upkeep {
         loop {
             while self.advance().is_some() {}
             self.io.finished = None;
-            if let Some((id, answer)) = self.own_answers.pop_front() {
-                self.io.finished = Some((id, Ok(Output::Answer(answer))));
-            } else if let Some((id, question)) = self.io.own_questions.pop_front() {
-                self.open(Asker::Itself(id), question);
+            if let Some((id, response)) = self.local_responses.pop_front() {
+                self.io.finished = Some((id, Ok(TaskOutput::Response(response))));
+            } else if let Some((id, request)) = self.io.local_requests.pop_front() {
+                self.enqueue_request(RequestOrigin::Local(id), request);
             } else {
                 break;
             }
         }
-        if mem::replace(&mut self.awaited, self.io.awaited) != self.io.awaited {
-            self.io.effects.extend(self.io.awaited.map(Effect::AwaitIndex));
+        if mem::replace(&mut self.awaited_index, self.io.awaited_index) != self.io.awaited_index {
+            self.io.effects.extend(self.io.awaited_index.map(Effect::AwaitIndex));
         }
     }
 
@@ -216,139 +220,151 @@ impl Upkeep {
     /// Lets one machine take a step. If all of them wait, `io` has learned what they wait for.
     fn advance(&mut self) -> Option<()> {
         // The answers come first, because a question can begin work that the machines continue.
-        (self.io.deadline, self.io.awaited) = (None, None);
-        self.answer_questions();
-        self.answer_verification();
+        (self.io.deadline, self.io.awaited_index) = (None, None);
+        self.serve_requests();
+        self.complete_verification();
         self.facts.is_in_repair = self.repair.outcome().is_none();
         let (io, facts) = (&mut self.io, &self.facts);
         (self.repair.advance(io, facts))
             .or_else(|| self.repair_requests.advance(io, facts))
-            .or_else(|| self.kept_states.advance(io))
-            .or_else(|| self.sampling.advance(io, facts))
+            .or_else(|| self.retained_states.advance(io))
+            .or_else(|| self.hasher.advance(io, facts))
             .or_else(|| self.keyspace_checks.advance(io, facts))
             .or_else(|| self.compaction_checks.advance(io, facts))
             .or_else(|| {
                 self.promotion.advance(io, facts, &mut self.keyspace_checks, &self.reconciler)
             })
             .or_else(|| {
-                (!self.promotion.is_changing() || self.reconciler.is_waiting())
+                (!self.promotion.is_promoting() || self.reconciler.is_waiting())
                     .then(|| self.reconciler.advance(io, facts))?
             })
             .or_else(|| self.migration.advance(io, facts))
             .or_else(|| self.upgrades.advance(io, facts))
             .or_else(|| self.comparisons.advance(io, facts))
-            .or_else(|| self.following.advance(io, facts))
-            .or_else(|| self.resignation.advance(io, facts))
+            .or_else(|| self.version_tracker.advance(io, facts))
+            .or_else(|| self.step_down.advance(io, facts))
             .or_else(|| self.publication.advance(io, facts))
-            .or_else(|| self.agreement.advance(io, facts))
+            .or_else(|| self.version_monitor.advance(io, facts))
             .or_else(|| self.downgrade.advance(io, facts))
     }
 
-    fn answer_verification(&mut self) {
+    fn complete_verification(&mut self) {
         let Some(id) = self.verification else { return };
-        let Some(confirmed) = self.keyspace_checks.confirmed() else { return };
+        let Some(confirmed) = self.keyspace_checks.take_result() else { return };
         let is_confirmed = confirmed.is_ok_and(|members| members.contains(&self.io.node));
-        let answer = is_confirmed.then_some(Answer::Done(()));
-        self.io.effects.push_back(Effect::Answer { id, answer });
+        let response = is_confirmed.then_some(PeerResponse::Done(()));
+        self.io.effects.push_back(Effect::Respond { id, response });
         self.verification = None;
     }
 
-    fn open(&mut self, asker: Asker, question: Question) {
-        let until = match question {
+    fn enqueue_request(&mut self, origin: RequestOrigin, request: PeerRequest) {
+        let pending_at = match request {
             // The proposal of a mark has a timeout of its own, and its question is not repeated.
-            Question::Repair(step) if step.action() == RepairAction::Mark => None,
+            PeerRequest::Repair(step) if step.action() == RepairAction::Mark => None,
             _ => Some(self.io.now + self.facts.config.request_timeout / 4),
         };
-        self.open_questions.push(OpenQuestion { asker, question, until });
+        self.pending_requests.push(PendingPeerRequest { origin, request, pending_at });
     }
 
-    fn answer_questions(&mut self) {
-        for open in mem::take(&mut self.open_questions) {
-            let pending = |io: &mut Io| io.wait_until(open.until?).map(|()| Answer::Pending(()));
-            let answer = match self.answer(open.question) {
-                Reply::Never => None,
-                Reply::Now(answer) => Some(answer),
-                Reply::Later => match pending(&mut self.io) {
+    fn serve_requests(&mut self) {
+        for queued in mem::take(&mut self.pending_requests) {
+            let pending = |io: &mut TaskIo| {
+                io.wait_until(queued.pending_at?).map(|()| PeerResponse::Pending(()))
+            };
+            let response = match self.try_respond(queued.request) {
+                ResponseTiming::Never => None,
+                ResponseTiming::Now(response) => Some(response),
+                ResponseTiming::Later => match pending(&mut self.io) {
                     None => {
-                        self.open_questions.push(open);
+                        self.pending_requests.push(queued);
                         continue;
                     }
                     pending => pending,
                 },
             };
-            match open.asker {
-                Asker::Peer(id) => self.io.effects.push_back(Effect::Answer { id, answer }),
-                Asker::Itself(id) => {
-                    let answer = answer.expect("a member knows its own questions");
-                    self.own_answers.push_back((id, answer));
+            match queued.origin {
+                RequestOrigin::Peer(id) => {
+                    self.io.effects.push_back(Effect::Respond { id, response })
+                }
+                RequestOrigin::Local(id) => {
+                    let response = response.expect("a member knows its own questions");
+                    self.local_responses.push_back((id, response));
                 }
             }
         }
     }
 
-    fn answer(&mut self, question: Question) -> Reply {
+    fn try_respond(&mut self, request: PeerRequest) -> ResponseTiming {
         let supported = self.facts.policy().pinned.unwrap_or(self.facts.config.supported);
-        let answer = match question {
-            Question::Version(()) => Some(Answer::Version(supported.version.to_string())),
-            Question::Level(()) => Some(Answer::Level(supported.level.0.into())),
-            Question::Release(()) => Some(Answer::Release(self.facts.introduction.release.clone())),
-            Question::Standing(()) => Some(match self.facts.state.out_of_service() {
+        let response = match request {
+            PeerRequest::Version(()) => Some(PeerResponse::Version(supported.version.to_string())),
+            PeerRequest::Level(()) => Some(PeerResponse::Level(supported.level.0.into())),
+            PeerRequest::Release(()) => {
+                Some(PeerResponse::Release(self.facts.member_info.release.clone()))
+            }
+            PeerRequest::Status(()) => Some(match self.facts.state.out_of_service() {
                 // The reason can name a key.
-                Some(reason) => Answer::OutOfService(format!("since entry {}", reason.index)),
-                None => Answer::Standing(standing(&self.facts)),
+                Some(reason) => PeerResponse::OutOfService(format!("since entry {}", reason.index)),
+                None => PeerResponse::Status(status(&self.facts)),
             }),
-            Question::Candidacy(()) => Some(Answer::Candidacy(candidacy(&self.io, &self.facts))),
-            Question::Sample(_) if self.facts.is_out_of_service() => {
+            PeerRequest::ReconcilerSettings(()) => {
+                Some(PeerResponse::ReconcilerSettings(local_settings(&self.io, &self.facts)))
+            }
+            PeerRequest::CheckHash(_) if self.facts.is_out_of_service() => {
                 Some(RequestError::Unhealthy.into())
             }
-            Question::Sample(sample) => self.sampling.answer(&self.io, &self.facts, sample),
-            Question::Repair(step) => {
-                let Ok(action) = RepairAction::try_from(step.action) else { return Reply::Never };
-                let failed = |error: RepairError| Answer::RepairFailed(error.to_string());
-                self.answer_step(action, step).map(|answer| answer.unwrap_or_else(failed))
+            PeerRequest::CheckHash(sample) => self.hasher.respond(&self.io, &self.facts, sample),
+            PeerRequest::Repair(step) => {
+                let Ok(action) = RepairAction::try_from(step.action) else {
+                    return ResponseTiming::Never;
+                };
+                let failed = |error: RepairError| PeerResponse::RepairFailed(error.to_string());
+                self.serve_repair_step(action, step).map(|response| response.unwrap_or_else(failed))
             }
             // The owner answers these itself: requests of clients, its probes and its journal.
-            Question::KeepAlive(_)
-            | Question::TimeToLive(_)
-            | Question::Promote(_)
-            | Question::Hash(_)
-            | Question::Probe(())
-            | Question::Events(())
-            | Question::Features(())
-            | Question::JournalFull(()) => return Reply::Never,
+            PeerRequest::KeepAlive(_)
+            | PeerRequest::TimeToLive(_)
+            | PeerRequest::Promote(_)
+            | PeerRequest::Hash(_)
+            | PeerRequest::Probe(())
+            | PeerRequest::Events(())
+            | PeerRequest::Features(())
+            | PeerRequest::JournalFull(()) => return ResponseTiming::Never,
         };
-        answer.map_or(Reply::Later, Reply::Now)
+        response.map_or(ResponseTiming::Later, ResponseTiming::Now)
     }
 
     /// Waits until this member has done its share of a repair.
-    fn answer_step(
+    fn serve_repair_step(
         &mut self,
         action: RepairAction,
         step: RepairStep,
-    ) -> Option<Result<Answer, RepairError>> {
-        let (io, facts, kept) = (&mut self.io, &self.facts, &mut self.kept_states);
+    ) -> Option<Result<PeerResponse, RepairError>> {
+        let (io, facts, retained) = (&mut self.io, &self.facts, &mut self.retained_states);
         Some(match action {
-            RepairAction::Begin | RepairAction::Roster | RepairAction::Prepare
-                if !facts.policy().repairs =>
+            RepairAction::Begin | RepairAction::ListVoters | RepairAction::Prepare
+                if !facts.policy().allows_repairs =>
             {
                 Err(RepairError::OpenCluster)
             }
-            RepairAction::Begin => self.repair.begin(io, facts).map(Answer::Done),
-            RepairAction::Outcome => self.repair.outcome()?.clone().map(Answer::Done),
-            RepairAction::Roster => Ok(Answer::Roster(Roster::of(&facts.state.members))),
-            RepairAction::Prepare => kept.prepare(io, facts, step),
-            RepairAction::Mark => kept.mark(io, step)?,
-            RepairAction::Digest => kept.digest(io, step)?,
-            RepairAction::Send => kept.send(io, step)?,
+            RepairAction::Begin => self.repair.start(io, facts).map(PeerResponse::Done),
+            RepairAction::Outcome => self.repair.outcome()?.clone().map(PeerResponse::Done),
+            RepairAction::ListVoters => {
+                Ok(PeerResponse::Voters(VoterList::of(&facts.state.members)))
+            }
+            RepairAction::Prepare => retained.prepare(io, facts, step),
+            RepairAction::Mark => retained.mark(io, step)?,
+            RepairAction::Digest => retained.digest(io, step)?,
+            RepairAction::Send => retained.send(io, step)?,
             RepairAction::Chunk => Err(RepairError::OldProtocol),
-            RepairAction::Release => Ok(kept.release(step)),
+            RepairAction::Release => Ok(retained.release(step)),
         })
     }
 }
 
 /// When a question is answered.
-enum Reply {
-    Now(Answer),
+enum ResponseTiming {
+    Now(PeerResponse),
     Later,
     Never,
 }

@@ -10,14 +10,14 @@ use state::Command;
 use units::{Entry, EntryKind, NodeId, planted};
 
 /// The value of the field `ID`.
-const ID: u8 = b'R';
+const MARK_ID: u8 = b'R';
 
 /// The first bytes of such an entry, because `ID` is field 1.
-const PREFIX: [u8; 2] = [1 << 3, ID];
+const PREFIX: [u8; 2] = [1 << 3, MARK_ID];
 
 /// A log entry that begins or ends a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mark {
+pub enum RepairMark {
     /// The voters compare their states after this entry, for the attempt with this id. The entry
     /// only lists alarms.
     Compare(u64),
@@ -25,7 +25,7 @@ pub enum Mark {
     Repaired(NodeId),
 }
 
-impl Mark {
+impl RepairMark {
     /// The mark in an entry. This is cheap enough for every entry.
     #[must_use]
     pub fn of(entry: &Entry) -> Option<Self> {
@@ -42,11 +42,11 @@ impl Mark {
 
     pub(crate) fn command(self) -> Command {
         let command = match self {
-            Self::Compare(repair) => corrupt_alarm(AlarmAction::Get, NodeId(repair)),
+            Self::Compare(repair_id) => corrupt_alarm(AlarmAction::Get, NodeId(repair_id)),
             Self::Repaired(id) if planted!(AlarmNotCleared) => corrupt_alarm(AlarmAction::Get, id),
             Self::Repaired(member) => corrupt_alarm(AlarmAction::Deactivate, member),
         };
-        Command { id: ID.into(), ..command }
+        Command { id: MARK_ID.into(), ..command }
     }
 }
 

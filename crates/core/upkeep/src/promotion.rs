@@ -12,15 +12,15 @@ use proto::etcdserverpb::AlarmType;
 use tracing::{info, warn};
 use units::{Index, NodeId, Term, planted};
 
-use crate::broadcast::is_unknown;
+use crate::broadcast::is_unsupported;
 use crate::checks::KeyspaceChecks;
-use crate::effect::{Output, Task, TaskId};
+use crate::effect::{Task, TaskId, TaskOutput};
 use crate::error::TaskError;
-use crate::facts::{Facts, Pause};
+use crate::facts::{LeaderTimer, UpkeepFacts};
 use crate::incident::Incident;
-use crate::io::Io;
-use crate::question::{Answer, Question};
-use crate::reconciler::{ROUND, Reconciler};
+use crate::io::TaskIo;
+use crate::peer_rpc::{PeerRequest, PeerResponse};
+use crate::reconciler::{ROUND_INTERVAL, Reconciler};
 
 /// For how long a member must have been connected to count as healthy, as in etcd.
 pub const HEALTHY_AFTER: Duration = Duration::from_secs(5);
@@ -28,21 +28,21 @@ pub const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 /// The automatic promotion of learners.
 #[derive(Default)]
 pub(crate) struct Promotion {
-    pause: Pause,
+    timer: LeaderTimer,
     /// The term and the commit index of the last round.
-    goal: Option<(Term, Index)>,
+    target: Option<(Term, Index)>,
     /// The members that have reached the goal, and that this round has not examined yet.
     candidates: Vec<NodeId>,
-    phase: Phase,
+    phase: PromotionPhase,
 }
 
 #[derive(Clone, Copy, Default)]
-enum Phase {
+enum PromotionPhase {
     #[default]
     Choosing,
-    ReadingStatus(TaskId),
+    ReadingProgress(TaskId),
     /// A replica is never promoted.
-    AskingStanding(NodeId, TaskId),
+    QueryingStatus(NodeId, TaskId),
     /// The learner must answer, because the connection to one that hangs stays open for a while.
     Probing(NodeId, TaskId),
     Comparing(NodeId),
@@ -53,107 +53,120 @@ enum Phase {
 
 impl Promotion {
     /// Whether a promotion is proposed.
-    pub(crate) fn is_changing(&self) -> bool {
-        matches!(self.phase, Phase::Promoting(..))
+    pub(crate) fn is_promoting(&self) -> bool {
+        matches!(self.phase, PromotionPhase::Promoting(..))
     }
 
     pub(crate) fn advance(
         &mut self,
-        io: &mut Io,
-        facts: &Facts,
+        io: &mut TaskIo,
+        facts: &UpkeepFacts,
         checks: &mut KeyspaceChecks,
         reconciler: &Reconciler,
     ) -> Option<()> {
         let next = match self.phase {
-            Phase::Choosing => Ok(match self.candidates.pop() {
+            PromotionPhase::Choosing => Ok(match self.candidates.pop() {
                 Some(to) if facts.is_learner(to) && reconciler.may_promote(facts, to) => {
-                    Phase::AskingStanding(
+                    PromotionPhase::QueryingStatus(
                         to,
-                        io.run(Task::Ask { to, question: Question::Standing(()) }),
+                        io.run(Task::Call { to, request: PeerRequest::Status(()) }),
                     )
                 }
-                Some(_) => Phase::Choosing,
+                Some(_) => PromotionPhase::Choosing,
                 None => {
                     let mut learners = facts.state.conf_state.learners.iter();
-                    let has_vacancy = facts.counts_voters()
+                    let has_vacancy = facts.has_voter_target()
                         && learners.any(|id| reconciler.may_promote(facts, *id));
-                    let pause = facts.config.checks.learners.or(has_vacancy.then_some(ROUND));
-                    self.goal = self.goal.filter(|_| pause.is_some());
-                    self.pause.wait(io, facts, pause)?;
-                    Phase::ReadingStatus(io.run(Task::Status))
+                    let interval =
+                        facts.config.checks.learners.or(has_vacancy.then_some(ROUND_INTERVAL));
+                    self.target = self.target.filter(|_| interval.is_some());
+                    self.timer.wait(io, facts, interval)?;
+                    PromotionPhase::ReadingProgress(io.run(Task::ConsensusStatus))
                 }
             }),
-            Phase::ReadingStatus(task) => io.result(task)?.map(|output| {
+            PromotionPhase::ReadingProgress(task) => io.result(task)?.map(|output| {
                 self.find_candidates(facts, output);
-                Phase::Choosing
+                PromotionPhase::Choosing
             }),
-            Phase::AskingStanding(id, task) => {
-                let answer = io.answer(task)?;
-                let may_vote = matches!(answer, Ok(Answer::Standing(one)) if !one.is_replica);
-                Ok(if may_vote || is_unknown(&answer) {
-                    probe(io, facts, id, Phase::Probing)
+            PromotionPhase::QueryingStatus(id, task) => {
+                let response = io.response(task)?;
+                let may_vote =
+                    matches!(response, Ok(PeerResponse::Status(status)) if !status.is_replica);
+                Ok(if may_vote || is_unsupported(&response) {
+                    probe(io, facts, id, PromotionPhase::Probing)
                 } else {
-                    Phase::Choosing
+                    PromotionPhase::Choosing
                 })
             }
-            Phase::Probing(id, task) => Ok(io.answer(task)?.map_or(Phase::Choosing, |_| {
-                checks.request();
-                Phase::Comparing(id)
-            })),
-            Phase::Comparing(id) => checks.confirmed()?.map(|confirmed| {
+            PromotionPhase::Probing(id, task) => {
+                Ok(io.response(task)?.map_or(PromotionPhase::Choosing, |_| {
+                    checks.request();
+                    PromotionPhase::Comparing(id)
+                }))
+            }
+            PromotionPhase::Comparing(id) => checks.take_result()?.map(|confirmed| {
                 if confirmed.contains(&id) || planted!(LearnerUnchecked) {
-                    probe(io, facts, id, Phase::ProbingAgain)
+                    probe(io, facts, id, PromotionPhase::ProbingAgain)
                 } else {
-                    Phase::Choosing
+                    PromotionPhase::Choosing
                 }
             }),
-            Phase::ProbingAgain(id, task) => Ok(match (io.answer(task)?, facts.leading) {
-                (Ok(_), Some(term)) if reconciler.may_promote(facts, id) => {
-                    Phase::Promoting(id, io.run(Task::Promote(id, term)))
-                }
-                _ => Phase::Choosing,
-            }),
-            Phase::Promoting(id, task) => io.result(task)?.map(|_| {
-                report(io, facts, id);
-                Phase::Choosing
+            PromotionPhase::ProbingAgain(id, task) => {
+                Ok(match (io.response(task)?, facts.leading) {
+                    (Ok(_), Some(term)) if reconciler.may_promote(facts, id) => {
+                        PromotionPhase::Promoting(id, io.run(Task::Promote(id, term)))
+                    }
+                    _ => PromotionPhase::Choosing,
+                })
+            }
+            PromotionPhase::Promoting(id, task) => io.result(task)?.map(|_| {
+                record_promotion(io, facts, id);
+                PromotionPhase::Choosing
             }),
         };
         self.phase = next.unwrap_or_else(|error: TaskError| {
             warn!("error" = %error, "failed to promote a learner automatically");
             self.candidates.clear();
-            Phase::Choosing
+            PromotionPhase::Choosing
         });
         Some(())
     }
 
-    fn find_candidates(&mut self, facts: &Facts, output: Output) {
-        let Output::Status(status) = output else { unreachable!("expected a status: {output:?}") };
-        let former = self.goal.replace((status.term, status.commit));
-        let Some((_, goal)) = former.filter(|(term, _)| *term == status.term) else { return };
+    fn find_candidates(&mut self, facts: &UpkeepFacts, output: TaskOutput) {
+        let TaskOutput::ConsensusStatus(status) = output else {
+            unreachable!("expected a status: {output:?}")
+        };
+        let previous = self.target.replace((status.term, status.commit));
+        let Some((_, target)) = previous.filter(|(term, _)| *term == status.term) else { return };
         // A learner can have received wrong data, and would then help to outvote the right data.
         if !facts.state.alarms.any(AlarmType::Corrupt) {
-            let caught_up = status.peers.iter().rev().filter(|peer| peer.matched >= goal);
+            let caught_up = status.peers.iter().rev().filter(|peer| peer.matched >= target);
             self.candidates = caught_up.map(|peer| peer.id).collect();
         }
     }
 }
 
-fn report(io: &mut Io, facts: &Facts, id: NodeId) {
-    let reason = match facts.counts_voters() {
+fn record_promotion(io: &mut TaskIo, facts: &UpkeepFacts, id: NodeId) {
+    let reason = match facts.has_voter_target() {
         true => "it has caught up, and the cluster has too few voters",
         false => "it has caught up",
     };
     info!("promoted-member-id" = %id, "reason" = reason, "promoted a learner automatically");
-    io.note(Incident::Promoted(id), reason);
+    io.record_incident(Incident::Promoted(id), reason);
 }
 
 /// Sends a question to a member, if it is a learner that has started and has long been connected.
-fn probe(io: &mut Io, facts: &Facts, id: NodeId, next: fn(NodeId, TaskId) -> Phase) -> Phase {
+fn probe(
+    io: &mut TaskIo,
+    facts: &UpkeepFacts,
+    id: NodeId,
+    next: fn(NodeId, TaskId) -> PromotionPhase,
+) -> PromotionPhase {
     let member = facts.state.members.current.get(&id);
     let is_healthy = member.is_some_and(|member| member.is_learner && !member.name.is_empty())
         && facts.connected.get(&id).is_some_and(|since| *since + HEALTHY_AFTER <= io.now);
     if !is_healthy {
-        return Phase::Choosing;
+        return PromotionPhase::Choosing;
     }
-    next(id, io.run(Task::Ask { to: id, question: Question::Version(()) }))
+    next(id, io.run(Task::Call { to: id, request: PeerRequest::Version(()) }))
 }

@@ -17,103 +17,108 @@ use state::{Level, Members};
 use tracing::{info, warn};
 use units::{Index, NodeId, Term, Time};
 
-use self::rules::{Health, Reason, Situation, Step};
-use crate::broadcast::{Answers, Broadcast, is_unknown};
-use crate::effect::{Output, Task, TaskId};
-use crate::facts::{Facts, Pause};
+use self::rules::{ActionPlanner, ActionReason, MemberHealth, ReconcileAction};
+use crate::broadcast::{Broadcast, PeerResponses, is_unsupported};
+use crate::effect::{Task, TaskId, TaskOutput};
+use crate::facts::{LeaderTimer, UpkeepFacts};
 use crate::incident::Incident;
-use crate::io::Io;
-use crate::question::{Answer, Candidacy, Question};
+use crate::io::TaskIo;
+use crate::peer_rpc::{PeerRequest, PeerResponse, ReconcilerSettings};
 
 /// The pause between two rounds. A healthy member lags by less.
-pub(crate) const ROUND: Duration = Duration::from_secs(1);
+pub(crate) const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// For this long after it has lost the leadership, a member does not claim it. So a disk that keeps
 /// stalling costs at most one hand-over in this time.
-const YIELDS_FOR: Duration = Duration::from_secs(60);
+const LEADER_COOLDOWN: Duration = Duration::from_secs(60);
 
 /// The state of the duty.
 #[derive(Default)]
 pub(crate) struct Reconciler {
-    pause: Pause,
-    phase: Phase,
+    timer: LeaderTimer,
+    phase: ReconcilerPhase,
     /// The term and the commit index of the last round.
-    goal: Option<(Term, Index)>,
+    target: Option<(Term, Index)>,
     /// What the rounds of that term have shown.
-    health: BTreeMap<NodeId, Health>,
+    health: BTreeMap<NodeId, MemberHealth>,
     /// The members at the beginning of this round.
     members: Arc<Members>,
     /// Without the autopilot: the term and the connections for which no step can be needed.
-    settled: Option<(Term, Vec<Time>)>,
+    stable_for: Option<(Term, Vec<Time>)>,
 }
 
 #[derive(Default)]
-enum Phase {
+enum ReconcilerPhase {
     #[default]
-    Pausing,
-    Asking(Broadcast),
-    ReadingStatus(Answers, TaskId),
+    Idle,
+    Polling(Broadcast),
+    ReadingProgress(PeerResponses, TaskId),
     Deciding,
-    Acting(TaskId, Option<Incident>, Reason),
+    Acting(TaskId, Option<Incident>, ActionReason),
 }
 
-/// This member's answer to [`Question::Candidacy`].
-pub(crate) fn candidacy(io: &Io, facts: &Facts) -> Candidacy {
-    Candidacy {
+/// This member's answer to [`PeerRequest::ReconcilerSettings`].
+pub(crate) fn local_settings(io: &TaskIo, facts: &UpkeepFacts) -> ReconcilerSettings {
+    ReconcilerSettings {
         has_autopilot: facts.replace_after().is_some(),
-        is_replica: facts.introduction.is_replica,
-        priority: facts.introduction.steering.unwrap_or_default().priority,
-        saves_backups: facts.introduction.steering.unwrap_or_default().saves_backups,
-        yields: facts.is_in_repair || facts.led_until.is_some_and(|end| io.now < end + YIELDS_FOR),
+        is_replica: facts.member_info.is_replica,
+        priority: facts.member_info.steering.unwrap_or_default().priority,
+        saves_backups: facts.member_info.steering.unwrap_or_default().saves_backups,
+        declines_leadership: facts.is_in_repair
+            || facts.lost_leadership_at.is_some_and(|end| io.now < end + LEADER_COOLDOWN),
     }
 }
 
 impl Reconciler {
     /// Whether the next step changes nothing in the cluster.
     pub(crate) fn is_waiting(&self) -> bool {
-        !matches!(self.phase, Phase::Deciding)
+        !matches!(self.phase, ReconcilerPhase::Deciding)
     }
 
     /// Whether this learner may become a voter at present.
-    pub(crate) fn may_promote(&self, facts: &Facts, id: NodeId) -> bool {
-        let is_acting = matches!(self.phase, Phase::Acting(..));
-        !facts.counts_voters() || !is_acting && self.situation(facts).may_promote(id)
+    pub(crate) fn may_promote(&self, facts: &UpkeepFacts, id: NodeId) -> bool {
+        let is_acting = matches!(self.phase, ReconcilerPhase::Acting(..));
+        !facts.has_voter_target() || !is_acting && self.planner(facts).may_promote(id)
     }
 
-    pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
+    pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         self.phase = match &mut self.phase {
-            Phase::Pausing => {
+            ReconcilerPhase::Idle => {
                 self.is_needed(facts).then_some(())?;
-                self.pause.wait(io, facts, Some(ROUND))?;
+                self.timer.wait(io, facts, Some(ROUND_INTERVAL))?;
                 self.members = Arc::clone(&facts.state.members);
-                self.settled = connections(facts);
-                Phase::Asking(Broadcast::begin(io, facts.members(), Question::Candidacy(())))
+                self.stable_for = connection_state(facts);
+                ReconcilerPhase::Polling(Broadcast::start(
+                    io,
+                    facts.members(),
+                    PeerRequest::ReconcilerSettings(()),
+                ))
             }
-            Phase::Asking(broadcast) => {
-                Phase::ReadingStatus(broadcast.wait(io)?, io.run(Task::Status))
+            ReconcilerPhase::Polling(broadcast) => {
+                ReconcilerPhase::ReadingProgress(broadcast.wait(io)?, io.run(Task::ConsensusStatus))
             }
-            Phase::ReadingStatus(answers, task) => match io.result(*task)? {
-                Ok(Output::Status(status)) => {
-                    let answers = core::mem::take(answers);
+            ReconcilerPhase::ReadingProgress(responses, task) => match io.result(*task)? {
+                Ok(TaskOutput::ConsensusStatus(status)) => {
+                    let responses = core::mem::take(responses);
                     // The first round of a term only sets the goal.
-                    let has_goal = self.goal.is_some_and(|(term, _)| term == status.term);
-                    self.learn(io.now, facts, &answers, &status);
-                    if has_goal { Phase::Deciding } else { Phase::Pausing }
+                    let has_target = self.target.is_some_and(|(term, _)| term == status.term);
+                    self.update_health(io.now, facts, &responses, &status);
+                    if has_target { ReconcilerPhase::Deciding } else { ReconcilerPhase::Idle }
                 }
-                _ => Phase::Pausing,
+                _ => ReconcilerPhase::Idle,
             },
-            Phase::Deciding => self.decide(io, facts).unwrap_or_default(),
-            Phase::Acting(task, incident, reason) => {
+            ReconcilerPhase::Deciding => self.decide(io, facts).unwrap_or_default(),
+            ReconcilerPhase::Acting(task, incident, reason) => {
                 match (io.result(*task)?, incident.take()) {
-                    (Ok(_), Some(incident)) => io.note(incident, &reason),
+                    (Ok(_), Some(incident)) => io.record_incident(incident, &reason),
                     (Ok(_), None) => {}
                     (Err(error), _) => {
                         warn!("reason" = %reason, "error" = %error, "failed to steer the cluster");
                         // A member that refuses the leadership must prove itself again.
-                        self.health.values_mut().for_each(|health| health.good_rounds = 0);
+                        self.health.values_mut().for_each(|health| health.healthy_rounds = 0);
                     }
                 }
-                Phase::Pausing
+                ReconcilerPhase::Idle
             }
         };
         Some(())
@@ -121,73 +126,80 @@ impl Reconciler {
 
     /// A cluster with neither the autopilot nor priorities has a round only after a connection or
     /// the leader has changed.
-    fn is_needed(&self, facts: &Facts) -> bool {
-        let Some(own) = facts.introduction.steering else { return false };
-        let is_preferred = |health: &Health| health.candidacy.priority > own.priority;
+    fn is_needed(&self, facts: &UpkeepFacts) -> bool {
+        let Some(own) = facts.member_info.steering else { return false };
+        let is_preferred = |health: &MemberHealth| health.settings.priority > own.priority;
         facts.leading.is_some()
             && facts.policy().pinned.is_none()
-            && !facts.members_register
+            && !facts.has_journal
             && (own.replace_after.is_some()
                 || facts.state.registry().drained.contains(&facts.config.node.0)
                 || self.health.values().any(is_preferred)
-                || self.settled != connections(facts))
+                || self.stable_for != connection_state(facts))
     }
 
-    fn learn(&mut self, now: Time, facts: &Facts, answers: &Answers, status: &consensus::Status) {
-        let former = self.goal.replace((status.term, status.commit));
-        let goal = former.filter(|(term, _)| *term == status.term).map(|(_, goal)| goal);
+    fn update_health(
+        &mut self,
+        now: Time,
+        facts: &UpkeepFacts,
+        responses: &PeerResponses,
+        status: &consensus::Status,
+    ) {
+        let previous = self.target.replace((status.term, status.commit));
+        let target = previous.filter(|(term, _)| *term == status.term).map(|(_, target)| target);
         // Silence counts only within one term, because this member may have been the absent one.
-        self.health.retain(|id, _| goal.is_some() && answers.contains_key(id));
-        for (id, answer) in answers {
+        self.health.retain(|id, _| target.is_some() && responses.contains_key(id));
+        for (id, response) in responses {
             let health = self.health.entry(*id).or_default();
-            let is_heard = answer.is_ok() || is_unknown(answer);
+            let responded = response.is_ok() || is_unsupported(response);
             let peer = status.peers.iter().find(|peer| peer.id == *id);
             let matched = peer.map(|peer| peer.matched);
             health.receives_snapshot =
-                is_heard && peer.is_some_and(|peer| peer.state == consensus::PeerState::Snapshot);
-            let is_current = *id == facts.config.node || goal.is_some() && matched >= goal;
-            let is_good = is_heard && is_current && !facts.has_alarm(*id);
-            health.good_rounds = if is_good { health.good_rounds.saturating_add(1) } else { 0 };
-            health.silent_since = health.silent_since.or(Some(now)).filter(|_| !is_heard);
+                responded && peer.is_some_and(|peer| peer.state == consensus::PeerState::Snapshot);
+            let is_caught_up = *id == facts.config.node || target.is_some() && matched >= target;
+            let is_healthy = responded && is_caught_up && !facts.has_alarm(*id);
+            health.healthy_rounds =
+                if is_healthy { health.healthy_rounds.saturating_add(1) } else { 0 };
+            health.silent_since = health.silent_since.or(Some(now)).filter(|_| !responded);
             let silence = health.silent_since.map(|since| now.since(since));
             health.is_dead = silence.zip(facts.replace_after()).is_some_and(|(it, max)| it >= max);
-            health.candidacy = match answer {
-                Ok(Answer::Candidacy(candidacy)) => *candidacy,
-                _ => Candidacy::default(),
+            health.settings = match response {
+                Ok(PeerResponse::ReconcilerSettings(settings)) => *settings,
+                _ => ReconcilerSettings::default(),
             };
-            if !is_heard && facts.connected.contains_key(id) {
-                self.settled = None;
+            if !responded && facts.connected.contains_key(id) {
+                self.stable_for = None;
             }
         }
     }
 
-    fn decide(&self, io: &mut Io, facts: &Facts) -> Option<Phase> {
-        let term = facts.leading.filter(|term| self.goal.is_some_and(|(of, _)| of == *term))?;
+    fn decide(&self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<ReconcilerPhase> {
+        let term = facts.leading.filter(|term| self.target.is_some_and(|(of, _)| of == *term))?;
         (self.members == facts.state.members).then_some(())?;
-        let (step, reason) = self.situation(facts).next_step()?;
+        let (step, reason) = self.planner(facts).next_action()?;
         let (task, incident) = match step {
-            Step::Record(registry) => {
+            ReconcileAction::SetRegistry(registry) => {
                 info!("reason" = %reason, "updating the registry");
                 (io.propose(state::set_registry(*registry), Some(term)), None)
             }
-            Step::Remove(id) => {
-                warn!("member" = facts.called(id), "reason" = %reason, "removing a member");
+            ReconcileAction::Remove(id) => {
+                warn!("member" = facts.describe(id), "reason" = %reason, "removing a member");
                 (io.run(Task::Remove(id, term)), Some(Incident::Removed(id)))
             }
-            Step::Transfer(id) => {
-                info!("to" = facts.called(id), "reason" = %reason, "moving the leadership");
-                (io.run(Task::Transfer(id)), Some(Incident::Elected(id)))
+            ReconcileAction::Transfer(id) => {
+                info!("to" = facts.describe(id), "reason" = %reason, "moving the leadership");
+                (io.run(Task::TransferLeader(id)), Some(Incident::Elected(id)))
             }
         };
-        Some(Phase::Acting(task, incident, reason))
+        Some(ReconcilerPhase::Acting(task, incident, reason))
     }
 
-    fn situation<'a>(&'a self, facts: &'a Facts) -> Situation<'a> {
+    fn planner<'a>(&'a self, facts: &'a UpkeepFacts) -> ActionPlanner<'a> {
         let registry: &Registry = facts.state.registry();
-        Situation {
+        ActionPlanner {
             leader: facts.config.node,
             has_autopilot: facts.replace_after().is_some() && facts.state.level >= Level::REGISTRY,
-            is_suspect: facts.state.alarms.any(AlarmType::Corrupt),
+            has_corrupt_alarm: facts.state.alarms.any(AlarmType::Corrupt),
             members: &facts.state.members,
             registry,
             health: &self.health,
@@ -195,6 +207,6 @@ impl Reconciler {
     }
 }
 
-fn connections(facts: &Facts) -> Option<(Term, Vec<Time>)> {
+fn connection_state(facts: &UpkeepFacts) -> Option<(Term, Vec<Time>)> {
     Some((facts.leading?, facts.connected.values().copied().collect()))
 }

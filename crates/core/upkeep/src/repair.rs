@@ -26,7 +26,7 @@
 //!
 //! 1. `online.rs`: `begin` holds the log, and `next` has one arm for each state of the repaired
 //!    member. It fetches a copy, waits for the mark, applies its later entries to the copy, hands
-//!    over the leadership, and runs [`Task::Replace`](crate::Task::Replace).
+//!    over the leadership, and runs [`Task::ReplaceData`](crate::Task::ReplaceData).
 //! 2. `fetch.rs`: `begin` and `wait` send the steps above. `majority` counts the digests, and fails
 //!    once no majority is possible. The voters answer in `voter.rs`, where `marked` starts a hash.
 //! 3. `download.rs`: `begin` sends `Send`. `verify` accepts the copy, which `host` has hashed.
@@ -46,4 +46,4 @@ mod voter;
 pub use offline::OfflineRepair;
 pub(crate) use online::OnlineRepair;
 pub(crate) use request::RepairRequests;
-pub(crate) use voter::KeptStates;
+pub(crate) use voter::RetainedStates;

@@ -12,13 +12,13 @@ use recovery::TimelineId;
 use state::{CommonVersion, Level};
 use units::NodeId;
 
-use crate::broadcast::{Answers, Broadcast, is_unknown, level};
-use crate::effect::{Effect, QuestionId, Task, TaskId};
+use crate::broadcast::{Broadcast, PeerResponses, is_unsupported, reported_level};
+use crate::effect::{Effect, PeerRequestId, Task, TaskId};
 use crate::error::TaskError;
 use crate::event::UpgradeAction;
-use crate::facts::Facts;
-use crate::io::Io;
-use crate::question::{Answer, Question};
+use crate::facts::UpkeepFacts;
+use crate::io::TaskIo;
+use crate::peer_rpc::{PeerRequest, PeerResponse};
 use crate::request_error::RequestError;
 use crate::versions::version_command;
 
@@ -26,93 +26,99 @@ use crate::versions::version_command;
 const REQUESTS_MAX: usize = 16;
 
 /// The releases that do not name themselves, by the highest level that they know.
-const UNNAMED: [(Level, &str); 3] = [(Level(0), "0.1.0"), (Level(4), "0.1.1"), (Level(8), "0.1.2")];
+const LEGACY_RELEASES: [(Level, &str); 3] =
+    [(Level(0), "0.1.0"), (Level(4), "0.1.1"), (Level(8), "0.1.2")];
 
 /// The requests of operators.
 #[derive(Default)]
-pub(crate) struct Upgrades(Vec<Request>);
+pub(crate) struct UpgradeRequests(Vec<UpgradeRequest>);
 
-struct Request {
-    id: QuestionId,
+struct UpgradeRequest {
+    id: PeerRequestId,
     action: UpgradeAction,
-    phase: Phase,
+    phase: UpgradePhase,
 }
 
 /// A request goes through these phases from top to bottom.
-enum Phase {
+enum UpgradePhase {
     /// A member that lags must not overlook a new member. Only `Finish` needs this, so that a
     /// cluster without a quorum has a status.
     Linearizing(TaskId),
-    AskingLevels(Broadcast),
-    AskingReleases(Answers, Broadcast),
+    QueryingLevels(Broadcast),
+    QueryingReleases(PeerResponses, Broadcast),
     Proposing(TaskId, StatusResponse),
 }
 
-impl Upgrades {
+impl UpgradeRequests {
     /// Begins a request, or refuses it if too many run.
     pub(crate) fn request(
         &mut self,
-        io: &mut Io,
-        facts: &Facts,
-        id: QuestionId,
+        io: &mut TaskIo,
+        facts: &UpkeepFacts,
+        id: PeerRequestId,
         action: UpgradeAction,
     ) {
         if self.0.len() == REQUESTS_MAX {
-            let answer = Some(RequestError::TooManyRequests.into());
-            return io.effects.push_back(Effect::Answer { id, answer });
+            let response = Some(RequestError::TooManyRequests.into());
+            return io.effects.push_back(Effect::Respond { id, response });
         }
         let phase = match action {
-            UpgradeAction::Finish => Phase::Linearizing(io.run(Task::Linearize)),
-            UpgradeAction::Status => ask_levels(io, facts),
+            UpgradeAction::Finish => UpgradePhase::Linearizing(io.run(Task::Linearize)),
+            UpgradeAction::Status => query_levels(io, facts),
         };
-        self.0.push(Request { id, action, phase });
+        self.0.push(UpgradeRequest { id, action, phase });
     }
 
-    pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
+    pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         let mut requests = self.0.iter_mut().enumerate();
-        let (at, ended) = requests.find_map(|(at, one)| Some((at, one.wait(io, facts)?)))?;
-        let answer = Some(match ended {
-            Ok(status) => Answer::Releases(status),
+        let (at, result) = requests.find_map(|(at, one)| Some((at, one.wait(io, facts)?)))?;
+        let response = Some(match result {
+            Ok(status) => PeerResponse::Releases(status),
             Err(TaskError::Request(error)) => error.into(),
             // A fault of the engine stops the member.
             Err(_) => RequestError::Stopped.into(),
         });
-        io.effects.push_back(Effect::Answer { id: self.0.remove(at).id, answer });
+        io.effects.push_back(Effect::Respond { id: self.0.remove(at).id, response });
         Some(())
     }
 }
 
-impl Request {
+impl UpgradeRequest {
     /// Waits until the request has ended.
-    fn wait(&mut self, io: &mut Io, facts: &Facts) -> Option<Result<StatusResponse, TaskError>> {
+    fn wait(
+        &mut self,
+        io: &mut TaskIo,
+        facts: &UpkeepFacts,
+    ) -> Option<Result<StatusResponse, TaskError>> {
         loop {
             self.phase = match &mut self.phase {
-                Phase::Linearizing(task) => match io.result(*task)? {
-                    Ok(_) => ask_levels(io, facts),
+                UpgradePhase::Linearizing(task) => match io.result(*task)? {
+                    Ok(_) => query_levels(io, facts),
                     Err(error) => return Some(Err(error)),
                 },
-                Phase::AskingLevels(broadcast) => {
+                UpgradePhase::QueryingLevels(broadcast) => {
                     let levels = broadcast.wait(io)?;
-                    let answered = facts.members().filter(|id| level(&levels, *id).is_some());
-                    let broadcast = Broadcast::begin(io, answered, Question::Release(()));
-                    Phase::AskingReleases(levels, broadcast)
+                    let reachable =
+                        facts.members().filter(|id| reported_level(&levels, *id).is_some());
+                    let broadcast = Broadcast::start(io, reachable, PeerRequest::Release(()));
+                    UpgradePhase::QueryingReleases(levels, broadcast)
                 }
-                Phase::AskingReleases(levels, broadcast) => {
+                UpgradePhase::QueryingReleases(levels, broadcast) => {
                     let mut status = status(facts, levels, &broadcast.wait(io)?);
-                    let (level, present) = (facts.config.supported.level, facts.state.level);
-                    let is_due = self.action == UpgradeAction::Finish && level > present;
+                    let (level, current) = (facts.config.supported.level, facts.state.level);
+                    let is_due = self.action == UpgradeAction::Finish && level > current;
                     let version = facts.state.cluster_version;
                     let Some(version) = version.filter(|_| is_due && status.obstacles.is_empty())
                     else {
                         return Some(Ok(status));
                     };
                     (status.level, status.waiting) = (level.0.into(), Vec::new());
-                    let id = (level >= Level::TIMELINES).then(|| TimelineId(io.draw_id()));
+                    let id = (level >= Level::TIMELINES).then(|| TimelineId(io.next_id()));
                     let command =
                         version_command(&facts.state, CommonVersion { version, level }, id);
-                    Phase::Proposing(io.propose_urgently(command), status)
+                    UpgradePhase::Proposing(io.propose_urgently(command), status)
                 }
-                Phase::Proposing(task, status) => {
+                UpgradePhase::Proposing(task, status) => {
                     return Some(io.result(*task)?.map(|_| status.clone()));
                 }
             };
@@ -120,21 +126,21 @@ impl Request {
     }
 }
 
-fn ask_levels(io: &mut Io, facts: &Facts) -> Phase {
-    Phase::AskingLevels(Broadcast::begin(io, facts.members(), Question::Level(())))
+fn query_levels(io: &mut TaskIo, facts: &UpkeepFacts) -> UpgradePhase {
+    UpgradePhase::QueryingLevels(Broadcast::start(io, facts.members(), PeerRequest::Level(())))
 }
 
-fn status(facts: &Facts, levels: &Answers, releases: &Answers) -> StatusResponse {
+fn status(facts: &UpkeepFacts, levels: &PeerResponses, releases: &PeerResponses) -> StatusResponse {
     let (mut status, own) = (StatusResponse::default(), facts.config.supported.level);
     status.level = facts.state.level.0.into();
     for (id, member) in &facts.state.members.current {
         let mut row = MemberRelease::default();
         (row.id, row.name) = (id.0, member.name.clone());
-        let known = level(levels, *id);
-        row.known_level = known.map_or(0, |level| level.0.into());
-        row.release = release(facts, known, releases.get(id));
+        let peer_level = reported_level(levels, *id);
+        row.known_level = peer_level.map_or(0, |level| level.0.into());
+        row.release = release(facts, peer_level, releases.get(id));
         if facts.state.level < own && facts.policy().pinned.is_none() {
-            status.obstacles.extend(obstacle(facts, *id, known));
+            status.obstacles.extend(obstacle(facts, *id, peer_level));
         }
         status.members.push(row);
     }
@@ -150,30 +156,32 @@ fn status(facts: &Facts, levels: &Answers, releases: &Answers) -> StatusResponse
 }
 
 fn release(
-    facts: &Facts,
-    known: Option<Level>,
-    answer: Option<&Result<Answer, TaskError>>,
+    facts: &UpkeepFacts,
+    peer_level: Option<Level>,
+    response: Option<&Result<PeerResponse, TaskError>>,
 ) -> String {
-    match answer {
-        Some(Ok(Answer::Release(release))) => release.clone(),
+    match response {
+        Some(Ok(PeerResponse::Release(release))) => release.clone(),
         // In an open cluster, the level does not tell the program.
-        Some(answer) if is_unknown(answer) && facts.policy().has_only_etcdd => {
-            let unnamed = UNNAMED.iter().find(|(level, _)| Some(*level) == known);
-            unnamed.map_or("unknown", |(_, release)| release).to_string()
+        Some(response) if is_unsupported(response) && facts.policy().has_only_etcdd => {
+            let legacy = LEGACY_RELEASES.iter().find(|(level, _)| Some(*level) == peer_level);
+            legacy.map_or("unknown", |(_, release)| release).to_string()
         }
         _ => String::new(),
     }
 }
 
 /// Why a member that knows this level prevents the end of the upgrade.
-fn obstacle(facts: &Facts, id: NodeId, known: Option<Level>) -> Option<String> {
-    let (called, own) = (facts.called(id), facts.config.supported.level);
-    match known {
-        None => Some(format!("{called} does not answer: start it, or check its network")),
-        Some(known) if known < own => Some(format!("{called} runs an older release: upgrade it")),
-        Some(known) if known > own => Some(format!(
-            "{called} runs a newer release than {}: upgrade that member",
-            facts.called(facts.config.node)
+fn obstacle(facts: &UpkeepFacts, id: NodeId, peer_level: Option<Level>) -> Option<String> {
+    let (member, own) = (facts.describe(id), facts.config.supported.level);
+    match peer_level {
+        None => Some(format!("{member} does not answer: start it, or check its network")),
+        Some(peer_level) if peer_level < own => {
+            Some(format!("{member} runs an older release: upgrade it"))
+        }
+        Some(peer_level) if peer_level > own => Some(format!(
+            "{member} runs a newer release than {}: upgrade that member",
+            facts.describe(facts.config.node)
         )),
         Some(_) => None,
     }

@@ -13,23 +13,25 @@ use state::{Command, Common, Level, Published, Version, downgrade_to, with_timel
 use tracing::{info, warn};
 use units::{NodeId, Term, Time, planted};
 
-use crate::broadcast::{Answers, Broadcast, is_unknown, level, version};
+use crate::broadcast::{
+    Broadcast, PeerResponses, is_unsupported, reported_level, reported_version,
+};
 use crate::config::Config;
 use crate::effect::{Task, TaskId};
-use crate::facts::{Facts, Pause};
-use crate::io::Io;
-use crate::question::Question;
+use crate::facts::{LeaderTimer, UpkeepFacts};
+use crate::io::TaskIo;
+use crate::peer_rpc::PeerRequest;
 
 /// How often the leader asks the members for their versions. etcd's value. In a new term, the first
 /// rounds follow sooner, because the members of a new cluster do not start at the same time.
 const ASK_EVERY: Duration = Duration::from_secs(4);
 
 /// How long to wait after an attempt that failed.
-const RETRY_AFTER: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// For so long after the last member of a restored cluster has started, the cluster counts as new.
 /// That is enough for some rounds of questions, and too short to replace a member's release.
-const RESTORED_FOR: Duration = Duration::from_secs(10);
+const RESTORE_GRACE: Duration = Duration::from_secs(10);
 
 /// Whether this state contains the member with this name and these client URLs.
 #[must_use]
@@ -58,20 +60,20 @@ pub(crate) fn version_command(
 }
 
 /// Whether the cluster has a timeline although it has not reached the level for it.
-fn is_provisional(state: &Published) -> bool {
+fn has_provisional_timeline(state: &Published) -> bool {
     state.level < Level::TIMELINES && !state.timeline().is_unknown()
 }
 
 /// The present version and level, if they must be set again to add or drop a provisional timeline.
 /// That never happens while etcd can be a member, because etcd counts such commands.
-fn repeated(state: &Published, wants_timeline: bool) -> Option<Common> {
+fn timeline_update(state: &Published, wants_timeline: bool) -> Option<Common> {
     let is_needed = (Level(1)..Level::TIMELINES).contains(&state.level)
         && wants_timeline != state.timeline().id.is_some();
     is_needed.then_some(Common { version: state.cluster_version?, level: state.level })
 }
 
 /// Proposes this member's name and client URLs until they are applied.
-pub(crate) enum Publication {
+pub(crate) enum AttributePublisher {
     Waiting(Time),
     /// A founder that is listed with client URLs must have stored an entry of a leader. Otherwise
     /// it would take itself for an emptied member after a crash.
@@ -80,8 +82,8 @@ pub(crate) enum Publication {
     Done,
 }
 
-impl Publication {
-    pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
+impl AttributePublisher {
+    pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         let Config { node, name, client_urls, .. } = &facts.config;
         *self = match *self {
             Self::Done => return None,
@@ -98,18 +100,18 @@ impl Publication {
             }
             Self::Linearizing(task) => match io.result(task)? {
                 Ok(_) => Self::propose(io, &facts.config),
-                Err(_) => Self::Waiting(io.now + RETRY_AFTER),
+                Err(_) => Self::Waiting(io.now + RETRY_DELAY),
             },
             Self::Proposing(task) => {
                 // The proposal has failed, or the cluster has not added this member yet.
                 drop(io.result(task)?);
-                Self::Waiting(io.now + RETRY_AFTER)
+                Self::Waiting(io.now + RETRY_DELAY)
             }
         };
         Some(())
     }
 
-    fn propose(io: &mut Io, config: &Config) -> Self {
+    fn propose(io: &mut TaskIo, config: &Config) -> Self {
         let mut command = Command::default();
         let set = command.cluster_member_attr_set.get_or_insert_default();
         set.member_id = config.node.0;
@@ -123,25 +125,25 @@ impl Publication {
 /// While this member leads, keeps the version at the newest that all members support. In a new
 /// cluster, it does the same with the level.
 #[derive(Default)]
-pub(crate) struct Agreement {
-    restored: Restored,
+pub(crate) struct VersionMonitor {
+    restored: RestoreState,
     /// The last timeline that this member has seen. If the cluster is opened for etcd and closed
     /// again, the ID is reused, because a member that lags may not have dropped it.
     timeline: Option<TimelineId>,
     /// Whether a member has not named its level in the last round.
-    has_missed_level: bool,
+    level_was_missing: bool,
     /// The term of the last round.
     term: Term,
     /// The pause after it.
-    pause: Duration,
+    interval: Duration,
     /// The members that it has asked.
-    asked: Vec<NodeId>,
-    phase: AgreementPhase,
+    queried: Vec<NodeId>,
+    phase: MonitorPhase,
 }
 
 /// Whether this member has started on restored data, which can have the level of a release.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Restored {
+enum RestoreState {
     #[default]
     No,
     /// Some members have not started yet.
@@ -150,17 +152,17 @@ enum Restored {
 }
 
 #[derive(Default)]
-enum AgreementPhase {
+enum MonitorPhase {
     #[default]
-    Following,
-    AskingVersions(Broadcast),
-    AskingLevels(Answers, Broadcast),
+    Idle,
+    QueryingVersions(Broadcast),
+    QueryingLevels(PeerResponses, Broadcast),
     /// With the version, if that is new.
     Proposing(TaskId, Option<Version>),
     Pausing(Time),
 }
 
-impl Agreement {
+impl VersionMonitor {
     /// The machine of a member that starts with this state.
     pub(crate) fn new(state: &Published) -> Self {
         let members = &state.members.current;
@@ -168,72 +170,77 @@ impl Agreement {
         let is_restored = state.applied.term == Term(1)
             && !members.is_empty()
             && members.values().all(|member| member.client_urls.is_empty());
-        let restored = if is_restored { Restored::Starting } else { Restored::No };
+        let restored = if is_restored { RestoreState::Starting } else { RestoreState::No };
         Self { restored, ..Self::default() }
     }
 
     /// Whether the level may be raised without an operator.
-    fn may_raise(&self, now: Time, facts: &Facts) -> bool {
+    fn may_raise(&self, now: Time, facts: &UpkeepFacts) -> bool {
         facts.state.is_new()
-            || self.restored == Restored::Starting
-            || matches!(self.restored, Restored::Until(end) if now < end)
+            || self.restored == RestoreState::Starting
+            || matches!(self.restored, RestoreState::Until(end) if now < end)
     }
 
-    pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
-        if self.restored == Restored::Starting
+    pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
+        if self.restored == RestoreState::Starting
             && facts.state.members.current.values().all(|member| !member.client_urls.is_empty())
         {
-            self.restored = Restored::Until(io.now + RESTORED_FOR);
+            self.restored = RestoreState::Until(io.now + RESTORE_GRACE);
         }
         self.timeline = facts.state.timeline().id.or(self.timeline);
         let may_raise = self.may_raise(io.now, facts);
         // A later leader draws no ID while a member is down, because that may have a dropped one.
         let is_first =
-            facts.state.cluster_version.is_none() || may_raise && self.restored != Restored::No;
+            facts.state.cluster_version.is_none() || may_raise && self.restored != RestoreState::No;
         self.phase = match &mut self.phase {
-            AgreementPhase::Following => {
+            MonitorPhase::Idle => {
                 // A leader that is not ready may not have applied the present version and level.
                 let term = facts
                     .leading
                     .filter(|_| facts.policy().pinned.is_none() && !facts.is_unregistered())?;
-                self.asked = facts.members().collect();
+                self.queried = facts.members().collect();
                 let is_new = mem::replace(&mut self.term, term) != term;
-                self.pause = if is_new { RETRY_AFTER } else { ASK_EVERY.min(self.pause * 2) };
-                let broadcast = Broadcast::begin(io, facts.members(), Question::Version(()));
-                AgreementPhase::AskingVersions(broadcast)
+                self.interval = if is_new { RETRY_DELAY } else { ASK_EVERY.min(self.interval * 2) };
+                let broadcast = Broadcast::start(io, facts.members(), PeerRequest::Version(()));
+                MonitorPhase::QueryingVersions(broadcast)
             }
-            AgreementPhase::AskingVersions(broadcast) => {
+            MonitorPhase::QueryingVersions(broadcast) => {
                 let versions = broadcast.wait(io)?;
                 let can_raise = may_raise && facts.config.supported.level > facts.state.level;
-                let needs_levels = can_raise || is_provisional(&facts.state);
-                let asked =
-                    facts.members().filter(|id| needs_levels && version(&versions, *id).is_some());
-                let broadcast = Broadcast::begin(io, asked, Question::Level(()));
-                AgreementPhase::AskingLevels(versions, broadcast)
+                let needs_levels = can_raise || has_provisional_timeline(&facts.state);
+                let queried = facts
+                    .members()
+                    .filter(|id| needs_levels && reported_version(&versions, *id).is_some());
+                let broadcast = Broadcast::start(io, queried, PeerRequest::Level(()));
+                MonitorPhase::QueryingLevels(versions, broadcast)
             }
-            AgreementPhase::AskingLevels(versions, broadcast) => {
+            MonitorPhase::QueryingLevels(versions, broadcast) => {
                 let levels = broadcast.wait(io)?;
                 // A lost connection looks like a member without levels, but hardly twice in a row.
-                let misses = levels.values().any(is_unknown);
-                let is_certain = mem::replace(&mut self.has_missed_level, misses) || !misses;
+                let is_missing = levels.values().any(is_unsupported);
+                let is_certain =
+                    mem::replace(&mut self.level_was_missing, is_missing) || !is_missing;
                 let supported = |id| {
                     is_certain.then_some(())?;
-                    let is_asked = levels.contains_key(&id) && may_raise;
-                    let level = if is_asked { level(&levels, id)? } else { facts.state.level };
-                    Some(Common { version: version(versions, id)?, level })
+                    let was_queried = levels.contains_key(&id) && may_raise;
+                    let level =
+                        if was_queried { reported_level(&levels, id)? } else { facts.state.level };
+                    Some(Common { version: reported_version(versions, id)?, level })
                 };
                 // An older member ignores a timeline, and might propose another after its upgrade.
-                let known = levels.keys().filter_map(|id| level(&levels, *id));
-                let wants_timeline = (is_first || is_provisional(&facts.state))
+                let known = levels.keys().filter_map(|id| reported_level(&levels, *id));
+                let wants_timeline = (is_first || has_provisional_timeline(&facts.state))
                     && known.min() >= Some(Level::TIMELINES);
                 // A member that was added during this round has not answered.
                 let agreed = facts.state.agreed(&Vec::from_iter(facts.members().map(supported)));
-                match agreed.or(repeated(&facts.state, wants_timeline).filter(|_| is_certain)) {
+                match agreed
+                    .or(timeline_update(&facts.state, wants_timeline).filter(|_| is_certain))
+                {
                     Some(common) => self.propose(io, facts, common, wants_timeline),
-                    None => AgreementPhase::Pausing(io.now + self.pause),
+                    None => MonitorPhase::Pausing(io.now + self.interval),
                 }
             }
-            AgreementPhase::Proposing(task, new) => {
+            MonitorPhase::Proposing(task, new) => {
                 match (io.result(*task)?, new.map(short_version)) {
                     (Ok(_), Some(to)) => {
                         info!("cluster-version" = to, "cluster version is updated")
@@ -241,16 +248,16 @@ impl Agreement {
                     (Ok(_), None) => {}
                     (Err(error), _) => warn!("error" = %error, "failed to update cluster version"),
                 }
-                AgreementPhase::Pausing(io.now + self.pause)
+                MonitorPhase::Pausing(io.now + self.interval)
             }
-            AgreementPhase::Pausing(until) => {
+            MonitorPhase::Pausing(until) => {
                 // A member that has expired may have been the only one that did not answer.
-                let has_expired = facts.members_register
-                    && self.asked.iter().any(|id| facts.state.members.removed.contains(id));
+                let has_expired = facts.has_journal
+                    && self.queried.iter().any(|id| facts.state.members.removed.contains(id));
                 if facts.leading == Some(self.term) && !has_expired {
                     io.wait_until(*until)?;
                 }
-                AgreementPhase::Following
+                MonitorPhase::Idle
             }
         };
         Some(())
@@ -259,14 +266,14 @@ impl Agreement {
     /// Proposes a version and a level, with etcd's log lines.
     fn propose(
         &self,
-        io: &mut Io,
-        facts: &Facts,
+        io: &mut TaskIo,
+        facts: &UpkeepFacts,
         common: Common,
         wants_timeline: bool,
-    ) -> AgreementPhase {
-        let (former, to) = (facts.state.cluster_version, short_version(common.version));
-        let new = Some(common.version).filter(|version| Some(*version) != former);
-        match former.map(short_version) {
+    ) -> MonitorPhase {
+        let (previous, to) = (facts.state.cluster_version, short_version(common.version));
+        let new = Some(common.version).filter(|version| Some(*version) != previous);
+        match previous.map(short_version) {
             None => {
                 info!("cluster-version" = to, "setting up initial cluster version using v3 API")
             }
@@ -275,35 +282,39 @@ impl Agreement {
             }
             Some(_) => {}
         }
-        let id = self.timeline.unwrap_or_else(|| TimelineId(io.draw_id()));
+        let id = self.timeline.unwrap_or_else(|| TimelineId(io.next_id()));
         let id = (wants_timeline || common.level >= Level::TIMELINES).then_some(id);
         let command = version_command(&facts.state, common, id);
-        AgreementPhase::Proposing(io.propose(command, Some(self.term)), new)
+        MonitorPhase::Proposing(io.propose(command, Some(self.term)), new)
     }
 }
 
 /// Ends the downgrade that is enabled, once all members have its target version.
-pub(crate) enum Downgrade {
-    Pausing(Pause),
-    Asking(Term, Broadcast),
+pub(crate) enum DowngradeMonitor {
+    Pausing(LeaderTimer),
+    QueryingVersions(Term, Broadcast),
     Proposing(TaskId),
 }
 
-impl Downgrade {
-    pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
+impl DowngradeMonitor {
+    pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         let target = facts.state.downgrade.filter(|_| facts.policy().pinned.is_none());
         let is_target = |version: Version| Some(version.without_patch()) == target;
         let next = match self {
-            Self::Pausing(pause) => {
-                let term = pause.wait(io, facts, facts.config.checks.downgrade)?;
+            Self::Pausing(timer) => {
+                let term = timer.wait(io, facts, facts.config.checks.downgrade)?;
                 is_target(facts.config.supported.version).then(|| {
-                    Self::Asking(term, Broadcast::begin(io, facts.members(), Question::Version(())))
+                    Self::QueryingVersions(
+                        term,
+                        Broadcast::start(io, facts.members(), PeerRequest::Version(())),
+                    )
                 })
             }
-            Self::Asking(term, broadcast) => {
+            Self::QueryingVersions(term, broadcast) => {
                 let versions = broadcast.wait(io)?;
-                let is_done =
-                    facts.members().all(|id| version(&versions, id).is_some_and(is_target));
+                let is_done = facts
+                    .members()
+                    .all(|id| reported_version(&versions, id).is_some_and(is_target));
                 (is_done || planted!(DowngradeEndsEarly)).then(|| {
                     let target = facts.config.supported.version.without_patch();
                     info!("cluster-version" = %target, "the cluster has been downgraded");
@@ -317,7 +328,7 @@ impl Downgrade {
                 None
             }
         };
-        *self = next.unwrap_or(Self::Pausing(Pause::default()));
+        *self = next.unwrap_or(Self::Pausing(LeaderTimer::default()));
         Some(())
     }
 }

@@ -10,7 +10,7 @@ use std::{
 use aws_lc_rs::digest::{Context, SHA256};
 
 use crate::{
-    error::{Error, Problem},
+    error::{Error, ReadProblem},
     pages::open_file,
 };
 
@@ -50,7 +50,7 @@ pub fn is_present(length: u64) -> bool {
 /// Reads a whole file, and compares it with its digest.
 pub fn verify(path: &Path) -> Result<DigestCheck, Error> {
     let verdict =
-        open_file(path).and_then(|(file, length)| compare(file, length).map_err(Problem::Io));
+        open_file(path).and_then(|(file, length)| compare(file, length).map_err(ReadProblem::Io));
     verdict.map_err(|problem| Error::new(path, problem))
 }
 

@@ -12,11 +12,11 @@ use crate::format::VERSION;
 #[error("{path:?}: {problem}")]
 pub struct Error {
     path: PathBuf,
-    problem: Problem,
+    problem: ReadProblem,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Problem {
+pub(crate) enum ReadProblem {
     #[error("{0}")]
     Io(io::Error),
     #[error("not a regular file")]
@@ -46,7 +46,7 @@ pub(crate) enum Problem {
 }
 
 impl Error {
-    pub(crate) fn new(path: &Path, problem: Problem) -> Self {
+    pub(crate) fn new(path: &Path, problem: ReadProblem) -> Self {
         Self { path: path.to_owned(), problem }
     }
 }

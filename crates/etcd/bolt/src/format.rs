@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut};
 
-use crate::error::Problem;
+use crate::error::ReadProblem;
 
 pub(crate) const VERSION: u32 = 2;
 const MAGIC: u32 = 0xED0C_DAED;
@@ -35,7 +35,7 @@ pub(crate) const BUCKET: u32 = 1;
 
 /// The beginning of a node. Its elements follow, and then their keys and values without gaps.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Header {
+pub(crate) struct PageHeader {
     pub(crate) page: u64,
     pub(crate) kind: u16,
     pub(crate) count: u16,
@@ -43,7 +43,7 @@ pub(crate) struct Header {
     pub(crate) overflow: u32,
 }
 
-impl Header {
+impl PageHeader {
     pub(crate) const BYTES: usize = 16;
 
     pub(crate) fn decode(mut bytes: &[u8]) -> Self {
@@ -70,28 +70,28 @@ impl Header {
 /// Describes one key of a node. Only branches store `child`, and only leaves store `flags` and
 /// `value_bytes`.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Element {
+pub(crate) struct PageElement {
     pub(crate) flags: u32,
     /// The distance from this element to its key. The value follows the key.
-    pub(crate) distance: u32,
+    pub(crate) key_offset: u32,
     pub(crate) key_bytes: u32,
     pub(crate) value_bytes: u32,
     pub(crate) child: u64,
 }
 
-impl Element {
+impl PageElement {
     pub(crate) const BYTES: usize = 16;
 
     /// The position of the element `index` in its node.
     pub(crate) fn offset(index: usize) -> usize {
-        Header::BYTES + index * Self::BYTES
+        PageHeader::BYTES + index * Self::BYTES
     }
 
     pub(crate) fn decode(kind: u16, mut bytes: &[u8]) -> Self {
         let leaf = kind == LEAF;
         Self {
             flags: if leaf { bytes.get_u32_le() } else { 0 },
-            distance: bytes.get_u32_le(),
+            key_offset: bytes.get_u32_le(),
             key_bytes: bytes.get_u32_le(),
             value_bytes: if leaf { bytes.get_u32_le() } else { 0 },
             child: if leaf { 0 } else { bytes.get_u64_le() },
@@ -100,11 +100,11 @@ impl Element {
 
     pub(crate) fn encode(self, kind: u16, out: &mut Vec<u8>) {
         if kind == LEAF {
-            for field in [self.flags, self.distance, self.key_bytes, self.value_bytes] {
+            for field in [self.flags, self.key_offset, self.key_bytes, self.value_bytes] {
                 out.put_u32_le(field);
             }
         } else {
-            out.put_u32_le(self.distance);
+            out.put_u32_le(self.key_offset);
             out.put_u32_le(self.key_bytes);
             out.put_u64_le(self.child);
         }
@@ -117,7 +117,7 @@ impl Element {
 
 /// The contents of a meta page.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Meta {
+pub(crate) struct MetaPage {
     pub(crate) page_bytes: u32,
     /// The root of the tree of buckets.
     pub(crate) root: u64,
@@ -127,30 +127,34 @@ pub(crate) struct Meta {
     pub(crate) transaction: u64,
 }
 
-impl Meta {
+impl MetaPage {
     /// The used length of a meta page, with its header and its checksum.
     pub(crate) const BYTES: usize = 80;
 
     /// Decodes the first bytes of the meta page `page`. They can be too few.
-    pub(crate) fn decode(page: u64, bytes: &[u8]) -> Result<Self, Problem> {
-        let mut fields = bytes.get(Header::BYTES..).unwrap_or_default();
+    pub(crate) fn decode(page: u64, bytes: &[u8]) -> Result<Self, ReadProblem> {
+        let mut fields = bytes.get(PageHeader::BYTES..).unwrap_or_default();
         if fields.try_get_u32_le() != Ok(MAGIC) {
             let is_placeholder = bytes.starts_with(crate::placeholder::TITLE.as_bytes());
-            return Err(if is_placeholder { Problem::Placeholder } else { Problem::Foreign });
+            return Err(if is_placeholder {
+                ReadProblem::Placeholder
+            } else {
+                ReadProblem::Foreign
+            });
         }
         if bytes.len() < Self::BYTES {
             let (length, expected) = (bytes.len() as u64, Self::BYTES as u64);
-            return Err(Problem::Truncated { page, length, expected });
+            return Err(ReadProblem::Truncated { page, length, expected });
         }
         let version = fields.get_u32_le();
         if version != VERSION {
-            return Err(Problem::Version(version));
+            return Err(ReadProblem::Version(version));
         }
         let [page_bytes, _flags] = [(); 2].map(|()| fields.get_u32_le());
         let [root, _counter, freelist, pages, transaction, stored] =
             [(); 6].map(|()| fields.get_u64_le());
-        let damaged = |reason| Err(Problem::Damaged { page, reason });
-        if stored != checksum(&bytes[Header::BYTES..Self::BYTES - size_of::<u64>()]) {
+        let damaged = |reason| Err(ReadProblem::Damaged { page, reason });
+        if stored != checksum(&bytes[PageHeader::BYTES..Self::BYTES - size_of::<u64>()]) {
             return damaged("its checksum does not match".into());
         }
         if !page_bytes.checked_ilog2().is_some_and(|bits| PAGE_BITS.contains(&bits)) {
@@ -162,14 +166,14 @@ impl Meta {
     /// Returns the whole page.
     pub(crate) fn encode(self) -> Vec<u8> {
         let mut out = Vec::new();
-        Header { page: self.page(), kind: META, count: 0, overflow: 0 }.encode(&mut out);
+        PageHeader { page: self.page(), kind: META, count: 0, overflow: 0 }.encode(&mut out);
         for field in [MAGIC, VERSION, self.page_bytes, 0] {
             out.put_u32_le(field);
         }
         for field in [self.root, 0, self.freelist, self.pages, self.transaction] {
             out.put_u64_le(field);
         }
-        out.put_u64_le(checksum(&out[Header::BYTES..]));
+        out.put_u64_le(checksum(&out[PageHeader::BYTES..]));
         out.resize(self.page_bytes as usize, 0);
         out
     }

@@ -4,7 +4,7 @@
 //! of buckets. Each bucket is a B+ tree of records. A node of a tree occupies one or more
 //! consecutive pages. A small bucket has no pages: its only leaf is inline, in the tree of buckets.
 //!
-//! [`Reader`] and [`Writer`] keep one node for each level of a tree, so that they handle files of
+//! [`BoltReader`] and [`BoltWriter`] keep one node for each level of a tree, so that they handle files of
 //! any size. Neither changes an existing file. Nested buckets are rejected, because etcd has none.
 //!
 //! Only the meta pages have checksums. The reader therefore detects damage to the structure, but
@@ -21,5 +21,5 @@ mod tests;
 mod writer;
 
 pub use error::Error;
-pub use reader::{Reader, Records};
-pub use writer::{Head, Writer, write_file};
+pub use reader::{BoltReader, BoltRecords};
+pub use writer::{BoltWriter, FileHead, write_file};

@@ -11,26 +11,29 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    error::{Error, Problem},
-    format::{BRANCH, BUCKET, Element, FIRST_PAGE, Header, KEY_BYTES_MAX, LEAF, Meta, PAGE_BITS},
+    error::{Error, ReadProblem},
+    format::{
+        BRANCH, BUCKET, FIRST_PAGE, KEY_BYTES_MAX, LEAF, MetaPage, PAGE_BITS, PageElement,
+        PageHeader,
+    },
 };
 
 /// The size of a read while nodes follow each other in the file. It fits into the processor's
 /// cache, and replaces up to 16 system calls.
-const AHEAD_BYTES: usize = 64 << 10;
+const READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// An open file that contains all pages below its high-water mark.
 #[derive(Debug)]
-pub(crate) struct Pages {
+pub(crate) struct PageFile {
     file: File,
     path: PathBuf,
-    pub(crate) meta: Meta,
+    pub(crate) meta: MetaPage,
 }
 
 /// A branch or a leaf. Its elements lie within its bytes, and their keys ascend.
 #[derive(Debug)]
-pub(crate) struct Node {
-    pub(crate) header: Header,
+pub(crate) struct TreeNode {
+    pub(crate) header: PageHeader,
     /// The page that errors name. For an inline leaf, this is the page that contains it.
     pub(crate) page: u64,
     bytes: Bytes,
@@ -45,20 +48,20 @@ pub(crate) struct ReadAhead {
     bytes: Bytes,
 }
 
-impl Pages {
+impl PageFile {
     pub(crate) fn open(path: &Path) -> Result<Self, Error> {
         let error = |problem| Error::new(path, problem);
         let (file, length) = open_file(path).map_err(error)?;
         let meta = newest_meta(&file, length).map_err(error)?;
         if length < meta.size() {
             let page = length / u64::from(meta.page_bytes);
-            return Err(error(Problem::Truncated { page, length, expected: meta.size() }));
+            return Err(error(ReadProblem::Truncated { page, length, expected: meta.size() }));
         }
         Ok(Self { file, path: path.to_owned(), meta })
     }
 
     /// Reads the node at `page`, to which the page `parent` points.
-    pub(crate) fn node(&self, parent: u64, page: u64) -> Result<Node, Error> {
+    pub(crate) fn node(&self, parent: u64, page: u64) -> Result<TreeNode, Error> {
         self.next_node(parent, page, &mut ReadAhead::default())
     }
 
@@ -69,33 +72,34 @@ impl Pages {
         parent: u64,
         page: u64,
         ahead: &mut ReadAhead,
-    ) -> Result<Node, Error> {
+    ) -> Result<TreeNode, Error> {
         self.check_pointer(parent, page)?;
         let page_bytes = self.meta.page_bytes as usize;
-        let (mut bytes, least) = if ahead.page == page {
-            (mem::take(&mut ahead.bytes), AHEAD_BYTES)
+        let (mut bytes, read_ahead) = if ahead.page == page {
+            (mem::take(&mut ahead.bytes), READ_AHEAD_BYTES)
         } else {
             (Bytes::new(), 0)
         };
-        self.extend(page, &mut bytes, page_bytes, least)?;
+        self.extend(page, &mut bytes, page_bytes, read_ahead)?;
         let header = self.header(page, &bytes)?;
-        let room = header.pages() * page_bytes as u64;
+        let capacity = header.pages() * page_bytes as u64;
         // The elements decide how much is read, so that a damaged header cannot exhaust memory.
-        let table = Element::offset(header.count.into());
-        if table as u64 <= room {
-            self.extend(page, &mut bytes, table, least)?;
+        let elements_end = PageElement::offset(header.count.into());
+        if elements_end as u64 <= capacity {
+            self.extend(page, &mut bytes, elements_end, read_ahead)?;
         }
-        let own = |bytes: &Bytes| room.min(bytes.len() as u64) as usize;
-        let used = used_bytes(header, &bytes[..own(&bytes)], room)
+        let node_bytes = |bytes: &Bytes| capacity.min(bytes.len() as u64) as usize;
+        let used = used_bytes(header, &bytes[..node_bytes(&bytes)], capacity)
             .map_err(|why| self.damaged(page, why.to_string()))?;
-        self.extend(page, &mut bytes, used, least)?;
-        *ahead = ReadAhead { page: page + header.pages(), bytes: bytes.split_off(own(&bytes)) };
-        self.ordered(Node { header, page, bytes })
+        self.extend(page, &mut bytes, used, read_ahead)?;
+        *ahead =
+            ReadAhead { page: page + header.pages(), bytes: bytes.split_off(node_bytes(&bytes)) };
+        self.check_key_order(TreeNode { header, page, bytes })
     }
 
     /// Validates the leaf of an inline bucket in `page`.
-    pub(crate) fn inline_node(&self, page: u64, bytes: Bytes) -> Result<Node, Error> {
-        let header = bytes.get(..Header::BYTES).map(Header::decode);
+    pub(crate) fn inline_node(&self, page: u64, bytes: Bytes) -> Result<TreeNode, Error> {
+        let header = bytes.get(..PageHeader::BYTES).map(PageHeader::decode);
         let Some(header) = header.filter(|header| header.kind == LEAF && header.page == 0) else {
             return Err(self.damaged(page, "an inline bucket does not contain a leaf"));
         };
@@ -104,11 +108,11 @@ impl Pages {
         if used != bytes.len() {
             return Err(self.damaged(page, "an inline bucket is longer than its records"));
         }
-        self.ordered(Node { header, page, bytes })
+        self.check_key_order(TreeNode { header, page, bytes })
     }
 
     /// Reads `page`, and checks that it and its overflow pages belong to the database.
-    pub(crate) fn first_page(&self, parent: u64, page: u64) -> Result<(Header, Bytes), Error> {
+    pub(crate) fn first_page(&self, parent: u64, page: u64) -> Result<(PageHeader, Bytes), Error> {
         self.check_pointer(parent, page)?;
         let bytes = self.read(page)?;
         Ok((self.header(page, &bytes)?, bytes))
@@ -129,16 +133,16 @@ impl Pages {
     }
 
     pub(crate) fn damaged(&self, page: u64, reason: impl Into<String>) -> Error {
-        self.error(Problem::Damaged { page, reason: reason.into() })
+        self.error(ReadProblem::Damaged { page, reason: reason.into() })
     }
 
-    pub(crate) fn error(&self, problem: Problem) -> Error {
+    pub(crate) fn error(&self, problem: ReadProblem) -> Error {
         Error::new(&self.path, problem)
     }
 
     /// Decodes the header of `page`, and checks that its overflow pages belong to the database.
-    fn header(&self, page: u64, bytes: &[u8]) -> Result<Header, Error> {
-        let header = Header::decode(bytes);
+    fn header(&self, page: u64, bytes: &[u8]) -> Result<PageHeader, Error> {
+        let header = PageHeader::decode(bytes);
         if header.page != page {
             return Err(self.damaged(page, format!("its header has the number {}", header.page)));
         }
@@ -150,28 +154,28 @@ impl Pages {
     }
 
     /// Reads until `bytes` contains at least `length` bytes from the start of `page`. If a read is
-    /// necessary, it continues up to `least` bytes, or up to the end of the database.
+    /// necessary, it continues up to `read_ahead` bytes, or up to the end of the database.
     fn extend(
         &self,
         page: u64,
         bytes: &mut Bytes,
         length: usize,
-        least: usize,
+        read_ahead: usize,
     ) -> Result<(), Error> {
-        let known = bytes.len();
-        if length > known {
+        let buffered = bytes.len();
+        if length > buffered {
             let start = page * u64::from(self.meta.page_bytes);
-            let least = (self.meta.size() - start).min(least as u64) as usize;
-            let mut longer = vec![0; length.max(least)];
-            longer[..known].copy_from_slice(bytes);
-            let read = self.file.read_exact_at(&mut longer[known..], start + known as u64);
-            read.map_err(|cause| self.error(Problem::Unreadable { page, cause }))?;
+            let read_ahead = (self.meta.size() - start).min(read_ahead as u64) as usize;
+            let mut longer = vec![0; length.max(read_ahead)];
+            longer[..buffered].copy_from_slice(bytes);
+            let read = self.file.read_exact_at(&mut longer[buffered..], start + buffered as u64);
+            read.map_err(|cause| self.error(ReadProblem::Unreadable { page, cause }))?;
             *bytes = longer.into();
         }
         Ok(())
     }
 
-    fn ordered(&self, node: Node) -> Result<Node, Error> {
+    fn check_key_order(&self, node: TreeNode) -> Result<TreeNode, Error> {
         if (0..node.len()).map(|index| node.key(index)).is_sorted_by(|a, b| a < b) {
             return Ok(node);
         }
@@ -179,7 +183,7 @@ impl Pages {
     }
 }
 
-impl Node {
+impl TreeNode {
     pub(crate) fn len(&self) -> usize {
         self.header.count.into()
     }
@@ -188,8 +192,8 @@ impl Node {
         self.header.kind == LEAF
     }
 
-    pub(crate) fn element(&self, index: usize) -> Element {
-        Element::decode(self.header.kind, &self.bytes[Element::offset(index)..])
+    pub(crate) fn element(&self, index: usize) -> PageElement {
+        PageElement::decode(self.header.kind, &self.bytes[PageElement::offset(index)..])
     }
 
     pub(crate) fn key(&self, index: usize) -> &[u8] {
@@ -204,42 +208,42 @@ impl Node {
 
     fn ranges(&self, index: usize) -> (Range<usize>, Range<usize>) {
         let element = self.element(index);
-        let key = Element::offset(index) + element.distance as usize;
+        let key = PageElement::offset(index) + element.key_offset as usize;
         let value = key + element.key_bytes as usize;
         (key..value, value..key + element.data_bytes())
     }
 }
 
 /// Opens a regular file for reading, and returns it with its length.
-pub(crate) fn open_file(path: &Path) -> Result<(File, u64), Problem> {
+pub(crate) fn open_file(path: &Path) -> Result<(File, u64), ReadProblem> {
     // This check comes first, because opening a named pipe blocks.
-    if !fs::metadata(path).map_err(Problem::Io)?.is_file() {
-        return Err(Problem::NotAFile);
+    if !fs::metadata(path).map_err(ReadProblem::Io)?.is_file() {
+        return Err(ReadProblem::NotAFile);
     }
-    let file = File::open(path).map_err(Problem::Io)?;
-    let length = file.metadata().map_err(Problem::Io)?.len();
+    let file = File::open(path).map_err(ReadProblem::Io)?;
+    let length = file.metadata().map_err(ReadProblem::Io)?.len();
     Ok((file, length))
 }
 
 /// One invalid meta page is not an error, because a crash during a commit can leave it behind.
-fn newest_meta(file: &File, length: u64) -> Result<Meta, Problem> {
+fn newest_meta(file: &File, length: u64) -> Result<MetaPage, ReadProblem> {
     if length == 0 {
-        return Err(Problem::Empty);
+        return Err(ReadProblem::Empty);
     }
     let read = |page, offset: u32| {
-        let available = length.saturating_sub(offset.into()).min(Meta::BYTES as u64);
+        let available = length.saturating_sub(offset.into()).min(MetaPage::BYTES as u64);
         let mut bytes = vec![0; available as usize];
         let read = file.read_exact_at(&mut bytes, offset.into());
-        read.map(|()| bytes).map_err(|cause| Problem::Unreadable { page, cause })
+        read.map(|()| bytes).map_err(|cause| ReadProblem::Unreadable { page, cause })
     };
-    let first = Meta::decode(0, &read(0, 0)?);
+    let first = MetaPage::decode(0, &read(0, 0)?);
     // The position of page 1 depends on the page size, which is unknown if page 0 is invalid.
     let offsets = match &first {
         Ok(meta) => vec![meta.page_bytes],
         Err(_) => PAGE_BITS.map(|bits| 1 << bits).collect(),
     };
     for offset in offsets {
-        if let Ok(second) = Meta::decode(1, &read(1, offset)?)
+        if let Ok(second) = MetaPage::decode(1, &read(1, offset)?)
             && second.page_bytes == offset
             && !first.as_ref().is_ok_and(|first| first.transaction >= second.transaction)
         {
@@ -267,19 +271,19 @@ enum MalformedPage {
 }
 
 /// Validates the elements at the start of `bytes`, and returns the length of the whole node.
-fn used_bytes(header: Header, bytes: &[u8], room: u64) -> Result<usize, MalformedPage> {
-    let Header { kind, count, .. } = header;
+fn used_bytes(header: PageHeader, bytes: &[u8], capacity: u64) -> Result<usize, MalformedPage> {
+    let PageHeader { kind, count, .. } = header;
     if kind != LEAF && kind != BRANCH {
         return Err(MalformedPage::Kind(kind));
     }
-    let mut end = Element::offset(count.into());
+    let mut end = PageElement::offset(count.into());
     if end > bytes.len() || (kind == BRANCH && count == 0) {
         return Err(MalformedPage::ElementCount(count));
     }
     for index in 0..count.into() {
-        let offset = Element::offset(index);
-        let element = Element::decode(kind, &bytes[offset..]);
-        if element.distance as usize != end - offset {
+        let offset = PageElement::offset(index);
+        let element = PageElement::decode(kind, &bytes[offset..]);
+        if element.key_offset as usize != end - offset {
             return Err(MalformedPage::KeyOffset { index });
         }
         if !(1..=KEY_BYTES_MAX).contains(&(element.key_bytes as usize)) {
@@ -289,8 +293,8 @@ fn used_bytes(header: Header, bytes: &[u8], room: u64) -> Result<usize, Malforme
             return Err(MalformedPage::Flags { index, flags: element.flags });
         }
         end = end.saturating_add(element.data_bytes());
-        if end as u64 > room {
-            return Err(MalformedPage::Overflow { index, end, capacity: room });
+        if end as u64 > capacity {
+            return Err(MalformedPage::Overflow { index, end, capacity });
         }
     }
     Ok(end)

@@ -5,9 +5,9 @@ use std::path::Path;
 use bytes::{Buf, Bytes};
 
 use crate::{
-    error::{Error, Problem},
-    format::{BUCKET, BUCKET_BYTES, FREELIST, Header, NO_FREELIST},
-    pages::{Node, Pages, ReadAhead},
+    error::{Error, ReadProblem},
+    format::{BUCKET, BUCKET_BYTES, FREELIST, NO_FREELIST, PageHeader},
+    pages::{PageFile, ReadAhead, TreeNode},
 };
 
 /// A branch has at least two children, so that no file is large enough for a deeper tree. The
@@ -18,21 +18,21 @@ const DEPTH_MAX: usize = 64;
 ///
 /// Keys and values share a buffer with their neighbours. Copy those that you keep for long.
 #[derive(Debug)]
-pub struct Reader {
-    pages: Pages,
+pub struct BoltReader {
+    pages: PageFile,
 }
 
 /// The keys and values of a bucket, in ascending order. The iterator ends after an error.
 #[derive(Debug)]
-pub struct Records<'a> {
-    cursor: Cursor<'a>,
+pub struct BoltRecords<'a> {
+    cursor: TreeCursor<'a>,
 }
 
-impl Reader {
+impl BoltReader {
     /// Opens a file, and validates its meta pages and its length. Bytes after the last page are
     /// allowed. If only one meta page is valid, it is used, as in bbolt.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        Pages::open(path).map(|pages| Self { pages })
+        PageFile::open(path).map(|pages| Self { pages })
     }
 
     /// The size of the database in bytes, including free pages. The file can be longer.
@@ -45,15 +45,15 @@ impl Reader {
         let mut cursor = self.root()?;
         let mut names = Vec::new();
         while let Some(item) = cursor.advance(|_| Ok(()))? {
-            self.enter(&item)?;
+            self.open_bucket(&item)?;
             names.push(item.key);
         }
         Ok(names)
     }
 
     /// All records of a bucket. A bucket that does not exist has none.
-    pub fn records(&self, bucket: &[u8]) -> Result<Records<'_>, Error> {
-        self.bucket(bucket).map(|cursor| Records { cursor })
+    pub fn records(&self, bucket: &[u8]) -> Result<BoltRecords<'_>, Error> {
+        self.bucket(bucket).map(|cursor| BoltRecords { cursor })
     }
 
     /// The value of a key, if the bucket and the key exist.
@@ -71,10 +71,10 @@ impl Reader {
     /// Validates all nodes, and checks that no page is used twice or is both used and free. This
     /// needs one bit of memory for each page.
     pub fn check(&self) -> Result<(), Error> {
-        let mut usage = Usage { pages: &self.pages, bits: Vec::new() };
+        let mut usage = PageUsage { pages: &self.pages, bits: Vec::new() };
         let mut buckets = self.root()?;
         while let Some(bucket) = buckets.advance(|header| usage.claim_node(header))? {
-            let mut records = self.enter(&bucket)?;
+            let mut records = self.open_bucket(&bucket)?;
             while let Some(item) = records.advance(|header| usage.claim_node(header))? {
                 item.into_record(&self.pages)?;
             }
@@ -82,20 +82,20 @@ impl Reader {
         usage.claim_free_pages()
     }
 
-    fn root(&self) -> Result<Cursor<'_>, Error> {
+    fn root(&self) -> Result<TreeCursor<'_>, Error> {
         let meta = self.pages.meta;
-        Ok(Cursor::new(&self.pages, Some(self.pages.node(meta.page(), meta.root)?)))
+        Ok(TreeCursor::new(&self.pages, Some(self.pages.node(meta.page(), meta.root)?)))
     }
 
-    fn bucket(&self, name: &[u8]) -> Result<Cursor<'_>, Error> {
+    fn bucket(&self, name: &[u8]) -> Result<TreeCursor<'_>, Error> {
         match self.root()?.find(name)? {
-            Some(item) => self.enter(&item),
-            None => Ok(Cursor::new(&self.pages, None)),
+            Some(item) => self.open_bucket(&item),
+            None => Ok(TreeCursor::new(&self.pages, None)),
         }
     }
 
     /// Opens the bucket that an item in the tree of buckets describes.
-    fn enter(&self, item: &Item) -> Result<Cursor<'_>, Error> {
+    fn open_bucket(&self, item: &LeafItem) -> Result<TreeCursor<'_>, Error> {
         if item.flags != BUCKET || item.value.len() < BUCKET_BYTES {
             let why = format!("\"{}\" is not a bucket", item.key.escape_ascii());
             return Err(self.pages.damaged(item.page, why));
@@ -104,11 +104,11 @@ impl Reader {
             0 => self.pages.inline_node(item.page, item.value.slice(BUCKET_BYTES..))?,
             page => self.pages.node(item.page, page)?,
         };
-        Ok(Cursor::new(&self.pages, Some(root)))
+        Ok(TreeCursor::new(&self.pages, Some(root)))
     }
 }
 
-impl Iterator for Records<'_> {
+impl Iterator for BoltRecords<'_> {
     type Item = Result<(Bytes, Bytes), Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -122,17 +122,17 @@ impl Iterator for Records<'_> {
 }
 
 /// An element of a leaf: a record or a bucket.
-struct Item {
+struct LeafItem {
     page: u64,
     flags: u32,
     key: Bytes,
     value: Bytes,
 }
 
-impl Item {
-    fn into_record(self, pages: &Pages) -> Result<(Bytes, Bytes), Error> {
+impl LeafItem {
+    fn into_record(self, pages: &PageFile) -> Result<(Bytes, Bytes), Error> {
         if self.flags == BUCKET {
-            return Err(pages.error(Problem::Nested { page: self.page }));
+            return Err(pages.error(ReadProblem::Nested { page: self.page }));
         }
         Ok((self.key, self.value))
     }
@@ -140,27 +140,27 @@ impl Item {
 
 /// A position in one tree.
 #[derive(Debug)]
-struct Cursor<'a> {
-    pages: &'a Pages,
+struct TreeCursor<'a> {
+    pages: &'a PageFile,
     /// The nodes from the root downwards, each with the index of its next element.
-    path: Vec<(Node, usize)>,
+    path: Vec<(TreeNode, usize)>,
     ahead: ReadAhead,
 }
 
-impl<'a> Cursor<'a> {
-    fn new(pages: &'a Pages, root: Option<Node>) -> Self {
+impl<'a> TreeCursor<'a> {
+    fn new(pages: &'a PageFile, root: Option<TreeNode>) -> Self {
         let path = root.into_iter().map(|node| (node, 0)).collect();
         Self { pages, path, ahead: ReadAhead::default() }
     }
 
-    /// Returns the next item. Calls `leave` for each node whose items have all been returned.
+    /// Returns the next item. Calls `on_node_done` for each node whose items have all been returned.
     fn advance(
         &mut self,
-        mut leave: impl FnMut(Header) -> Result<(), Error>,
-    ) -> Result<Option<Item>, Error> {
+        mut on_node_done: impl FnMut(PageHeader) -> Result<(), Error>,
+    ) -> Result<Option<LeafItem>, Error> {
         while let Some((node, next)) = self.path.last() {
             if *next == node.len() {
-                leave(node.header)?;
+                on_node_done(node.header)?;
                 self.path.pop();
             } else if let Some(item) = self.follow(*next)? {
                 return Ok(Some(item));
@@ -169,13 +169,16 @@ impl<'a> Cursor<'a> {
         Ok(None)
     }
 
-    fn find(self, key: &[u8]) -> Result<Option<Item>, Error> {
+    fn find(self, key: &[u8]) -> Result<Option<LeafItem>, Error> {
         let item = self.seek(|node| (0..node.len()).rfind(|index| node.key(*index) <= key))?;
         Ok(item.filter(|item| item.key == key))
     }
 
     /// Descends to an item, through the element that `choose` returns for each node.
-    fn seek(mut self, choose: impl Fn(&Node) -> Option<usize>) -> Result<Option<Item>, Error> {
+    fn seek(
+        mut self,
+        choose: impl Fn(&TreeNode) -> Option<usize>,
+    ) -> Result<Option<LeafItem>, Error> {
         while let Some(index) = self.path.last().and_then(|(node, _)| choose(node)) {
             if let Some(item) = self.follow(index)? {
                 return Ok(Some(item));
@@ -186,14 +189,14 @@ impl<'a> Cursor<'a> {
 
     /// Returns the element `index` of the lowest node if that is a leaf. Otherwise descends into
     /// this child.
-    fn follow(&mut self, index: usize) -> Result<Option<Item>, Error> {
+    fn follow(&mut self, index: usize) -> Result<Option<LeafItem>, Error> {
         let depth = self.path.len();
         self.path[depth - 1].1 = index + 1;
         let node = &self.path[depth - 1].0;
         let element = node.element(index);
         if node.is_leaf() {
             let (key, value) = node.pair(index);
-            return Ok(Some(Item { page: node.page, flags: element.flags, key, value }));
+            return Ok(Some(LeafItem { page: node.page, flags: element.flags, key, value }));
         }
         if depth == DEPTH_MAX {
             return Err(self.pages.damaged(node.page, "it belongs to a cycle of branches"));
@@ -216,12 +219,12 @@ impl<'a> Cursor<'a> {
 }
 
 /// The pages that a check has found in a tree or in the freelist.
-struct Usage<'a> {
-    pages: &'a Pages,
+struct PageUsage<'a> {
+    pages: &'a PageFile,
     bits: Vec<u8>,
 }
 
-impl Usage<'_> {
+impl PageUsage<'_> {
     fn claim(&mut self, page: u64) -> Result<(), Error> {
         let (index, bit) = ((page / 8) as usize, 1 << (page % 8));
         self.bits.resize(self.bits.len().max(index + 1), 0);
@@ -232,7 +235,7 @@ impl Usage<'_> {
         Ok(())
     }
 
-    fn claim_node(&mut self, header: Header) -> Result<(), Error> {
+    fn claim_node(&mut self, header: PageHeader) -> Result<(), Error> {
         match header.page {
             // An inline leaf has no pages of its own.
             0 => Ok(()),
@@ -251,7 +254,7 @@ impl Usage<'_> {
             return Err(pages.damaged(list, "it is not a freelist"));
         }
         self.claim_node(header)?;
-        let mut unread = first.slice(Header::BYTES..);
+        let mut unread = first.slice(PageHeader::BYTES..);
         let mut overflow = list + 1..list + header.pages();
         // A count that is too large for the header precedes the page numbers.
         let count =

@@ -13,7 +13,7 @@ use tempfile::NamedTempFile;
 
 use crate::{
     digest::{DigestCheck, Hasher},
-    format::{BRANCH, FREELIST, Header, LEAF, Meta},
+    format::{BRANCH, FREELIST, LEAF, MetaPage, PageHeader},
     *,
 };
 
@@ -21,7 +21,7 @@ const PAGE: usize = 4096;
 
 type Model = BTreeMap<Bytes, BTreeMap<Bytes, Bytes>>;
 
-fn fill(model: &Model, writer: &mut Writer<impl Write>) -> io::Result<()> {
+fn fill(model: &Model, writer: &mut BoltWriter<impl Write>) -> io::Result<()> {
     for (name, records) in model {
         writer.bucket(name)?;
         records.iter().try_for_each(|(key, value)| writer.put(key, value))?;
@@ -30,7 +30,7 @@ fn fill(model: &Model, writer: &mut Writer<impl Write>) -> io::Result<()> {
 }
 
 fn image(model: &Model) -> Vec<u8> {
-    let mut writer = Writer::new(Vec::new());
+    let mut writer = BoltWriter::new(Vec::new());
     fill(model, &mut writer).unwrap();
     let (pages, head) = writer.finish().unwrap();
     [head.pages(), pages].concat()
@@ -42,7 +42,7 @@ fn file(bytes: &[u8]) -> NamedTempFile {
     file
 }
 
-fn load(reader: &Reader) -> Result<Model, Error> {
+fn load(reader: &BoltReader) -> Result<Model, Error> {
     let mut model = Model::new();
     for name in reader.buckets()? {
         let records = reader.records(&name)?.collect::<Result<Vec<_>, _>>()?;
@@ -57,7 +57,7 @@ fn load(reader: &Reader) -> Result<Model, Error> {
 }
 
 fn read(bytes: &[u8]) -> Result<Model, Error> {
-    let reader = Reader::open(file(bytes).path())?;
+    let reader = BoltReader::open(file(bytes).path())?;
     reader.check()?;
     load(&reader)
 }
@@ -65,7 +65,7 @@ fn read(bytes: &[u8]) -> Result<Model, Error> {
 #[track_caller]
 fn assert_rejected(bytes: &[u8], expected: &str) {
     let file = file(bytes);
-    let error = Reader::open(file.path()).and_then(|reader| reader.check()).unwrap_err();
+    let error = BoltReader::open(file.path()).and_then(|reader| reader.check()).unwrap_err();
     assert!(error.to_string().starts_with(&format!("{:?}: {expected}", file.path())), "{error}");
 }
 
@@ -75,8 +75,8 @@ fn uniform(count: usize, key_bytes: usize, value_bytes: usize) -> Model {
     Model::from([("key".into(), (0..count).map(record).collect())])
 }
 
-fn headers(image: &[u8]) -> Vec<Header> {
-    let at = |page: u64| image.chunks(PAGE).nth(page as usize).map(Header::decode);
+fn headers(image: &[u8]) -> Vec<PageHeader> {
+    let at = |page: u64| image.chunks(PAGE).nth(page as usize).map(PageHeader::decode);
     std::iter::successors(at(2), |header| at(header.page + header.pages())).collect()
 }
 
@@ -88,9 +88,9 @@ fn patched(image: &[u8], offset: usize, bytes: &[u8]) -> Vec<u8> {
 
 #[test]
 fn random_buckets_are_read_as_they_were_written() {
-    fn bytes(rng: &mut Rng, least: usize, bits: u32) -> Bytes {
-        let most = 1 << rng.u32(..=bits);
-        let mut bytes = vec![0; rng.usize(least..=most)];
+    fn bytes(rng: &mut Rng, length_min: usize, bits: u32) -> Bytes {
+        let length_max = 1 << rng.u32(..=bits);
+        let mut bytes = vec![0; rng.usize(length_min..=length_max)];
         rng.fill(&mut bytes);
         bytes.into()
     }
@@ -107,11 +107,11 @@ fn random_buckets_are_read_as_they_were_written() {
 }
 
 #[test]
-fn a_file_equals_the_stream() {
+fn write_file_produces_the_same_bytes_as_the_streaming_writer() {
     let (model, file) = (uniform(500, 8, 100), file(&[1; 100 * PAGE]));
     let head = write_file(file.as_file(), |writer| fill(&model, writer)).unwrap();
     assert!(fs::read(file.path()).unwrap() == image(&model));
-    let reader = Reader::open(file.path()).unwrap();
+    let reader = BoltReader::open(file.path()).unwrap();
     assert_eq!([head.size(), reader.size()], [image(&model).len() as u64; 2]);
     for absent in ["0", "00000100x", "z"] {
         assert_eq!(reader.get(b"key", absent.as_bytes()).unwrap(), None);
@@ -138,7 +138,7 @@ fn every_branch_has_two_children() {
 
 #[test]
 fn the_writer_rejects_invalid_keys_and_reports_a_full_disk() {
-    let mut writer = Writer::new(io::sink());
+    let mut writer = BoltWriter::new(io::sink());
     assert!(writer.put(b"b", b"").is_err());
     writer.bucket(b"b").unwrap();
     writer.put(b"b", b"").unwrap();
@@ -146,7 +146,7 @@ fn the_writer_rejects_invalid_keys_and_reports_a_full_disk() {
         assert_eq!(writer.put(key, b"").unwrap_err().kind(), io::ErrorKind::InvalidInput);
         assert_eq!(writer.bucket(key).unwrap_err().kind(), io::ErrorKind::InvalidInput);
     }
-    let full = fill(&uniform(100, 8, 1000), &mut Writer::new(&mut [0; PAGE][..]));
+    let full = fill(&uniform(100, 8, 1000), &mut BoltWriter::new(&mut [0; PAGE][..]));
     assert_eq!(full.unwrap_err().kind(), io::ErrorKind::WriteZero);
 }
 
@@ -186,7 +186,7 @@ fn damage_is_reported_with_its_page() {
         assert_rejected(&patched(&good, page * PAGE + offset, &[byte]), expected);
     }
     let mut cycle = Vec::new();
-    Header { page: 5, kind: BRANCH, count: 1, overflow: 0 }.encode(&mut cycle);
+    PageHeader { page: 5, kind: BRANCH, count: 1, overflow: 0 }.encode(&mut cycle);
     cycle.extend([16, 0, 0, 0, 1, 0, 0, 0, 5]);
     assert_rejected(&patched(&good, 5 * PAGE, &cycle), "page 5 is damaged: it belongs to a cycle");
 }
@@ -195,13 +195,13 @@ fn damage_is_reported_with_its_page() {
 /// `model`, and lists the page `free`.
 fn two_transactions(page_bytes: u32, model: &Model, free: u64) -> Vec<u8> {
     let meta = |transaction, root, freelist| {
-        Meta { page_bytes, root, freelist, pages: 5, transaction }.encode()
+        MetaPage { page_bytes, root, freelist, pages: 5, transaction }.encode()
     };
     let (mut empty, mut list) = (Vec::new(), Vec::new());
-    Header { page: 3, kind: LEAF, count: 0, overflow: 0 }.encode(&mut empty);
-    Header { page: 4, kind: FREELIST, count: 1, overflow: 0 }.encode(&mut list);
+    PageHeader { page: 3, kind: LEAF, count: 0, overflow: 0 }.encode(&mut empty);
+    PageHeader { page: 4, kind: FREELIST, count: 1, overflow: 0 }.encode(&mut list);
     list.extend(free.to_le_bytes());
-    let root = image(model).split_off(Head::BYTES);
+    let root = image(model).split_off(FileHead::BYTES);
     let mut pages = [meta(8, 3, u64::MAX), meta(9, 2, 4), root, empty, list];
     pages.iter_mut().for_each(|page| page.resize(page_bytes as usize, 0));
     pages.concat()
@@ -235,7 +235,7 @@ fn fuzzed_files_are_rejected_or_consistent() {
                 let byte = [0, 0xff, rng.u8(..24), rng.u8(..)][rng.usize(..4)];
                 file.as_file().write_all_at(&[byte; 2][rng.usize(..2)..], offset).unwrap();
             }
-            let reader = Reader::open(file.path()).unwrap();
+            let reader = BoltReader::open(file.path()).unwrap();
             match (reader.check(), load(&reader)) {
                 (Ok(()), loaded) => assert!(loaded.is_ok(), "seed {seed}: {loaded:?}"),
                 (Err(error), _) => {

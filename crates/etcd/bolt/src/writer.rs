@@ -6,8 +6,8 @@ use std::{
 };
 
 use crate::format::{
-    BRANCH, BUCKET, BUCKET_BYTES, Element, FIRST_PAGE, Header, KEY_BYTES_MAX, LEAF, Meta,
-    NO_FREELIST, RECORD, VALUE_BYTES_MAX,
+    BRANCH, BUCKET, BUCKET_BYTES, FIRST_PAGE, KEY_BYTES_MAX, LEAF, MetaPage, NO_FREELIST,
+    PageElement, PageHeader, RECORD, VALUE_BYTES_MAX,
 };
 
 /// The page size of etcd on most machines. bbolt opens such a file on all machines.
@@ -16,7 +16,7 @@ const PAGE_BYTES: usize = 4096;
 const INLINE_BYTES_MAX: usize = PAGE_BYTES / 4;
 /// A leaf grows by further pages until at most one byte in this many is padding. etcd fills its
 /// pages to the same 90 %. A leaf of this many pages always satisfies the condition.
-const BYTES_PER_PADDING: usize = 10;
+const PADDING_DIVISOR: usize = 10;
 /// bbolt panics when it deletes keys below a branch that has fewer children.
 const CHILDREN_MIN: usize = 2;
 /// With writes of this size, the cost of system calls is negligible.
@@ -31,16 +31,16 @@ const COPY_BYTES_MAX: usize = 2 << 10;
 /// output cannot seek, learn them from a first pass into [`io::sink`]. After an error of the
 /// output, the writer must be discarded.
 #[derive(Debug)]
-pub struct Writer<W> {
-    output: Output<W>,
-    buckets: Tree,
+pub struct BoltWriter<W> {
+    output: PageOutput<W>,
+    buckets: TreeBuilder,
     /// The name and the records of the current bucket.
-    current: Option<(Vec<u8>, Tree)>,
+    current: Option<(Vec<u8>, TreeBuilder)>,
 }
 
-/// The beginning of a file. It precedes the output of a [`Writer`].
+/// The beginning of a file. It precedes the output of a [`BoltWriter`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Head {
+pub struct FileHead {
     root: u64,
     pages: u64,
 }
@@ -49,11 +49,11 @@ pub struct Head {
 /// the file's position is its end.
 pub fn write_file<E: From<io::Error>>(
     mut file: &File,
-    fill: impl FnOnce(&mut Writer<BufWriter<&File>>) -> Result<(), E>,
-) -> Result<Head, E> {
+    fill: impl FnOnce(&mut BoltWriter<BufWriter<&File>>) -> Result<(), E>,
+) -> Result<FileHead, E> {
     file.set_len(0)?;
-    file.seek(SeekFrom::Start(Head::BYTES as u64))?;
-    let mut writer = Writer::new(BufWriter::with_capacity(FILE_BUFFER_BYTES, file));
+    file.seek(SeekFrom::Start(FileHead::BYTES as u64))?;
+    let mut writer = BoltWriter::new(BufWriter::with_capacity(FILE_BUFFER_BYTES, file));
     fill(&mut writer)?;
     let (_, head) = writer.finish()?;
     file.rewind()?;
@@ -63,11 +63,11 @@ pub fn write_file<E: From<io::Error>>(
     Ok(head)
 }
 
-impl<W: Write> Writer<W> {
+impl<W: Write> BoltWriter<W> {
     /// Creates a writer without buckets. It makes small writes, so `out` should have a buffer.
     pub fn new(out: W) -> Self {
-        let output = Output { out, next_page: FIRST_PAGE };
-        Self { output, buckets: Tree::default(), current: None }
+        let output = PageOutput { out, next_page: FIRST_PAGE };
+        Self { output, buckets: TreeBuilder::default(), current: None }
     }
 
     /// Begins a bucket. Its name must be greater than the name of the previous one.
@@ -75,7 +75,7 @@ impl<W: Write> Writer<W> {
         let previous = self.current.as_ref().map(|(name, _)| name.as_slice());
         check_key("bucket name", name, previous)?;
         self.close_bucket()?;
-        self.current = Some((name.to_vec(), Tree::default()));
+        self.current = Some((name.to_vec(), TreeBuilder::default()));
         Ok(())
     }
 
@@ -93,11 +93,11 @@ impl<W: Write> Writer<W> {
     }
 
     /// Writes the remaining pages, and flushes the output.
-    pub fn finish(mut self) -> io::Result<(W, Head)> {
+    pub fn finish(mut self) -> io::Result<(W, FileHead)> {
         self.close_bucket()?;
         let root = self.buckets.finish(&mut self.output)?;
         self.output.out.flush()?;
-        Ok((self.output.out, Head { root, pages: self.output.next_page }))
+        Ok((self.output.out, FileHead { root, pages: self.output.next_page }))
     }
 
     fn close_bucket(&mut self) -> io::Result<()> {
@@ -113,7 +113,7 @@ impl<W: Write> Writer<W> {
     }
 }
 
-impl Head {
+impl FileHead {
     /// The length of [`pages`](Self::pages).
     pub const BYTES: usize = FIRST_PAGE as usize * PAGE_BYTES;
 
@@ -127,21 +127,21 @@ impl Head {
         self.meta(0).size()
     }
 
-    fn meta(self, transaction: u64) -> Meta {
+    fn meta(self, transaction: u64) -> MetaPage {
         let Self { root, pages } = self;
-        Meta { page_bytes: PAGE_BYTES as u32, root, freelist: NO_FREELIST, pages, transaction }
+        MetaPage { page_bytes: PAGE_BYTES as u32, root, freelist: NO_FREELIST, pages, transaction }
     }
 }
 
 #[derive(Debug)]
-struct Output<W> {
+struct PageOutput<W> {
     out: W,
     next_page: u64,
 }
 
-impl<W: Write> Output<W> {
+impl<W: Write> PageOutput<W> {
     /// Writes a node and empties it. Returns its first key and its page, for its parent.
-    fn write(&mut self, kind: u16, node: &mut Draft) -> io::Result<(Vec<u8>, u64)> {
+    fn write(&mut self, kind: u16, node: &mut NodeBuilder) -> io::Result<(Vec<u8>, u64)> {
         let page = self.next_page;
         node.encode(page, kind, &mut self.out)?;
         self.out.write_all(&[0; PAGE_BYTES][..node.padding()])?;
@@ -156,42 +156,42 @@ impl<W: Write> Output<W> {
 
 /// The unwritten nodes of a tree: the rightmost one of each level.
 #[derive(Debug, Default)]
-struct Tree {
+struct TreeBuilder {
     /// Empty only if the tree is empty.
-    leaf: Draft,
+    leaf: NodeBuilder,
     /// The parent of the leaves comes first.
-    branches: Vec<Draft>,
+    branches: Vec<NodeBuilder>,
 }
 
-impl Tree {
+impl TreeBuilder {
     fn put(
         &mut self,
-        output: &mut Output<impl Write>,
+        output: &mut PageOutput<impl Write>,
         flags: u32,
         key: &[u8],
         value: &[u8],
     ) -> io::Result<()> {
         let padding = self.leaf.padding();
-        let fits = Element::BYTES + key.len() + value.len() <= padding;
-        if !fits && padding * BYTES_PER_PADDING <= self.leaf.pages() * PAGE_BYTES {
+        let fits = PageElement::BYTES + key.len() + value.len() <= padding;
+        if !fits && padding * PADDING_DIVISOR <= self.leaf.pages() * PAGE_BYTES {
             let written = output.write(LEAF, &mut self.leaf)?;
             self.add_child(output, 0, written)?;
         }
-        self.leaf.push(Element { flags, ..Element::default() }, key, value);
+        self.leaf.push(PageElement { flags, ..PageElement::default() }, key, value);
         Ok(())
     }
 
     fn add_child(
         &mut self,
-        output: &mut Output<impl Write>,
+        output: &mut PageOutput<impl Write>,
         level: usize,
         (key, child): (Vec<u8>, u64),
     ) -> io::Result<()> {
         if level == self.branches.len() {
-            self.branches.push(Draft::default());
+            self.branches.push(NodeBuilder::default());
         }
         let branch = &mut self.branches[level];
-        branch.push(Element { child, ..Element::default() }, &key, &[]);
+        branch.push(PageElement { child, ..PageElement::default() }, &key, &[]);
         if branch.pages() > 1 && branch.elements.len() >= 2 * CHILDREN_MIN {
             // The next branch begins with enough children, because no more may follow.
             let next = branch.split_off(branch.elements.len() - CHILDREN_MIN);
@@ -203,7 +203,7 @@ impl Tree {
     }
 
     /// Writes all remaining nodes, and returns the page of the root.
-    fn finish(mut self, output: &mut Output<impl Write>) -> io::Result<u64> {
+    fn finish(mut self, output: &mut PageOutput<impl Write>) -> io::Result<u64> {
         let mut written = output.write(LEAF, &mut self.leaf)?;
         let mut level = 0;
         while level < self.branches.len() {
@@ -218,19 +218,19 @@ impl Tree {
 /// A node that is being filled. The limits for keys, values and padding keep all its lengths
 /// within the integers of the format.
 #[derive(Debug, Default)]
-struct Draft {
-    elements: Vec<Element>,
+struct NodeBuilder {
+    elements: Vec<PageElement>,
     /// The keys and values of the elements.
     data: Vec<u8>,
 }
 
-impl Draft {
-    fn push(&mut self, element: Element, key: &[u8], value: &[u8]) {
+impl NodeBuilder {
+    fn push(&mut self, element: PageElement, key: &[u8], value: &[u8]) {
         let (key_bytes, value_bytes) = (key.len() as u32, value.len() as u32);
-        self.elements.push(Element { key_bytes, value_bytes, ..element });
+        self.elements.push(PageElement { key_bytes, value_bytes, ..element });
         self.data.extend_from_slice(key);
         self.data.reserve(value.len());
-        value.chunks(COPY_BYTES_MAX).for_each(|piece| self.data.extend_from_slice(piece));
+        value.chunks(COPY_BYTES_MAX).for_each(|chunk| self.data.extend_from_slice(chunk));
     }
 
     fn split_off(&mut self, index: usize) -> Self {
@@ -245,7 +245,7 @@ impl Draft {
     }
 
     fn bytes(&self) -> usize {
-        Element::offset(self.elements.len()) + self.data.len()
+        PageElement::offset(self.elements.len()) + self.data.len()
     }
 
     fn pages(&self) -> usize {
@@ -257,13 +257,13 @@ impl Draft {
     }
 
     fn encode(&self, page: u64, kind: u16, out: &mut impl Write) -> io::Result<()> {
-        let mut position = Element::offset(self.elements.len());
+        let mut position = PageElement::offset(self.elements.len());
         let mut table = Vec::with_capacity(position);
         let (count, overflow) = (self.elements.len() as u16, self.pages() as u32 - 1);
-        Header { page, kind, count, overflow }.encode(&mut table);
+        PageHeader { page, kind, count, overflow }.encode(&mut table);
         for element in &self.elements {
-            let distance = (position - table.len()) as u32;
-            Element { distance, ..*element }.encode(kind, &mut table);
+            let key_offset = (position - table.len()) as u32;
+            PageElement { key_offset, ..*element }.encode(kind, &mut table);
             position += element.data_bytes();
         }
         out.write_all(&table)?;

@@ -32,28 +32,29 @@ pub fn has_issuers_from(text: &str, chain: &str) -> bool {
 /// trust a retired intermediate.
 #[must_use]
 pub fn without_chains(text: &str, retired: &str) -> String {
-    let (mut kept, mut dropped) = (parse(text), parse(retired));
-    dropped.retain(|ca| kept.contains(ca));
+    let (mut remaining, mut dropped) = (parse(text), parse(retired));
+    dropped.retain(|ca| remaining.contains(ca));
     while let Some(ca) = dropped.pop() {
-        kept.retain(|it| *it != ca);
-        let is_needed = |issuer| kept.iter().any(|it| it != issuer && it.is_signed_by(issuer));
-        dropped.extend(kept.iter().filter(|it| ca.is_signed_by(it) && !is_needed(*it)).cloned());
+        remaining.retain(|it| *it != ca);
+        let is_needed = |issuer| remaining.iter().any(|it| it != issuer && it.is_signed_by(issuer));
+        dropped
+            .extend(remaining.iter().filter(|it| ca.is_signed_by(it) && !is_needed(*it)).cloned());
     }
-    update(text, &encode(&kept), text)
+    update(text, &encode(&remaining), text)
 }
 
 /// Adds and removes certificates, and keeps all others. Without a change, the text stays as it is.
 #[must_use]
-pub fn update(present: &str, wanted: &str, unwanted: &str) -> String {
-    let (before, unwanted, mut after) = (parse(present), parse(unwanted), Vec::new());
-    let others = before.iter().filter(|it| !unwanted.contains(it)).cloned();
-    for certificate in parse(wanted).into_iter().chain(others) {
+pub fn update(current: &str, to_add: &str, to_remove: &str) -> String {
+    let (before, to_remove, mut after) = (parse(current), parse(to_remove), Vec::new());
+    let others = before.iter().filter(|it| !to_remove.contains(it)).cloned();
+    for certificate in parse(to_add).into_iter().chain(others) {
         if !after.contains(&certificate) {
             after.push(certificate);
         }
     }
     let is_same = after.len() == before.len() && after.iter().all(|it| before.contains(it));
-    if is_same { present.to_owned() } else { encode(&after) }
+    if is_same { current.to_owned() } else { encode(&after) }
 }
 
 /// The private keys in a text, each in PEM.

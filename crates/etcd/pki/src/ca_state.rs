@@ -15,8 +15,8 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
-use crate::authority::Authority;
 use crate::bundle;
+use crate::ca::CertificateAuthority;
 use crate::error::Error;
 use crate::token::serial_prefix;
 
@@ -73,25 +73,25 @@ impl CaState {
     /// The state after the start of a rotation.
     #[must_use]
     pub fn trusting(&self, next: CaPair) -> Self {
-        Self { next: Some(next), ..self.advanced(RotationPhase::Trusting) }
+        Self { next: Some(next), ..self.next_version(RotationPhase::Trusting) }
     }
 
     /// The state in which machines move to the new CAs.
     #[must_use]
     pub fn reissuing(&self) -> Self {
-        self.advanced(RotationPhase::Reissuing)
+        self.next_version(RotationPhase::Reissuing)
     }
 
     /// The state in which machines return to the old CAs. Both stay trusted.
     #[must_use]
     pub fn reverted(&self) -> Self {
-        Self { has_reissued: true, ..self.advanced(RotationPhase::Trusting) }
+        Self { has_reissued: true, ..self.next_version(RotationPhase::Trusting) }
     }
 
     /// The state without the old CAs, or without the new ones if machines do not use them yet.
     #[must_use]
     pub fn concluded(&self, spared_keys: BTreeSet<String>) -> Self {
-        let mut state = Self { spared_keys, ..self.advanced(RotationPhase::Idle) };
+        let mut state = Self { spared_keys, ..self.next_version(RotationPhase::Idle) };
         if let Some(mut dropped) = state.next.take() {
             if self.phase == RotationPhase::Reissuing {
                 mem::swap(&mut dropped, &mut state.current);
@@ -144,8 +144,8 @@ impl CaState {
         for ca in bundle::parse(&self.current[0]) {
             if retired.iter().any(|old| old.public_key() == ca.public_key() || ca.is_signed_by(old))
             {
-                let why = "the new CA needs a new key, and no retired CA may be its issuer";
-                return Err(Error(why.to_owned()));
+                let reason = "the new CA needs a new key, and no retired CA may be its issuer";
+                return Err(Error(reason.to_owned()));
             }
         }
         Ok(())
@@ -153,19 +153,22 @@ impl CaState {
 
     /// The fingerprint that join tokens name.
     pub fn fingerprint(&self) -> Result<String, Error> {
-        Authority::fingerprint(&self.for_machines()[1])
+        CertificateAuthority::fingerprint(&self.for_machines()[1])
     }
 
     /// The fingerprints of all peer CAs that this cluster has or had.
     #[must_use]
     pub fn fingerprints(&self) -> Vec<String> {
-        self.trusted().chain(&self.retired).flat_map(|[_, it]| Authority::fingerprint(it)).collect()
+        self.trusted()
+            .chain(&self.retired)
+            .flat_map(|[_, it]| CertificateAuthority::fingerprint(it))
+            .collect()
     }
 
     /// Whether this is a later state of the same cluster. Neither an old snapshot nor a foreign
     /// one may change a machine's CAs.
     #[must_use]
-    pub fn succeeds(&self, other: &Self) -> bool {
+    pub fn is_successor_of(&self, other: &Self) -> bool {
         self.version > other.version
             && other.fingerprint().is_ok_and(|it| self.fingerprints().contains(&it))
     }
@@ -178,11 +181,11 @@ impl CaState {
 
     /// Whether the machine with this hash must not get certificates from these CAs.
     #[must_use]
-    pub fn excludes(&self, machine: &str) -> bool {
-        self.removed_machines.contains(&serial_prefix(machine))
+    pub fn excludes(&self, machine_hash: &str) -> bool {
+        self.removed_machines.contains(&serial_prefix(machine_hash))
     }
 
-    fn advanced(&self, phase: RotationPhase) -> Self {
+    fn next_version(&self, phase: RotationPhase) -> Self {
         Self { version: self.version + 1, phase, has_reissued: false, ..self.clone() }
     }
 }

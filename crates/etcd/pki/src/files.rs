@@ -20,9 +20,10 @@ pub type Variables = BTreeMap<String, String>;
 pub fn make_directory(path: &Path) -> Result<(), Error> {
     let parents = path.ancestors().skip(1);
     let missing = Vec::from_iter(parents.take_while(|it| *it != Path::new("") && !it.exists()));
-    let open = |parent: &Path| fs::set_permissions(parent, Permissions::from_mode(0o755));
+    let make_traversable =
+        |parent: &Path| fs::set_permissions(parent, Permissions::from_mode(0o755));
     (path.parent().map_or(Ok(()), fs::create_dir_all))
-        .and_then(|()| missing.into_iter().try_for_each(open))
+        .and_then(|()| missing.into_iter().try_for_each(make_traversable))
         .and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(path))
         .and_then(|()| home::sync_ancestors(path))
         .map_err(Error::file("create", path))
@@ -51,30 +52,30 @@ pub fn read_password(path: &Path) -> Result<String, Error> {
 
 /// Replaces a file atomically and durably. Only its owner can read it.
 pub fn write(path: &Path, text: &str) -> Result<(), Error> {
-    write_like(path, text, None)
+    write_atomically(path, text, None)
 }
 
 /// Like [`write()`], but an existing file keeps its owner, its mode and the links to it.
 pub fn replace(path: &Path, text: &str) -> Result<(), Error> {
     let target = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    write_like(&target, text, target.metadata().ok().as_ref())
+    write_atomically(&target, text, target.metadata().ok().as_ref())
 }
 
-fn write_like(path: &Path, text: &str, model: Option<&Metadata>) -> Result<(), Error> {
+fn write_atomically(path: &Path, text: &str, template: Option<&Metadata>) -> Result<(), Error> {
     if path.metadata().is_ok_and(|old| !old.is_file()) {
         return Err(Error(format!("{} is not a regular file", path.display())));
     }
-    let pending = path.with_added_extension("part");
-    remove(&pending)?;
+    let temporary = path.with_added_extension("part");
+    remove(&temporary)?;
     let replace = || {
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&pending)?;
-        if let Some(model) = model {
-            fchown(&file, Some(model.uid()), Some(model.gid()))?;
-            file.set_permissions(model.permissions())?;
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
+        if let Some(template) = template {
+            fchown(&file, Some(template.uid()), Some(template.gid()))?;
+            file.set_permissions(template.permissions())?;
         }
         file.write_all(text.as_bytes()).and_then(|()| file.sync_all())?;
-        fs::rename(&pending, path)?;
-        std::path::absolute(path)?.parent().map_or(Ok(()), home::sync_names)
+        fs::rename(&temporary, path)?;
+        std::path::absolute(path)?.parent().map_or(Ok(()), home::fsync_dir)
     };
     replace().map_err(Error::file("write", path))
 }
@@ -92,8 +93,8 @@ pub(crate) fn remove(path: &Path) -> Result<(), Error> {
 pub fn write_variables(path: &Path, comment: &str, variables: &Variables) -> Result<(), Error> {
     let mut text = format!("# {comment}\n");
     let (mut comments, mut pending) = (BTreeMap::<&str, String>::new(), String::new());
-    let present = if path.exists() { read(path)? } else { String::new() };
-    for line in present.lines().map(str::trim).filter(|line| *line != text.trim()) {
+    let existing = if path.exists() { read(path)? } else { String::new() };
+    for line in existing.lines().map(str::trim).filter(|line| *line != text.trim()) {
         if line.starts_with(['#', ';']) {
             pending += &format!("{line}\n");
         } else if let Some((name, _)) = line.trim_start_matches("export ").split_once('=')
@@ -107,8 +108,9 @@ pub fn write_variables(path: &Path, comment: &str, variables: &Variables) -> Res
         if name.contains(char::is_control) || value.contains(char::is_control) {
             return Err(Error(format!("{name:?} must not contain control characters")));
         }
-        let value =
-            SPECIAL.iter().fold(value.clone(), |it, one| it.replace(*one, &format!("\\{one}")));
+        let value = SPECIAL
+            .iter()
+            .fold(value.clone(), |it, character| it.replace(*character, &format!("\\{character}")));
         text += &format!("{name}=\"{value}\"\n");
     }
     write(path, &(text + &pending))
@@ -130,8 +132,9 @@ pub fn read_valid_variables(path: &Path) -> Result<(Variables, Vec<Error>), Erro
         let pair = line.trim_start_matches("export ").split_once('=');
         let pair =
             pair.and_then(|(name, value)| Some((name.trim().into(), unquote(value.trim())?)));
-        let why = || Error(format!("{}:{number}: expected NAME=\"value\"", path.display()));
-        malformed.extend(pair.is_none().then(why));
+        let syntax_error =
+            || Error(format!("{}:{number}: expected NAME=\"value\"", path.display()));
+        malformed.extend(pair.is_none().then(syntax_error));
         variables.extend(pair);
     }
     Ok((variables, malformed))
@@ -143,8 +146,10 @@ fn unquote(value: &str) -> Option<String> {
     }
     let Some(rest) = value.strip_prefix('"') else { return Some(value.to_owned()) };
     let (mut rest, mut text) = (rest.strip_suffix('"')?.chars().peekable(), String::new());
-    while let Some(one) = rest.next() {
-        text.push(rest.next_if(|next| one == '\\' && SPECIAL.contains(next)).unwrap_or(one));
+    while let Some(character) = rest.next() {
+        text.push(
+            rest.next_if(|next| character == '\\' && SPECIAL.contains(next)).unwrap_or(character),
+        );
     }
     Some(text)
 }
@@ -154,9 +159,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_stay_text_and_edited_files_are_read() {
-        let folder = tempfile::tempdir().unwrap();
-        let (path, mut random) = (folder.path().join("conf"), fastrand::Rng::with_seed(1));
+    fn variables_round_trip_and_hand_edits_are_preserved() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, mut random) = (dir.path().join("conf"), fastrand::Rng::with_seed(1));
         let mut value =
             || (0..6).filter_map(|_| random.choice(b"\\\"$`' #=a")).map(|it| *it as char).collect();
         let variables: Variables = (0..500).map(|number| (format!("V{number}"), value())).collect();

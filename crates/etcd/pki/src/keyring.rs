@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use urls::Url;
 
-use crate::authority::{Authority, Key, Purpose, Subject};
 use crate::bundle;
+use crate::ca::{CertificateAuthority, CertificateSpec, CertificateUsage, PrivateKey};
 use crate::ca_state::{CaPair, CaState};
 use crate::error::Error;
 use crate::token::{hash, new_secret, serial_of, serial_prefix};
@@ -40,7 +40,7 @@ pub struct CertificateProfile {
 
 /// With this, a machine gets certificates for as long as it belongs to the cluster.
 #[derive(Clone, Deserialize, Serialize)]
-pub struct Credential {
+pub struct MachineCredential {
     /// The cluster stores only its hash.
     pub secret: String,
     /// The name of its member.
@@ -51,23 +51,23 @@ pub struct Credential {
 
 /// Both authorities of a cluster.
 #[derive(Clone, Deserialize, Serialize)]
-pub struct Authorities {
+pub struct SigningCas {
     /// It signs for clients, and for the servers that they use.
-    pub clients: Authority,
+    pub clients: CertificateAuthority,
     /// It signs only for members, so a client's certificate is never a peer's.
-    pub peers: Authority,
+    pub peers: CertificateAuthority,
 }
 
 /// The new keys of a machine's certificates.
-pub struct MachineKeys(pub(crate) [Key; 3]);
+pub struct MachineKeys(pub(crate) [PrivateKey; 3]);
 
 /// Their public keys.
 #[derive(Deserialize, Serialize)]
-pub struct PublicKeys([Vec<u8>; 3]);
+pub struct MachinePublicKeys([Vec<u8>; 3]);
 
 /// What a machine gets from the authorities, in PEM.
 #[derive(Deserialize, Serialize)]
-pub struct Issued {
+pub struct IssuedCertificates {
     pub(crate) certificates: [String; 3],
     authorities: [String; 2],
     pub(crate) keys: Option<[String; 2]>,
@@ -78,17 +78,17 @@ pub struct Issued {
 impl MachineKeys {
     /// New keys.
     pub fn generate() -> Result<Self, Error> {
-        Ok(Self([Key::generate()?, Key::generate()?, Key::generate()?]))
+        Ok(Self([PrivateKey::generate()?, PrivateKey::generate()?, PrivateKey::generate()?]))
     }
 
     /// What the authorities sign.
     #[must_use]
-    pub fn public(&self) -> PublicKeys {
-        PublicKeys(self.0.each_ref().map(Key::public))
+    pub fn public(&self) -> MachinePublicKeys {
+        MachinePublicKeys(self.0.each_ref().map(PrivateKey::public))
     }
 }
 
-impl Credential {
+impl MachineCredential {
     /// The host of the peer URL.
     pub fn host(&self) -> Result<String, Error> {
         let url = self.peer_url.parse::<Url>().map_err(|error| Error(error.to_string()))?;
@@ -96,19 +96,19 @@ impl Credential {
     }
 }
 
-impl Authorities {
+impl SigningCas {
     /// A new peer CA, with this client CA or a new one.
-    pub fn generate(clients: Option<Authority>) -> Result<Self, Error> {
-        let clients = clients.map_or_else(|| Authority::generate(CLIENT_CA_NAME), Ok)?;
-        Ok(Self { clients, peers: Authority::generate("etcdd peers")? })
+    pub fn generate(clients: Option<CertificateAuthority>) -> Result<Self, Error> {
+        let clients = clients.map_or_else(|| CertificateAuthority::generate(CLIENT_CA_NAME), Ok)?;
+        Ok(Self { clients, peers: CertificateAuthority::generate("etcdd peers")? })
     }
 }
 
-impl From<Authorities> for Keyring {
-    fn from(Authorities { clients, peers }: Authorities) -> Self {
+impl From<SigningCas> for Keyring {
+    fn from(SigningCas { clients, peers }: SigningCas) -> Self {
         // A backup of release 0.1.3 has the whole `ca.crt`, which can contain unrelated CAs.
-        let chain = |ca: &Authority| {
-            Authority::adopt(&ca.certificate, &ca.key)
+        let chain = |ca: &CertificateAuthority| {
+            CertificateAuthority::import(&ca.certificate, &ca.key)
                 .map_or_else(|_| ca.certificate.clone(), |it| it.certificate)
         };
         let state = CaState { current: [&clients, &peers].map(chain), ..CaState::default() };
@@ -118,30 +118,37 @@ impl From<Authorities> for Keyring {
 
 impl Keyring {
     /// A pair of the state's CAs with their keys.
-    pub fn signers(&self, pair: &CaPair) -> Result<Authorities, Error> {
-        let signer = |at: usize| {
-            let own = bundle::parse(&pair[at]).into_iter().next();
-            let fits = |key: &String| own.as_ref().is_some_and(|it| Key::of(it, key).is_some());
-            let key = bundle::keys(&self.keys[at]).into_iter().find(fits);
+    pub fn signers(&self, pair: &CaPair) -> Result<SigningCas, Error> {
+        let signer = |index: usize| {
+            let certificate = bundle::parse(&pair[index]).into_iter().next();
+            let matches = |key: &String| {
+                certificate
+                    .as_ref()
+                    .is_some_and(|it| PrivateKey::for_certificate(it, key).is_some())
+            };
+            let key = bundle::keys(&self.keys[index]).into_iter().find(matches);
             let key = key.ok_or_else(|| Error("this machine lacks the key of a CA".to_owned()))?;
-            Ok::<_, Error>(Authority { certificate: pair[at].clone(), key })
+            Ok::<_, Error>(CertificateAuthority { certificate: pair[index].clone(), key })
         };
-        Ok(Authorities { clients: signer(0)?, peers: signer(1)? })
+        Ok(SigningCas { clients: signer(0)?, peers: signer(1)? })
     }
 
     /// The same with another client CA, at once. This ends a rotation.
-    pub fn with_client_ca(self, clients: Authority) -> Result<Self, Error> {
+    pub fn with_client_ca(self, clients: CertificateAuthority) -> Result<Self, Error> {
         let peers = self.signers(self.state.for_machines())?.peers;
-        let mut replaced = Self::from(Authorities { clients, peers });
+        let mut replaced = Self::from(SigningCas { clients, peers });
         if self.state.retired_bundle().contains(&bundle::first(&replaced.state.current[0])) {
             return Err(Error("a rotation has retired this CA; omit --authority-cert".to_owned()));
         }
-        let former = bundle::first(&self.state.current[0]);
+        let old_ca = bundle::first(&self.state.current[0]);
         let (current, phase) = (replaced.state.current, replaced.state.phase);
         replaced.state = CaState { current, phase, next: None, ..self.state };
         // A CA may have been extended with the same key.
-        if bundle::parse(&former).iter().all(|ca| Key::of(ca, &replaced.keys[0]).is_none()) {
-            replaced.state.retired.push([former, String::new()]);
+        if bundle::parse(&old_ca)
+            .iter()
+            .all(|ca| PrivateKey::for_certificate(ca, &replaced.keys[0]).is_none())
+        {
+            replaced.state.retired.push([old_ca, String::new()]);
         }
         replaced.state.check_not_retired().map(|()| replaced)
     }
@@ -163,28 +170,42 @@ impl Keyring {
     /// Signs the certificates of a machine. The result includes the keys of the CAs.
     pub fn issue(
         &self,
-        machine: &Credential,
-        PublicKeys([server, peer, root]): &PublicKeys,
+        machine: &MachineCredential,
+        MachinePublicKeys([server, peer, root]): &MachinePublicKeys,
         profile: &CertificateProfile,
-    ) -> Result<Issued, Error> {
-        let Authorities { clients, peers } = self.signers(self.state.for_machines())?;
-        let [of_peer, of_root] = [(); 2].map(|()| match profile.has_unique_serials {
+    ) -> Result<IssuedCertificates, Error> {
+        let SigningCas { clients, peers } = self.signers(self.state.for_machines())?;
+        let [peer_serial, root_serial] = [(); 2].map(|()| match profile.has_unique_serials {
             true => format!("{}{:.16}", serial_prefix(&hash(&machine.secret)), new_secret()),
             false => serial_of(&hash(&machine.secret)),
         });
         let (host, name, life) = (machine.host()?, &machine.name, profile.life);
         let hosts = &[&[&*host], &LOOPBACK[..]].concat();
-        let member = Subject { name, hosts, purpose: Purpose::Peer, serial: &of_peer, life };
-        let user =
-            Subject { name: "root", hosts: &[], purpose: Purpose::Client, serial: &of_root, life };
+        let member = CertificateSpec {
+            name,
+            hosts,
+            purpose: CertificateUsage::Peer,
+            serial: &peer_serial,
+            life,
+        };
+        let user = CertificateSpec {
+            name: "root",
+            hosts: &[],
+            purpose: CertificateUsage::Client,
+            serial: &root_serial,
+            life,
+        };
         let sign_server = |optional: &[&str]| {
             let hosts = profile.sans.iter().map(String::as_str).chain(optional.iter().copied());
             let hosts = &Vec::from_iter([&*host].into_iter().chain(hosts.filter(|it| *it != host)));
             // Browsers refuse a server whose serial number they have seen with another key.
             let serial = &serial_of(&new_secret());
-            clients.sign(Subject { name, hosts, purpose: Purpose::Server, serial, life }, server)
+            clients.sign(
+                CertificateSpec { name, hosts, purpose: CertificateUsage::Server, serial, life },
+                server,
+            )
         };
-        Ok(Issued {
+        Ok(IssuedCertificates {
             certificates: [
                 sign_server(&LOOPBACK).or_else(|_| sign_server(&[]))?,
                 peers.sign(member, peer)?,
@@ -197,17 +218,21 @@ impl Keyring {
     }
 
     /// Checks that the CAs may sign for this machine, also after a rotation that has begun.
-    pub fn check(&self, machine: &Credential, profile: &CertificateProfile) -> Result<(), Error> {
+    pub fn check_can_issue(
+        &self,
+        machine: &MachineCredential,
+        profile: &CertificateProfile,
+    ) -> Result<(), Error> {
         let keys = MachineKeys::generate()?.public();
-        let later = Self { state: self.state.reissuing(), keys: self.keys.clone() };
-        if later.is_complete() {
-            later.issue(machine, &keys, profile)?;
+        let after_reissue = Self { state: self.state.reissuing(), keys: self.keys.clone() };
+        if after_reissue.is_complete() {
+            after_reissue.issue(machine, &keys, profile)?;
         }
         self.issue(machine, &keys, profile).map(drop)
     }
 }
 
-impl Issued {
+impl IssuedCertificates {
     /// The same for a machine that is no voter.
     #[must_use]
     pub fn without_keys(self) -> Self {

@@ -20,8 +20,8 @@
 //!
 //! [`MachineDir`], then [`CaState`] and [`Keyring`].
 
-mod authority;
 pub mod bundle;
+mod ca;
 mod ca_state;
 mod error;
 mod files;
@@ -30,9 +30,9 @@ mod machine;
 mod proof;
 mod token;
 
-pub use authority::{
-    Authority, BACKDATED, Key, LIFE_MAX, Purpose, Subject, USER_SERIAL_SUFFIX, issued_at, life_of,
-    new_user_serial,
+pub use ca::{
+    BACKDATED, CertificateAuthority, CertificateSpec, CertificateUsage, LIFE_MAX, PrivateKey,
+    USER_SERIAL_SUFFIX, issued_at, lifetime_of, new_user_serial,
 };
 pub use ca_state::{CaPair, CaState, RotationPhase};
 pub use error::Error;
@@ -41,9 +41,9 @@ pub use files::{
     write, write_variables,
 };
 pub use keyring::{
-    Authorities, CertificateProfile, Credential, Issued, Keyring, MachineKeys, PublicKeys,
-    is_external_ca,
+    CertificateProfile, IssuedCertificates, Keyring, MachineCredential, MachineKeys,
+    MachinePublicKeys, SigningCas, is_external_ca,
 };
 pub use machine::{ClusterCache, MachineDir};
 pub use proof::KeyProof;
-pub use token::{Token, hash, new_secret, serial_of, serial_prefix};
+pub use token::{JoinToken, hash, new_secret, serial_of, serial_prefix};

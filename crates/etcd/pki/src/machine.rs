@@ -12,23 +12,25 @@ use serde::{Deserialize, Serialize};
 use tls::ParsedCertificate;
 use urls::Url;
 
-use crate::authority::{Key, life_of};
 use crate::bundle;
+use crate::ca::{PrivateKey, lifetime_of};
 use crate::ca_state::CaPair;
 use crate::error::Error;
 use crate::files::{Variables, read, read_if_present, remove, write, write_variables};
-use crate::keyring::{CertificateProfile, Credential, Issued, Keyring, LOOPBACK, MachineKeys};
+use crate::keyring::{
+    CertificateProfile, IssuedCertificates, Keyring, LOOPBACK, MachineCredential, MachineKeys,
+};
 use crate::proof::KeyProof;
 
-mod authorities;
+mod ca_files;
 
 const CA_STATE: &str = "ca.json";
 const CACHE: &str = "cluster.json";
 const CHAIN: &str = "ca-chain.crt";
 const CREDENTIAL: &str = "credential.json";
 const PEERS: &str = "peers";
-const KEYS: [&str; 2] = ["ca.key", "peer-ca.key"];
-const AUTHORITIES: [&str; 2] = [MachineDir::AUTHORITY, MachineDir::PEER_AUTHORITY];
+const CA_KEY_FILES: [&str; 2] = ["ca.key", "peer-ca.key"];
+const CA_FILES: [&str; 2] = [MachineDir::CLIENT_CA, MachineDir::PEER_CA];
 
 /// The directory of a machine.
 #[derive(Clone, Debug)]
@@ -46,9 +48,9 @@ pub struct ClusterCache {
 
 impl MachineDir {
     /// The certificate of the clients' authority.
-    pub const AUTHORITY: &str = "ca.crt";
+    pub const CLIENT_CA: &str = "ca.crt";
     /// The certificate of the peers' authority.
-    pub const PEER_AUTHORITY: &str = "peer-ca.crt";
+    pub const PEER_CA: &str = "peer-ca.crt";
     /// The certificate and the key for the client URLs.
     pub const SERVER: &str = "server.pem";
     /// The certificate and the key between members.
@@ -68,14 +70,14 @@ impl MachineDir {
     /// Exists until the member has told its cluster of a new address.
     pub const MOVING: &str = "moving";
     /// The directory that the packaged unit reads.
-    pub const OF_SYSTEM: &str = "/etc/etcdd/machine";
+    pub const SYSTEM_PATH: &str = "/etc/etcdd/machine";
 
     /// The directory in `ETCDD_DIR`, or else that of the system for root, or that of the user.
     #[must_use]
-    pub fn usual(user_id: u32) -> Option<Self> {
-        let named = env::var_os("ETCDD_DIR").filter(|path| !path.is_empty()).map(PathBuf::from);
-        let of_system = (user_id == 0).then(|| Self::OF_SYSTEM.into());
-        named.or(of_system).or_else(|| Some(env::home_dir()?.join(".local/state/etcdd"))).map(Self)
+    pub fn default_for_user(user_id: u32) -> Option<Self> {
+        let from_env = env::var_os("ETCDD_DIR").filter(|path| !path.is_empty()).map(PathBuf::from);
+        let system = (user_id == 0).then(|| Self::SYSTEM_PATH.into());
+        from_env.or(system).or_else(|| Some(env::home_dir()?.join(".local/state/etcdd"))).map(Self)
     }
 
     /// The path of a file in the directory.
@@ -91,12 +93,12 @@ impl MachineDir {
     }
 
     /// The machine's credential.
-    pub fn credential(&self) -> Result<Credential, Error> {
+    pub fn credential(&self) -> Result<MachineCredential, Error> {
         self.read_json(CREDENTIAL)
     }
 
     /// Stores or removes the credential.
-    pub fn set_credential(&self, credential: Option<&Credential>) -> Result<(), Error> {
+    pub fn set_credential(&self, credential: Option<&MachineCredential>) -> Result<(), Error> {
         self.set_json(CREDENTIAL, credential)
     }
 
@@ -114,17 +116,18 @@ impl MachineDir {
 
     /// Fails if a file exists that cannot be read, and that the member cannot write again.
     pub fn check_readable(&self) -> Result<(), Error> {
-        let names = [CA_STATE, CREDENTIAL].into_iter().chain(KEYS).chain(AUTHORITIES);
-        let why = Vec::from_iter(names.filter_map(|name| Some(self.text(name).err()?.0)));
-        why.is_empty().then_some(()).ok_or_else(|| {
-            Error(format!("{}; the member's user must own the files there", why.join("; ")))
+        let names = [CA_STATE, CREDENTIAL].into_iter().chain(CA_KEY_FILES).chain(CA_FILES);
+        let errors =
+            Vec::from_iter(names.filter_map(|name| Some(self.read_or_empty(name).err()?.0)));
+        errors.is_empty().then_some(()).ok_or_else(|| {
+            Error(format!("{}; the member's user must own the files there", errors.join("; ")))
         })
     }
 
     /// Writes the variables with which `etcdctl` reaches these endpoints as `root`.
-    pub fn write_etcdctl_variables(&self, endpoints: &str) -> Result<(), Error> {
+    pub fn write_etcdctl_env(&self, endpoints: &str) -> Result<(), Error> {
         let [ca, root] =
-            [Self::AUTHORITY, Self::ROOT].map(|it| self.file(it).display().to_string());
+            [Self::CLIENT_CA, Self::ROOT].map(|it| self.file(it).display().to_string());
         let values = [("ENDPOINTS", endpoints), ("CACERT", &ca), ("CERT", &root), ("KEY", &root)];
         let variables = values.map(|(name, it)| (format!("export ETCDCTL_{name}"), it.to_owned()));
         let comment =
@@ -134,16 +137,16 @@ impl MachineDir {
 
     /// A proof for each intact certificate with which the machine logs in.
     #[must_use]
-    pub fn proofs(&self, credential: &Credential) -> Vec<KeyProof> {
-        let texts = [Self::PEER, Self::ROOT].map(|name| self.replaceable_text(name));
+    pub fn proofs(&self, credential: &MachineCredential) -> Vec<KeyProof> {
+        let texts = [Self::PEER, Self::ROOT].map(|name| self.read_best_effort(name));
         texts.iter().filter_map(|text| KeyProof::new(text, credential)).collect()
     }
 
     /// Stores new certificates, and stores or removes the keys of the CAs.
-    pub fn install(&self, keys: &MachineKeys, issued: &Issued) -> Result<(), Error> {
+    pub fn install(&self, keys: &MachineKeys, issued: &IssuedCertificates) -> Result<(), Error> {
         let (_lock, state) = (self.lock()?, issued.state());
         self.check_readable()?;
-        if self.ca_state().is_ok_and(|own| own.succeeds(&state)) {
+        if self.ca_state().is_ok_and(|own| own.is_successor_of(&state)) {
             return Err(Error(
                 "the certificates are from before a step of a CA rotation".to_owned(),
             ));
@@ -151,8 +154,11 @@ impl MachineDir {
         // The keys come after their certificates, so a machine that can sign has both.
         self.write_state(&state)?;
         issued.keys.as_ref().map_or_else(|| self.delete_keys(), |keys| self.merge_keys(keys))?;
-        for (at, name) in Self::CERTIFICATES.into_iter().enumerate() {
-            self.set(name, Some(&format!("{}{}", issued.certificates[at], keys.0[at].reveal())))?;
+        for (index, name) in Self::CERTIFICATES.into_iter().enumerate() {
+            self.set(
+                name,
+                Some(&format!("{}{}", issued.certificates[index], keys.0[index].to_pem())),
+            )?;
         }
         Ok(())
     }
@@ -166,7 +172,7 @@ impl MachineDir {
     /// The first certificate in one of the machine's files.
     #[must_use]
     pub fn certificate(&self, name: &str) -> Option<ParsedCertificate> {
-        bundle::parse(&self.replaceable_text(name)).into_iter().next()
+        bundle::parse(&self.read_best_effort(name)).into_iter().next()
     }
 
     /// Whether all the machine's certificates are from these CAs.
@@ -175,7 +181,7 @@ impl MachineDir {
         Self::CERTIFICATES.into_iter().zip([clients, peers, clients]).all(|(name, chain)| {
             let signers = bundle::parse(chain);
             self.certificate(name).zip(signers.first()).is_some_and(|(it, ca)| it.is_signed_by(ca))
-                && bundle::has_issuers_from(&self.replaceable_text(name), chain)
+                && bundle::has_issuers_from(&self.read_best_effort(name), chain)
         })
     }
 
@@ -197,11 +203,12 @@ impl MachineDir {
         now: SystemTime,
     ) -> Option<&'static str> {
         for name in Self::CERTIFICATES {
-            let has_key = |it: &_| Key::of(it, &self.replaceable_text(name)).is_some();
+            let has_key =
+                |it: &_| PrivateKey::for_certificate(it, &self.read_best_effort(name)).is_some();
             let Some(certificate) = self.certificate(name).filter(has_key) else {
                 return Some("one is damaged");
             };
-            let ([start, end], life) = (certificate.validity(), life_of(&certificate));
+            let ([start, end], life) = (certificate.validity(), lifetime_of(&certificate));
             if now < start {
                 return Some("they are not valid yet, so a clock is or was wrong");
             }
@@ -213,7 +220,7 @@ impl MachineDir {
         if !self.is_certified_by(state.for_machines()) {
             return Some("they are from another CA");
         }
-        let wanted = profile.sans.iter().filter(|it| !LOOPBACK.contains(&it.as_str()));
+        let required = profile.sans.iter().filter(|it| !LOOPBACK.contains(&it.as_str()));
         // The server certificate may have had a new address as an extra SAN already.
         let lacks_address = || {
             let host = self.credential().ok()?.host().ok()?;
@@ -221,7 +228,7 @@ impl MachineDir {
                 .verify(&bundle::parse(&state.for_machines()[1]), Some(&host))
                 .err()
         };
-        (wanted.ne(&self.sans()) || lacks_address().is_some()).then_some("they have other SANs")
+        (required.ne(&self.sans()) || lacks_address().is_some()).then_some("they have other SANs")
     }
 
     /// The peer URLs that this machine has last known.
@@ -240,7 +247,7 @@ impl MachineDir {
     pub fn set(&self, name: &str, text: Option<&str>) -> Result<(), Error> {
         let path = self.file(name);
         match text {
-            Some(text) if read(&path).is_ok_and(|present| present == text) => Ok(()),
+            Some(text) if read(&path).is_ok_and(|current| current == text) => Ok(()),
             Some(text) => write(&path, text),
             None => remove(&path),
         }
@@ -253,13 +260,13 @@ impl MachineDir {
     }
 
     /// The text of a file that may be missing.
-    fn text(&self, name: &str) -> Result<String, Error> {
+    fn read_or_empty(&self, name: &str) -> Result<String, Error> {
         read_if_present(&self.file(name))
     }
 
     /// The text of a file that a renewal replaces if it cannot be read.
-    fn replaceable_text(&self, name: &str) -> String {
-        self.text(name).unwrap_or_default()
+    fn read_best_effort(&self, name: &str) -> String {
+        self.read_or_empty(name).unwrap_or_default()
     }
 
     fn read_json<T: DeserializeOwned>(&self, name: &str) -> Result<T, Error> {

@@ -7,10 +7,10 @@ use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rcgen::SigningKey;
 use serde::{Deserialize, Serialize};
 
-use crate::authority::{Key, POINT_BYTES};
 use crate::bundle;
+use crate::ca::{POINT_BYTES, PrivateKey};
 use crate::ca_state::CaState;
-use crate::keyring::Credential;
+use crate::keyring::MachineCredential;
 use crate::token::{hash, hex, serial_prefix, unhex};
 
 /// A certificate of a machine, and a signature by its key. The certificate may have expired.
@@ -22,15 +22,18 @@ pub struct KeyProof {
 
 impl KeyProof {
     /// Signs with the certificate and the key in a PEM text; `None` if it lacks one of them.
-    pub(crate) fn new(text: &str, machine: &Credential) -> Option<Self> {
+    pub(crate) fn new(text: &str, machine: &MachineCredential) -> Option<Self> {
         let certificate = bundle::parse(text).into_iter().next()?;
-        let signature = Key::of(&certificate, text)?.0.sign(&statement(machine)).ok()?;
+        let signature = PrivateKey::for_certificate(&certificate, text)?
+            .0
+            .sign(&signed_message(machine))
+            .ok()?;
         Some(Self { certificate: bundle::encode([&certificate]), signature: hex(&signature) })
     }
 
     /// Whether a trusted CA has issued the certificate to this machine, and the sender has its key.
     #[must_use]
-    pub fn is_valid(&self, machine: &Credential, state: &CaState) -> bool {
+    pub fn is_valid(&self, machine: &MachineCredential, state: &CaState) -> bool {
         let Some(certificate) = bundle::parse(&self.certificate).pop() else { return false };
         let mut cas = state.trusted().flatten().flat_map(|it| bundle::parse(&bundle::first(it)));
         let key = unhex(&certificate.public_key()).unwrap_or_default();
@@ -39,12 +42,12 @@ impl KeyProof {
         certificate.serial().starts_with(&serial_prefix(&hash(&machine.secret)))
             && cas.any(|ca| certificate.is_signed_by(&ca))
             && UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, point)
-                .verify(&statement(machine), &signature)
+                .verify(&signed_message(machine), &signature)
                 .is_ok()
     }
 }
 
 /// No TLS handshake signs a text with this beginning.
-fn statement(machine: &Credential) -> Vec<u8> {
+fn signed_message(machine: &MachineCredential) -> Vec<u8> {
     format!("etcdd machine {}", machine.secret).into_bytes()
 }

@@ -11,42 +11,43 @@ use crate::error::Error;
 const SECRET_BYTES: usize = 16;
 
 /// What a machine needs to join: `SECRET.AUTHORITY@HOST:PORT,HOST:PORT`.
-pub struct Token {
+pub struct JoinToken {
     /// It proves that an operator has invited the machine.
     pub secret: String,
-    /// The [fingerprint](crate::Authority::fingerprint) of the peers' authority.
-    pub authority: String,
+    /// The [fingerprint](crate::CertificateAuthority::fingerprint) of the peers' authority.
+    pub ca_fingerprint: String,
     /// The peer URLs of some members.
     pub peers: Vec<Url>,
 }
 
-impl Token {
+impl JoinToken {
     /// The text, with the secret.
     #[must_use]
-    pub fn reveal(&self) -> String {
+    pub fn encode(&self) -> String {
         let addresses: Vec<String> = self.peers.iter().map(Url::address).collect();
-        format!("{}.{}@{}", self.secret, self.authority, addresses.join(","))
+        format!("{}.{}@{}", self.secret, self.ca_fingerprint, addresses.join(","))
     }
 }
 
-impl FromStr for Token {
+impl FromStr for JoinToken {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
         let parse = || {
             let text = text.trim_start_matches('\u{feff}').trim().trim_matches(['"', '\'']);
             let (secret, rest) = text.split_once('.')?;
-            let (authority, addresses) = rest.split_once('@')?;
+            let (ca_fingerprint, addresses) = rest.split_once('@')?;
             let has_bytes =
                 |text: &str, bytes: usize| unhex(text).is_some_and(|it| it.len() == bytes);
             let peers =
                 addresses.split(',').map(|address| format!("https://{address}").parse().ok());
             let peers = peers.collect::<Option<_>>()?;
-            (has_bytes(secret, SECRET_BYTES) && has_bytes(authority, digest::SHA256_OUTPUT_LEN))
-                .then(|| Self { secret: secret.into(), authority: authority.into(), peers })
+            (has_bytes(secret, SECRET_BYTES)
+                && has_bytes(ca_fingerprint, digest::SHA256_OUTPUT_LEN))
+            .then(|| Self { secret: secret.into(), ca_fingerprint: ca_fingerprint.into(), peers })
         };
-        let why = "the token is malformed or cut off; `etcdctl token create` prints a new one";
-        parse().ok_or_else(|| Error(why.to_owned()))
+        let reason = "the token is malformed or cut off; `etcdctl token create` prints a new one";
+        parse().ok_or_else(|| Error(reason.to_owned()))
     }
 }
 
@@ -86,7 +87,7 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
     (0..text.len())
         .step_by(2)
-        .map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok())
+        .map(|index| u8::from_str_radix(text.get(index..index + 2)?, 16).ok())
         .collect()
 }
 
@@ -95,17 +96,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_survives_files_and_a_damaged_one_is_not_shown() {
+    fn a_token_round_trips_and_parse_errors_do_not_leak_the_secret() {
         let secret = &hash("secret")[..2 * SECRET_BYTES];
         let text = format!("{secret}.{}@a.example:2380,[::1]:1", hash("key"));
         for saved in [text.clone(), format!("\u{feff}{text}\r\n"), format!(" \"{text}\"\n")] {
-            assert_eq!(saved.parse::<Token>().unwrap().reveal(), text);
+            assert_eq!(saved.parse::<JoinToken>().unwrap().encode(), text);
         }
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..2_000 {
-            let (mut damaged, at) = (text.clone(), random.usize(..text.len()));
-            damaged.replace_range(at..=at, &random.char(..'\u{200}').to_string());
-            match damaged.parse::<Token>() {
+            let (mut damaged, index) = (text.clone(), random.usize(..text.len()));
+            damaged.replace_range(index..=index, &random.char(..'\u{200}').to_string());
+            match damaged.parse::<JoinToken>() {
                 Ok(token) => assert_eq!(token.secret.len(), secret.len()),
                 Err(error) => assert!(!error.to_string().contains(&secret[..8])),
             }

@@ -1,6 +1,6 @@
 //! etcd's errors, with their messages and gRPC status codes.
 
-/// Defines [`Reason`] from the codes and messages with which etcd's servers answer. The messages
+/// Defines [`ActionReason`] from the codes and messages with which etcd's servers answer. The messages
 /// must be exactly etcd's, because clients distinguish errors by them and not by their codes.
 macro_rules! reasons {
     ($($name:ident = $code:ident $message:literal,)*) => {

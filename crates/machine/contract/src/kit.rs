@@ -73,9 +73,9 @@ impl AppliedPosition {
         }
         let mut verdict = Verdict::Rejected;
         if let Some(voter) = added_voter(entry)
-            && let Err(place) = self.voters.binary_search(&voter)
+            && let Err(slot) = self.voters.binary_search(&voter)
         {
-            self.voters.insert(place, voter);
+            self.voters.insert(slot, voter);
             verdict = Verdict::Accepted;
         }
         verdicts.push((entry.index, verdict));
@@ -125,12 +125,12 @@ pub fn founding_entries(voters: &[NodeId]) -> Vec<Entry> {
 /// A snapshot of records that are in memory. They must be sorted by table and key.
 #[must_use]
 pub fn snapshot_of(records: Vec<(Table, Bytes, Bytes)>) -> Snapshot {
-    Box::new(ListedRecords(records.into_iter()))
+    Box::new(VecRecords(records.into_iter()))
 }
 
-struct ListedRecords(vec::IntoIter<(Table, Bytes, Bytes)>);
+struct VecRecords(vec::IntoIter<(Table, Bytes, Bytes)>);
 
-impl Records for ListedRecords {
+impl Records for VecRecords {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         Ok(self.0.next())
     }
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_position_with_its_voters_is_read_back_unless_it_is_cut_off() {
+    fn a_position_round_trips_and_a_truncated_one_is_rejected() {
         let (mut position, mut verdicts) = (AppliedPosition::default(), Verdicts::new());
         for entry in founding_entries(&[NodeId(7), NodeId(3), NodeId(7)]) {
             assert_eq!(position.advance(&entry, &mut verdicts), None);

@@ -83,22 +83,22 @@ impl StateMachine for Register {
         entries: &[Entry],
         verdicts: &mut Verdicts,
     ) -> Result<Self::Group, Fault> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for entry in entries {
             if let Some(command) = self.position.advance(entry, verdicts) {
-                answers.push((command.request, mem::replace(&mut self.value, command.data)));
+                responses.push((command.request, mem::replace(&mut self.value, command.data)));
             }
         }
         self.unsynced += entries.len();
-        Ok(answers)
+        Ok(responses)
     }
 
     /// Readers use views of the engine, so writing to it publishes the state.
-    fn publish(&mut self, context: &Self::Context, answers: Self::Group) -> Result<(), Fault> {
+    fn publish(&mut self, context: &Self::Context, responses: Self::Group) -> Result<(), Fault> {
         let mut batch = Batch::new();
         self.records().into_iter().for_each(|(table, key, value)| batch.put(table, key, value));
         self.engine.write(batch)?;
-        answers.into_iter().for_each(|(request, former)| context.answer(request, former));
+        responses.into_iter().for_each(|(request, previous)| context.answer(request, previous));
         if self.unsynced >= UNSYNCED_MAX {
             self.engine.sync()?;
             self.unsynced = 0;

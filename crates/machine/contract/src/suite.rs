@@ -57,11 +57,11 @@ pub trait Subject {
 ///
 /// If the machine breaks the contract.
 pub fn run<S: Subject>() {
-    let history = History::<S>::record();
-    history.replay_gives_the_same_state();
-    history.any_grouping_gives_the_same_state();
-    history.a_snapshot_gives_the_same_state();
-    history.a_crash_and_replay_give_the_same_state();
+    let reference = ReferenceRun::<S>::record();
+    reference.replay_gives_the_same_state();
+    reference.any_grouping_gives_the_same_state();
+    reference.a_snapshot_gives_the_same_state();
+    reference.a_crash_and_replay_give_the_same_state();
 }
 
 /// A log for a machine with a [`BasicContext`]: three voters, a leader's empty entry, and the
@@ -103,24 +103,24 @@ impl BasicContext for RecordingContext {
 }
 
 /// What a member does that applies the log entry by entry.
-struct History<S: Subject> {
+struct ReferenceRun<S: Subject> {
     log: Vec<Entry>,
     /// The state after each index, beginning with 0.
     states: Vec<(Marker, S::State)>,
     /// The answers to each entry.
-    answers: Vec<Vec<(u64, Bytes)>>,
+    responses: Vec<Vec<(u64, Bytes)>>,
     verdicts: Verdicts,
 }
 
-impl<S: Subject> History<S> {
+impl<S: Subject> ReferenceRun<S> {
     fn record() -> Self {
-        let (log, mut member) = (S::log(), Member::<S>::create());
+        let (log, mut member) = (S::log(), TestMember::<S>::create());
         let mut states = alloc::vec![member.state()];
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for entry in log.chunks(1) {
             member.apply(entry);
             states.push(member.state());
-            answers.push(member.subject.take_answers());
+            responses.push(member.subject.take_answers());
         }
         assert!(states.iter().any(|state| state.1 != states[0].1), "the log changes no state");
         let changes = log.iter().filter(|entry| entry.kind != EntryKind::Normal);
@@ -128,28 +128,28 @@ impl<S: Subject> History<S> {
         assert!(decided.eq(changes.map(|entry| entry.index)), "each change has one verdict");
         for (index, verdict) in &member.verdicts {
             let [before, after] =
-                [1_usize, 0].map(|back| &states[count(*index) - back].0.conf_state);
+                [1_usize, 0].map(|back| &states[entry_count(*index) - back].0.conf_state);
             assert!(*verdict == Verdict::Accepted || before == after, "{index} was rejected");
         }
-        Self { log, states, answers, verdicts: member.verdicts }
+        Self { log, states, responses, verdicts: member.verdicts }
     }
 
     fn replay_gives_the_same_state(&self) {
-        let mut member = Member::<S>::create();
-        self.finish(&mut member, 1, "a replay");
+        let mut member = TestMember::<S>::create();
+        self.verify_remaining(&mut member, 1, "a replay");
     }
 
     fn any_grouping_gives_the_same_state(&self) {
         for size in 2..=self.log.len() {
-            let mut member = Member::<S>::create();
-            self.finish(&mut member, size, "larger groups");
+            let mut member = TestMember::<S>::create();
+            self.verify_remaining(&mut member, size, "larger groups");
             assert_eq!(member.verdicts, self.verdicts, "the verdicts in groups of {size}");
         }
     }
 
     fn a_snapshot_gives_the_same_state(&self) {
         for end in 1..=self.log.len() {
-            let (mut sender, mut receiver) = (Member::<S>::create(), Member::<S>::create());
+            let (mut sender, mut receiver) = (TestMember::<S>::create(), TestMember::<S>::create());
             sender.apply(&self.log[..end]);
             receiver.apply(&self.log[..end / 2]);
             let mut snapshot = sender.machine.snapshot();
@@ -164,7 +164,7 @@ impl<S: Subject> History<S> {
                 receiver = receiver.restart(0);
                 assert_eq!(receiver.state(), self.states[end], "a snapshot at {end} is durable");
             }
-            self.finish(&mut receiver, 3, "a snapshot");
+            self.verify_remaining(&mut receiver, 3, "a snapshot");
         }
     }
 
@@ -172,14 +172,14 @@ impl<S: Subject> History<S> {
         for end in 0..=self.log.len() {
             let (mut survivors, mut unsynced) = (0, 0);
             while survivors <= unsynced {
-                let mut member = Member::<S>::create();
+                let mut member = TestMember::<S>::create();
                 self.log[..end].chunks(2).for_each(|group| member.apply(group));
                 unsynced = member.subject.unsynced();
                 let durable = member.subject.durable();
                 let mut member = member.restart(survivors);
                 let applied = member.machine.applied();
                 assert!(applied >= durable, "{durable} was durable, but {applied} has survived");
-                self.finish(&mut member, self.log.len(), "a crash");
+                self.verify_remaining(&mut member, self.log.len(), "a crash");
                 survivors += 1;
             }
         }
@@ -187,27 +187,31 @@ impl<S: Subject> History<S> {
 
     /// Applies the rest of the log in groups of this size. Compares the state at the beginning and
     /// after each group, and the answers to each group.
-    fn finish(&self, member: &mut Member<S>, size: usize, cause: &str) {
-        let mut end = count(member.machine.applied());
+    fn verify_remaining(&self, member: &mut TestMember<S>, size: usize, cause: &str) {
+        let mut end = entry_count(member.machine.applied());
         assert_eq!(member.state(), self.states[end], "at {end}, after {cause}");
         drop(member.subject.take_answers());
         for group in self.log[end..].chunks(size) {
             member.apply(group);
-            let answers = self.answers[end..end + group.len()].concat();
-            assert_eq!(member.subject.take_answers(), answers, "answers from {end}, after {cause}");
+            let responses = self.responses[end..end + group.len()].concat();
+            assert_eq!(
+                member.subject.take_answers(),
+                responses,
+                "answers from {end}, after {cause}"
+            );
             end += group.len();
             assert_eq!(member.state(), self.states[end], "at {end}, after {cause}");
         }
     }
 }
 
-struct Member<S: Subject> {
+struct TestMember<S: Subject> {
     machine: S::Machine,
     subject: S,
     verdicts: Verdicts,
 }
 
-impl<S: Subject> Member<S> {
+impl<S: Subject> TestMember<S> {
     fn create() -> Self {
         Self::open(S::create())
     }
@@ -243,6 +247,6 @@ impl<S: Subject> Member<S> {
 }
 
 /// The number of entries up to the index.
-fn count(index: Index) -> usize {
+fn entry_count(index: Index) -> usize {
     usize::try_from(index.0).expect("the log is short")
 }

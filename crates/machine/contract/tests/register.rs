@@ -46,11 +46,11 @@ impl<const LOSES_ALL: bool, const REORDERS: bool> Subject for InMemory<LOSES_ALL
     }
 
     fn take_answers(&self) -> Vec<(u64, Bytes)> {
-        let mut answers = self.context.answers.take();
+        let mut responses = self.context.answers.take();
         if REORDERS {
-            answers.reverse();
+            responses.reverse();
         }
-        answers
+        responses
     }
 
     fn durable(&self) -> Index {
@@ -81,6 +81,6 @@ fn a_machine_that_loses_durable_data_fails_the_suite() {
 }
 
 #[test]
-fn a_machine_whose_answers_depend_on_the_groups_fails_the_suite() {
+fn a_machine_whose_responses_depend_on_grouping_fails_the_suite() {
     assert!(catch_unwind(suite::run::<InMemory<false, true>>).is_err());
 }

@@ -17,7 +17,7 @@ use state::{
     AppliedGroup, Halt, Machine, Published, RenewalOutcome, RoutineWrite, StateExport, TokenChange,
 };
 use units::{Entry, Index, LeaseId, NodeId, Position, Term, Time, planted};
-use upkeep::{Mark, Output, TaskError};
+use upkeep::{RepairMark, TaskError, TaskOutput};
 use watch::Hub;
 
 use crate::context::{Effect, MachineContext};
@@ -68,7 +68,7 @@ struct AppliedEntries {
     /// The facts before the entries.
     facts_before: UpkeepTriggers,
     /// The mark in the last entry.
-    mark: Option<Mark>,
+    mark: Option<RepairMark>,
 }
 
 impl<S> EtcdMachine<S> {
@@ -171,7 +171,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         verdicts: &mut Verdicts,
         take_urgent: &mut dyn FnMut() -> Vec<MachineRequest>,
     ) -> Result<UnpublishedChanges, S> {
-        let mark_position = entries.iter().position(|entry| Mark::of(entry).is_some());
+        let mark_position = entries.iter().position(|entry| RepairMark::of(entry).is_some());
         let entries = mark_position.map_or(entries, |position| &entries[..=position]);
         let (started_at, facts_before) =
             (context.time(), UpkeepTriggers::capture(self.machine.published()));
@@ -203,7 +203,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
             self.machine.record_pause(started_at, ended_at);
         }
         verdicts.extend(applied.conf_changes.iter().map(|&(at, accepted)| (at, verdict(accepted))));
-        let mark = entries.last().and_then(Mark::of);
+        let mark = entries.last().and_then(RepairMark::of);
         Ok(UnpublishedChanges {
             entries: Some(AppliedEntries { applied, started_at, facts_before, mark }),
         })
@@ -257,7 +257,10 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
                 self.publish_state(context, &Arc::clone(self.machine.published()))?;
                 self.report_state(context);
                 self.retry_keep_alives(context)?;
-                context.notify_upkeep(upkeep::Event::Finished { id, result: Ok(Output::Done) });
+                context.notify_upkeep(upkeep::Event::TaskFinished {
+                    id,
+                    result: Ok(TaskOutput::Done),
+                });
             }
             MachineRequest::BootstrapAsMixed(version) => {
                 self.machine.bootstrap_as_mixed(now, version)?;
@@ -265,12 +268,15 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
                 self.report_state(context);
             }
             MachineRequest::Replace(id) => {
-                let result = self.switch_to_repaired_copy(context)?.map(|()| Output::Done);
-                context.notify_upkeep(upkeep::Event::Finished { id, result });
+                let result = self.switch_to_repaired_copy(context)?.map(|()| TaskOutput::Done);
+                context.notify_upkeep(upkeep::Event::TaskFinished { id, result });
             }
             MachineRequest::ReportState(id) => {
                 self.report_state(context);
-                context.notify_upkeep(upkeep::Event::Finished { id, result: Ok(Output::Done) });
+                context.notify_upkeep(upkeep::Event::TaskFinished {
+                    id,
+                    result: Ok(TaskOutput::Done),
+                });
             }
             MachineRequest::TimeToLive { ticket, id } => {
                 let is_leader = self.machine.is_primary();
@@ -441,7 +447,7 @@ impl<S> EtcdMachine<S> {
         self.publish_state(context, &published)?;
         self.report_group(context, mark, &facts_before);
         if !doubts.is_empty() {
-            context.notify_upkeep(upkeep::Event::Doubted);
+            context.notify_upkeep(upkeep::Event::EtcdMayDiverge);
         }
         // A client that has its answer must find its write in the published state.
         context.execute(Effect::Completed(completions))?;
@@ -492,14 +498,14 @@ impl<S> EtcdMachine<S> {
     fn report_group(
         &mut self,
         context: &dyn MachineContext<S>,
-        mark: Option<Mark>,
+        mark: Option<RepairMark>,
         facts_before: &UpkeepTriggers,
     ) {
         let state = self.machine.published();
         let is_awaited =
             self.awaited_index.is_some_and(|awaited_index| awaited_index <= state.applied.index);
         if let Some(mark) = mark {
-            context.notify_upkeep(upkeep::Event::Marked { mark, state: Arc::clone(state) });
+            context.notify_upkeep(upkeep::Event::MarkApplied { mark, state: Arc::clone(state) });
         } else if is_awaited || facts_before.has_changed_in(state) {
             self.report_state(context);
         }

@@ -35,7 +35,7 @@ pub enum MachineRequest {
     LeaveService(TaskId, String),
     /// See [`state::Machine::bootstrap_as_mixed`].
     BootstrapAsMixed(state::Version),
-    /// See [`upkeep::Task::Replace`].
+    /// See [`upkeep::Task::ReplaceData`].
     Replace(TaskId),
     /// See [`upkeep::Task::ReportState`].
     ReportState(TaskId),

@@ -9,7 +9,7 @@ use pipeline::{Environment, OrderWork, OwnerQueue, StateWork};
 use raftlog::{LogReader, ReadError};
 use state::{Halt, Machine};
 use units::Time;
-use upkeep::{Effect, Event, Output, Task, TaskError, TaskId, Upkeep};
+use upkeep::{Effect, Event, Task, TaskError, TaskId, TaskOutput, Upkeep};
 
 use crate::apply::{EtcdMachine, marker};
 use crate::request::MachineRequest;
@@ -24,8 +24,8 @@ pub fn upkeep_event(effect: &pipeline::Effect<'_>) -> Option<Event> {
         pipeline::Effect::LeaderReady { term } => Some(Event::Leading(Some(term))),
         pipeline::Effect::Leadership(_) => Some(Event::Leading(None)),
         pipeline::Effect::StatusReported { id, status } => {
-            let result = Ok(Output::Status(Box::new(status.clone())));
-            Some(Event::Finished { id: TaskId(id), result })
+            let result = Ok(TaskOutput::ConsensusStatus(Box::new(status.clone())));
+            Some(Event::TaskFinished { id: TaskId(id), result })
         }
         _ => None,
     }
@@ -52,16 +52,18 @@ pub fn run_upkeep<S, E>(
     while let Some(effect) = upkeep.poll() {
         match effect {
             Effect::AwaitIndex(index) => to_applier(MachineRequest::AwaitIndex(index)),
-            Effect::HoldLog => to_orderer(OrderWork::HoldLog),
-            Effect::ReleaseLog => to_orderer(OrderWork::ReleaseLog),
+            Effect::PinLog => to_orderer(OrderWork::HoldLog),
+            Effect::UnpinLog => to_orderer(OrderWork::ReleaseLog),
             Effect::Run { id, task: Task::LeaveService(reason) } => {
                 to_applier(MachineRequest::LeaveService(id, reason))
             }
-            Effect::Run { id, task: Task::Replace } => to_applier(MachineRequest::Replace(id)),
+            Effect::Run { id, task: Task::ReplaceData } => to_applier(MachineRequest::Replace(id)),
             Effect::Run { id, task: Task::ReportState } => {
                 to_applier(MachineRequest::ReportState(id))
             }
-            Effect::Run { id, task: Task::Status } => to_orderer(OrderWork::ReportStatus(id.0)),
+            Effect::Run { id, task: Task::ConsensusStatus } => {
+                to_orderer(OrderWork::ReportStatus(id.0))
+            }
             effect => environment.machine_context().perform_upkeep(effect),
         }
     }

@@ -11,7 +11,7 @@ use crate::clock::Clock;
 
 /// So many pieces of work wake a thread even if they were offered quietly. Gathering more would
 /// leave processors idle.
-const QUIET_MAX: usize = 48;
+const DEFERRED_MAX: usize = 48;
 
 /// Work that may wait for the node when a client's request arrives. Beyond it, the request is
 /// refused. The limit for peers' frames is higher, so that clients cannot keep a member from
@@ -38,13 +38,13 @@ struct QueueState<O: Owner> {
     queue: WorkQueue<O>,
     /// Until when the owner's thread sleeps, if it does. Only then is it woken, and only once,
     /// because that is a system call.
-    asleep: Option<Option<Time>>,
+    asleep_until: Option<Option<Time>>,
 }
 
 impl<O: Owner> BlockingQueue<O> {
     /// An empty queue with its owner.
     pub fn new(owner: O, clock: Clock) -> Self {
-        let state = QueueState { queue: WorkQueue::new(owner), asleep: None };
+        let state = QueueState { queue: WorkQueue::new(owner), asleep_until: None };
         Self { state: Mutex::new(state), work_arrived: Condvar::new(), clock }
     }
 
@@ -59,9 +59,9 @@ impl<O: Owner> BlockingQueue<O> {
     }
 
     /// Adds work from outside unless so much waits already. Never blocks.
-    pub fn offer(&self, work: O::Work, waiting_max: usize) -> Result<(), RejectedWork<O::Work>> {
+    pub fn offer(&self, work: O::Work, queued_max: usize) -> Result<(), RejectedWork<O::Work>> {
         let mut state = self.state.lock();
-        state.queue.offer(work, waiting_max)?;
+        state.queue.offer(work, queued_max)?;
         self.notify(state);
         Ok(())
     }
@@ -69,15 +69,15 @@ impl<O: Owner> BlockingQueue<O> {
     /// Like [`offer`](Self::offer), but lets the owner's thread sleep until more work has gathered.
     /// Returns whether this is the first such work. The caller must then call [`wake`](Self::wake)
     /// soon.
-    pub fn offer_quietly(
+    pub fn offer_deferred(
         &self,
         work: O::Work,
-        waiting_max: usize,
+        queued_max: usize,
     ) -> Result<bool, RejectedWork<O::Work>> {
         let mut state = self.state.lock();
-        let is_first = state.asleep.is_some() && !state.queue.has_work();
-        state.queue.offer(work, waiting_max)?;
-        if state.queue.work().nth(QUIET_MAX).is_some() {
+        let is_first = state.asleep_until.is_some() && !state.queue.has_work();
+        state.queue.offer(work, queued_max)?;
+        if state.queue.work().nth(DEFERRED_MAX).is_some() {
             self.notify(state);
         }
         Ok(is_first)
@@ -93,7 +93,7 @@ impl<O: Owner> BlockingQueue<O> {
 
     /// For the owner's thread: waits until there is something to do, then returns the owner, with
     /// the work that waited in `work`. Returns `None` when the queue is closed and its work done.
-    pub fn begin(&self, work: &mut VecDeque<O::Work>) -> Option<O> {
+    pub fn wait_for_work(&self, work: &mut VecDeque<O::Work>) -> Option<O> {
         let mut state = self.state.lock();
         loop {
             let now = self.clock.now();
@@ -106,14 +106,14 @@ impl<O: Owner> BlockingQueue<O> {
                 }
                 NextAction::Wait(until) => until,
             };
-            state.asleep = Some(until);
+            state.asleep_until = Some(until);
             match until {
                 Some(until) => _ = self.work_arrived.wait_for(&mut state, until.since(now)),
                 None => self.work_arrived.wait(&mut state),
             }
             // After a timeout this is still set. The next `notify` would then make a needless
             // system call.
-            state.asleep = None;
+            state.asleep_until = None;
         }
     }
 
@@ -127,7 +127,7 @@ impl<O: Owner> BlockingQueue<O> {
         run: impl Fn(&mut O, Drain<'_, O::Work>) -> Result<(), S>,
     ) -> Result<(), S> {
         let mut work = VecDeque::new();
-        while let Some(mut owner) = self.begin(&mut work) {
+        while let Some(mut owner) = self.wait_for_work(&mut work) {
             // An owner that fails is not put back, so that no other thread uses its broken state.
             run(&mut owner, work.drain(..))?;
             self.put_back(owner);
@@ -152,8 +152,8 @@ impl<O: Owner> BlockingQueue<O> {
     /// Wakes the owner's thread, if it sleeps and has something to do.
     fn notify(&self, mut state: MutexGuard<'_, QueueState<O>>) {
         // If another thread has the owner, `put_back` wakes the owner's thread later.
-        let is_useful = state.queue.owner().is_some() || state.queue.is_aborted();
-        let is_asleep = is_useful && state.asleep.take().is_some();
+        let can_run = state.queue.owner().is_some() || state.queue.is_aborted();
+        let is_asleep = can_run && state.asleep_until.take().is_some();
         // The lock is free before the thread wakes, because the thread takes it at once.
         drop(state);
         if is_asleep {
@@ -190,7 +190,7 @@ impl<O: Owner> OwnerQueue<O> for BlockingQueue<O> {
         let broken = state.queue.put_back(owner);
         // The owner's thread sleeps until the deadline that it knew. The thread that returns the
         // owner may have set an earlier one.
-        let is_sooner = match (deadline, state.asleep) {
+        let is_sooner = match (deadline, state.asleep_until) {
             (Some(deadline), Some(until)) => until.is_none_or(|until| deadline < until),
             _ => false,
         };

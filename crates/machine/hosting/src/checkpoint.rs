@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Numbers are little-endian. The checksum is the CRC-32C of the bytes before it. The content has
-//! its own checksums, which [`Spool`](crate::Spool) and [`Import`](crate::Import) verify.
+//! its own checksums, which [`Spool`](crate::Spool) and [`SnapshotDecoder`](crate::SnapshotDecoder) verify.
 
 use backend::Records;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -17,7 +17,7 @@ use node::Marker;
 use transport::{Source, UnreadableSnapshot};
 use units::{ConfState, Index, NodeId, Position, Term};
 
-use crate::content::Export;
+use crate::snapshot_format::SnapshotEncoder;
 
 const MAGIC: &[u8] = b"etcddcp";
 
@@ -26,7 +26,7 @@ const VERSION: u8 = 1;
 
 /// Why the pieces of a checkpoint were not stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum StoreError {
+pub enum CheckpointStoreError {
     /// The records cannot be read.
     #[error(transparent)]
     Engine(#[from] backend::Fault),
@@ -46,23 +46,23 @@ pub fn store(
     id: CheckpointId,
     marker: &Marker,
     records: Box<dyn Records + Send>,
-) -> Result<Checkpoint, StoreError> {
+) -> Result<Checkpoint, CheckpointStoreError> {
     let mut checkpoint = Checkpoint { id, position: marker.position, pieces: 0, bytes: 0 };
-    let mut put = |piece: &[u8]| -> Result<(), Fault> {
-        journal.put_piece(id, checkpoint.pieces, piece)?;
+    let mut put = |chunk: &[u8]| -> Result<(), Fault> {
+        journal.put_piece(id, checkpoint.pieces, chunk)?;
         checkpoint.pieces += 1;
-        checkpoint.bytes += piece.len() as u64;
+        checkpoint.bytes += chunk.len() as u64;
         Ok(())
     };
     put(&encode(marker))?;
-    let (mut content, mut waiting) = (Export::new(records), BytesMut::new());
-    while let Some(chunk) = content.chunk()? {
-        waiting.put(chunk);
-        while waiting.len() > PIECE_BYTES_MAX {
-            put(&waiting.split_to(PIECE_BYTES_MAX))?;
+    let (mut content, mut buffer) = (SnapshotEncoder::new(records), BytesMut::new());
+    while let Some(block) = content.next_chunk()? {
+        buffer.put(block);
+        while buffer.len() > PIECE_BYTES_MAX {
+            put(&buffer.split_to(PIECE_BYTES_MAX))?;
         }
     }
-    put(&waiting)?;
+    put(&buffer)?;
     Ok(checkpoint)
 }
 
@@ -76,9 +76,10 @@ pub fn store(
 pub fn read(
     journal: &mut dyn Journal,
     checkpoint: Checkpoint,
-) -> Result<(Marker, Pieces<'_>), Fault> {
-    let mut pieces = Pieces { journal, checkpoint, number: 0, bytes: 0, fault: None };
-    let first = pieces.piece()?.unwrap_or_default();
+) -> Result<(Marker, CheckpointReader<'_>), Fault> {
+    let mut reader =
+        CheckpointReader { journal, checkpoint, next_chunk_index: 0, bytes: 0, fault: None };
+    let first = reader.next_chunk()?.unwrap_or_default();
     if let Some([version, ..]) = first.strip_prefix(MAGIC)
         && *version > VERSION
     {
@@ -86,43 +87,43 @@ pub fn read(
         return Err(Fault::new(FaultKind::Refused, detail));
     }
     let marker = decode(&first).filter(|marker| marker.position == checkpoint.position);
-    Ok((marker.ok_or_else(|| pieces.damaged("its first piece has changed"))?, pieces))
+    Ok((marker.ok_or_else(|| reader.damaged("its first piece has changed"))?, reader))
 }
 
 /// The content of a checkpoint. Each chunk is one call of the journal.
-pub struct Pieces<'a> {
+pub struct CheckpointReader<'a> {
     journal: &'a mut dyn Journal,
     checkpoint: Checkpoint,
     /// The number of the next piece.
-    number: u32,
+    next_chunk_index: u32,
     /// The size of the pieces before it.
     bytes: u64,
     fault: Option<Fault>,
 }
 
-impl Pieces<'_> {
+impl CheckpointReader<'_> {
     /// Why a piece could not be read, if that has happened.
     #[must_use]
     pub fn fault(&self) -> Option<&Fault> {
         self.fault.as_ref()
     }
 
-    fn piece(&mut self) -> Result<Option<Bytes>, Fault> {
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, Fault> {
         debug_assert!(
-            self.number <= self.checkpoint.pieces,
+            self.next_chunk_index <= self.checkpoint.pieces,
             "read past the end: chunk {}",
-            self.number
+            self.next_chunk_index
         );
-        if self.number == self.checkpoint.pieces {
+        if self.next_chunk_index == self.checkpoint.pieces {
             let is_complete = self.bytes == self.checkpoint.bytes;
             return if is_complete { Ok(None) } else { Err(self.damaged("its size has changed")) };
         }
-        let piece = self.journal.piece(self.checkpoint.id, self.number)?;
-        let missing = || self.damaged(&format!("piece {} is missing", self.number));
-        let piece = piece.ok_or_else(missing)?;
-        self.number += 1;
-        self.bytes += piece.len() as u64;
-        Ok(Some(piece))
+        let chunk = self.journal.piece(self.checkpoint.id, self.next_chunk_index)?;
+        let missing = || self.damaged(&format!("piece {} is missing", self.next_chunk_index));
+        let chunk = chunk.ok_or_else(missing)?;
+        self.next_chunk_index += 1;
+        self.bytes += chunk.len() as u64;
+        Ok(Some(chunk))
     }
 
     fn damaged(&self, what: &str) -> Fault {
@@ -131,30 +132,30 @@ impl Pieces<'_> {
     }
 }
 
-impl Source for Pieces<'_> {
+impl Source for CheckpointReader<'_> {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
-        self.piece().map_err(|fault| UnreadableSnapshot(self.fault.insert(fault).to_string()))
+        self.next_chunk().map_err(|fault| UnreadableSnapshot(self.fault.insert(fault).to_string()))
     }
 }
 
 fn encode(Marker { position, conf_state }: &Marker) -> Vec<u8> {
     let ConfState { voters, learners, voters_outgoing, learners_next, auto_leave } = conf_state;
-    let mut piece = MAGIC.to_vec();
-    piece.put_u8(VERSION);
-    piece.put_u64_le(position.term.0);
-    piece.put_u64_le(position.index.0);
-    piece.put_u8(u8::from(*auto_leave));
+    let mut chunk = MAGIC.to_vec();
+    chunk.put_u8(VERSION);
+    chunk.put_u64_le(position.term.0);
+    chunk.put_u64_le(position.index.0);
+    chunk.put_u8(u8::from(*auto_leave));
     for list in [voters, learners, voters_outgoing, learners_next] {
-        piece.put_u32_le(u32::try_from(list.len()).expect("a cluster has few members"));
-        list.iter().for_each(|id| piece.put_u64_le(id.0));
+        chunk.put_u32_le(u32::try_from(list.len()).expect("a cluster has few members"));
+        list.iter().for_each(|id| chunk.put_u64_le(id.0));
     }
-    let checksum = crc32c::crc32c(&piece);
-    piece.put_u32_le(checksum);
-    piece
+    let checksum = crc32c::crc32c(&chunk);
+    chunk.put_u32_le(checksum);
+    chunk
 }
 
-fn decode(piece: &[u8]) -> Option<Marker> {
-    let (checked, checksum) = piece.split_last_chunk::<4>()?;
+fn decode(chunk: &[u8]) -> Option<Marker> {
+    let (checked, checksum) = chunk.split_last_chunk::<4>()?;
     if crc32c::crc32c(checked) != u32::from_le_bytes(*checksum) {
         return None;
     }

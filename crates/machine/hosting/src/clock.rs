@@ -32,32 +32,32 @@ pub fn unix_ms() -> u64 {
 
 /// The wait between two rounds of a background thread. Closing it ends the thread's loop.
 #[derive(Debug, Default)]
-pub struct Pause {
-    state: Mutex<PauseState>,
+pub struct Sleeper {
+    state: Mutex<SleeperState>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct PauseState {
+struct SleeperState {
     is_closed: bool,
-    /// Whether [`Pause::wake`] can end the current wait.
+    /// Whether [`Sleeper::wake`] can end the current wait.
     has_condition: bool,
 }
 
-impl Pause {
+impl Sleeper {
     /// Waits for this long. Returns `false` at once if this is closed, because the member stops.
-    pub fn wait(&self, span: Duration) -> bool {
+    pub fn wait(&self, duration: Duration) -> bool {
         let mut state = self.state.lock();
-        self.changed.wait_while_for(&mut state, |state| !state.is_closed, span);
+        self.changed.wait_while_for(&mut state, |state| !state.is_closed, duration);
         !state.is_closed
     }
 
     /// Like [`wait`](Self::wait), but ends early if `is_due` holds at the beginning or after a
     /// [`wake`](Self::wake).
-    pub fn wait_until(&self, span: Duration, is_due: impl Fn() -> bool) -> bool {
+    pub fn wait_until(&self, duration: Duration, is_due: impl Fn() -> bool) -> bool {
         let mut state = self.state.lock();
         state.has_condition = true;
-        self.changed.wait_while_for(&mut state, |state| !state.is_closed && !is_due(), span);
+        self.changed.wait_while_for(&mut state, |state| !state.is_closed && !is_due(), duration);
         state.has_condition = false;
         !state.is_closed
     }

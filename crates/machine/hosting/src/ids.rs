@@ -7,37 +7,37 @@ use units::NodeId;
 
 /// The bits of an id below the member's: 40 bits of milliseconds and 8 bits of a counter, which
 /// count up as one number.
-const COUNTED_BITS: u32 = 48;
+const COUNTER_BITS: u32 = 48;
 
 /// Draws ids that are unique in the cluster, also across restarts of the member. An id consists of
 /// two bytes of the member's id, five bytes of the time at the start in milliseconds, and one byte
 /// of a counter. A restarted member could repeat an id only if it had drawn more than 256 ids per
 /// millisecond during its whole last run.
 #[derive(Debug)]
-pub struct Ids {
+pub struct RequestIdGenerator {
     prefix: u64,
-    counted: AtomicU64,
+    counter: AtomicU64,
 }
 
-impl Ids {
+impl RequestIdGenerator {
     /// The ids of a member that starts at this time.
     pub fn new(member: NodeId, unix_ms: u64) -> Self {
-        Self { prefix: member.0 << COUNTED_BITS, counted: AtomicU64::new(unix_ms << 8) }
+        Self { prefix: member.0 << COUNTER_BITS, counter: AtomicU64::new(unix_ms << 8) }
     }
 
     /// Ids that count up from a random number instead of the time. A member can then restart within
     /// a millisecond, or after its clock was set back.
     pub fn random(member: NodeId) -> Self {
         // The highest bit stays clear, so that the counter does not overflow.
-        let counted = entropy() >> (u64::BITS - COUNTED_BITS + 1);
-        Self { counted: AtomicU64::new(counted), ..Self::new(member, 0) }
+        let counter = entropy() >> (u64::BITS - COUNTER_BITS + 1);
+        Self { counter: AtomicU64::new(counter), ..Self::new(member, 0) }
     }
 
     /// The next id. It is never 0, which stands for no id.
-    pub fn draw(&self) -> u64 {
+    pub fn next_id(&self) -> u64 {
         loop {
-            let counted = self.counted.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
-            let id = self.prefix | counted & ((1 << COUNTED_BITS) - 1);
+            let counter = self.counter.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
+            let id = self.prefix | counter & ((1 << COUNTER_BITS) - 1);
             // An id can be 0 only if the low bits of the member's id are 0 and the counter
             // overflows.
             if id != 0 {
@@ -57,32 +57,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_as_etcd_makes_them() {
-        let ids = Ids::new(NodeId(0xffff_ffff_ffff_1234), 0x0abb_ccdd_eeff);
-        assert_eq!(ids.draw(), 0x1234_bbcc_ddee_ff01);
-        assert_eq!(ids.draw(), 0x1234_bbcc_ddee_ff02);
+    fn ids_match_etcds_format() {
+        let ids = RequestIdGenerator::new(NodeId(0xffff_ffff_ffff_1234), 0x0abb_ccdd_eeff);
+        assert_eq!(ids.next_id(), 0x1234_bbcc_ddee_ff01);
+        assert_eq!(ids.next_id(), 0x1234_bbcc_ddee_ff02);
     }
 
     #[test]
-    fn random_ids_name_their_member_and_differ_between_starts() {
-        let ids = [(); 3].map(|()| Ids::random(NodeId(0x1234)).draw());
-        assert!(ids.iter().all(|id| id >> COUNTED_BITS == 0x1234), "{ids:x?}");
+    fn random_ids_have_the_member_prefix_and_differ_between_starts() {
+        let ids = [(); 3].map(|()| RequestIdGenerator::random(NodeId(0x1234)).next_id());
+        assert!(ids.iter().all(|id| id >> COUNTER_BITS == 0x1234), "{ids:x?}");
         assert!(ids[0] != ids[1] && ids[1] != ids[2], "{ids:x?}");
     }
 
     #[test]
     fn the_counter_carries_into_the_time() {
-        let ids = Ids::new(NodeId(1), 0xff);
+        let ids = RequestIdGenerator::new(NodeId(1), 0xff);
         for _ in 0..0xff {
-            ids.draw();
+            ids.next_id();
         }
-        assert_eq!(ids.draw(), 0x0001_0000_0001_0000);
+        assert_eq!(ids.next_id(), 0x0001_0000_0001_0000);
     }
 
     #[test]
-    fn a_start_a_millisecond_later_draws_higher_ids() {
-        let (first, second) = (Ids::new(NodeId(1), 5), Ids::new(NodeId(1), 6));
-        let last = (0..255).map(|_| first.draw()).last();
-        assert!(last < Some(second.draw()));
+    fn a_start_a_millisecond_later_generates_higher_ids() {
+        let (first, second) =
+            (RequestIdGenerator::new(NodeId(1), 5), RequestIdGenerator::new(NodeId(1), 6));
+        let last = (0..255).map(|_| first.next_id()).last();
+        assert!(last < Some(second.next_id()));
     }
 }

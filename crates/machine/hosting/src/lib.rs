@@ -15,22 +15,22 @@
 //! # Where to start
 //!
 //! [`BlockingQueue::serve`] is the loop of a thread. [`Waiters`] has the callers that wait for it.
-//! A snapshot leaves as an [`Export`], and arrives in a [`Spool`]. A journal keeps one as a
+//! A snapshot leaves as an [`SnapshotEncoder`], and arrives in a [`Spool`]. A journal keeps one as a
 //! [`checkpoint`].
 
 mod blocking;
 pub mod checkpoint;
 mod clock;
-mod content;
+mod glue;
 mod ids;
+mod snapshot_format;
 mod spool;
-mod steps;
 mod waiters;
 
 pub use blocking::{BlockingQueue, CLIENT_WORK_MAX, FRAME_WORK_MAX, STATE_WORK_MAX};
-pub use clock::{Clock, Pause, unix_ms};
-pub use content::{Export, Import};
-pub use ids::{Ids, entropy};
-pub use spool::{Chunks, Spool, SpoolConversion};
-pub use steps::{catch_panic, on_the_wire, panic_message, read_entries};
+pub use clock::{Clock, Sleeper, unix_ms};
+pub use glue::{catch_panic, panic_message, read_entries, transport_lane};
+pub use ids::{RequestIdGenerator, entropy};
+pub use snapshot_format::{SnapshotDecoder, SnapshotEncoder};
+pub use spool::{ChunkReader, Spool, SpoolConversion};
 pub use waiters::Waiters;

@@ -15,20 +15,20 @@ use tokio::sync::oneshot;
 use transport::{Source, UnreadableSnapshot};
 use units::Index;
 
-use crate::content::{Blocks, Encoder, Import};
+use crate::snapshot_format::{BlockEncoder, SnapshotBlocks, SnapshotDecoder};
 
 /// The extension of a received snapshot's file. If there is one at a start, the member ended before
 /// it installed the snapshot. The file is then removed.
-const RECEIVED: &str = "spool";
+const RECEIVED_EXTENSION: &str = "spool";
 
 /// The extension of the file while the snapshot is installed. The file's name is the snapshot's
 /// index. If there is one at a start, the engine may hold the snapshot while the log does not know
 /// of it.
-const INSTALLING: &str = "installing";
+const INSTALLING_EXTENSION: &str = "installing";
 
 /// The directory for the files of a [`SpoolConversion`]. If there is one at a start, the member
 /// ended during the conversion. The directory is then removed.
-const CONVERTING: &str = "converting";
+const CONVERSION_DIR: &str = "converting";
 
 /// A file is synced after so many bytes, or its last sync could outlast the sender's timeout.
 const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
@@ -36,19 +36,19 @@ const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
 /// A directory with at most one received snapshot, which may be incomplete.
 #[derive(Debug)]
 pub struct Spool {
-    folder: PathBuf,
+    directory: PathBuf,
     bytes_max: u64,
     state: Mutex<SpoolState>,
     /// How long it took to make received snapshots durable.
-    syncs: Option<Histogram>,
+    sync_histogram: Option<Histogram>,
 }
 
 #[derive(Debug, Default)]
 struct SpoolState {
-    next: u64,
+    last_ticket: u64,
     /// The snapshot in the directory. No other one is accepted until it is installed or discarded,
     /// so that its file is not removed while it is read.
-    held: Option<SpoolTicket>,
+    current: Option<SpoolTicket>,
     /// The snapshot's index, while it is installed.
     installing: Option<Index>,
     /// Is dropped when the snapshot is installed or discarded.
@@ -74,38 +74,38 @@ impl Spool {
     /// # Errors
     ///
     /// When the directory cannot be created or emptied.
-    pub fn open(folder: PathBuf, bytes_max: u64) -> io::Result<(Self, Option<Index>)> {
-        fs::create_dir_all(&folder)?;
-        remove_directory(&folder.join(CONVERTING))?;
+    pub fn open(directory: PathBuf, bytes_max: u64) -> io::Result<(Self, Option<Index>)> {
+        fs::create_dir_all(&directory)?;
+        remove_directory(&directory.join(CONVERSION_DIR))?;
         let mut installing = None;
-        for entry in fs::read_dir(&folder)? {
+        for entry in fs::read_dir(&directory)? {
             let path = entry?.path();
             let extension = path.extension().and_then(OsStr::to_str);
             let stem = path.file_stem().and_then(OsStr::to_str);
             match (extension, stem.and_then(|stem| stem.parse().ok())) {
-                (Some(RECEIVED), _) => fs::remove_file(path)?,
-                (Some(INSTALLING), Some(index)) => installing = Some(Index(index)),
+                (Some(RECEIVED_EXTENSION), _) => fs::remove_file(path)?,
+                (Some(INSTALLING_EXTENSION), Some(index)) => installing = Some(Index(index)),
                 // The spool has not written this file.
                 _ => {}
             }
         }
         let state = Mutex::new(SpoolState { installing, ..SpoolState::default() });
-        Ok((Self { folder, bytes_max, state, syncs: None }, installing))
+        Ok((Self { directory, bytes_max, state, sync_histogram: None }, installing))
     }
 
     /// Records in the histogram how long it takes to make received snapshots durable.
     #[must_use]
-    pub fn measured(self, syncs: Histogram) -> Self {
-        Self { syncs: Some(syncs), ..self }
+    pub fn with_sync_histogram(self, sync_histogram: Histogram) -> Self {
+        Self { sync_histogram: Some(sync_histogram), ..self }
     }
 
-    /// The histogram of [`measured`](Self::measured).
-    pub fn syncs(&self) -> Option<&Histogram> {
-        self.syncs.as_ref()
+    /// The histogram of [`with_sync_histogram`](Self::with_sync_histogram).
+    pub fn sync_histogram(&self) -> Option<&Histogram> {
+        self.sync_histogram.as_ref()
     }
 
     /// Receives a snapshot, checks it and stores it, so that the node only learns of snapshots that
-    /// can be installed. `spare` returns how many bytes can be written before space is low.
+    /// can be installed. `free_bytes` returns how many bytes can be written before space is low.
     ///
     /// # Errors
     ///
@@ -115,13 +115,13 @@ impl Spool {
     pub fn receive(
         &self,
         source: &mut dyn Source,
-        spare: &dyn Fn() -> u64,
+        free_bytes: &dyn Fn() -> u64,
     ) -> Result<SpoolTicket, UnreadableSnapshot> {
-        let spool = self.hold().map_err(|error| UnreadableSnapshot(error.to_string()))?;
-        match self.write(spool, source, spare) {
-            Ok(()) => Ok(spool),
+        let ticket = self.acquire().map_err(|error| UnreadableSnapshot(error.to_string()))?;
+        match self.write(ticket, source, free_bytes) {
+            Ok(()) => Ok(ticket),
             Err(error) => {
-                self.discard(spool);
+                self.discard(ticket);
                 Err(UnreadableSnapshot(error.to_string()))
             }
         }
@@ -134,8 +134,8 @@ impl Spool {
     ///
     /// When another snapshot is stored, or when the file cannot be created.
     pub fn reserve(&self) -> io::Result<SpoolTicket> {
-        let ticket = self.hold()?;
-        let created = File::create_new(self.received(ticket)).map(BufWriter::new);
+        let ticket = self.acquire()?;
+        let created = File::create_new(self.received_path(ticket)).map(BufWriter::new);
         created.and_then(|file| self.persist(file)).inspect_err(|_| self.discard(ticket))?;
         Ok(ticket)
     }
@@ -146,7 +146,7 @@ impl Spool {
     ///
     /// When another snapshot is stored, or when the directory of the conversion cannot be created.
     pub fn begin_conversion(&self) -> io::Result<SpoolConversion<'_>> {
-        let ticket = self.hold()?;
+        let ticket = self.acquire()?;
         let conversion =
             SpoolConversion { spool: self, ticket, original_bytes: 0, is_finished: false };
         remove_directory(&conversion.directory())?;
@@ -156,10 +156,10 @@ impl Spool {
 
     /// Returns a future that ends when this snapshot is installed or discarded. Only one such
     /// future may exist for a snapshot.
-    pub fn released(&self, spool: SpoolTicket) -> impl Future<Output = ()> + use<> {
+    pub fn released(&self, ticket: SpoolTicket) -> impl Future<Output = ()> + use<> {
         let (sender, released) = oneshot::channel::<()>();
         let mut state = self.state.lock();
-        if state.held == Some(spool) {
+        if state.current == Some(ticket) {
             state.on_release = Some(sender);
         }
         // Nothing is sent: the channel closes.
@@ -174,18 +174,18 @@ impl Spool {
     /// When the file cannot be renamed or opened.
     pub fn install(
         &self,
-        spool: SpoolTicket,
+        ticket: SpoolTicket,
         index: Index,
         tables: &'static [Table],
-    ) -> io::Result<Import<BufReader<File>>> {
-        let path = self.installing(index);
-        fs::rename(self.received(spool), &path)?;
-        self.sync()?;
+    ) -> io::Result<SnapshotDecoder<BufReader<File>>> {
+        let path = self.installing_path(index);
+        fs::rename(self.received_path(ticket), &path)?;
+        self.sync_directory()?;
         // `open` may have created the directory. If a crash loses its name, the file is lost, too.
-        self.folder.parent().map_or(Ok(()), home::sync_names)?;
+        self.directory.parent().map_or(Ok(()), home::fsync_dir)?;
         self.state.lock().installing = Some(index);
         let file = File::open(&path)?;
-        Ok(Import::new(path.display().to_string(), BufReader::new(file), tables))
+        Ok(SnapshotDecoder::new(path.display().to_string(), BufReader::new(file), tables))
     }
 
     /// Removes the snapshot that was installed. It must be durable in the engine and the log.
@@ -193,78 +193,78 @@ impl Spool {
     /// # Errors
     ///
     /// When the file cannot be removed.
-    pub fn installed(&self) -> io::Result<()> {
+    pub fn finish_install(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         if let Some(index) = state.installing.take() {
-            fs::remove_file(self.installing(index))?;
-            (state.held, state.on_release) = (None, None);
+            fs::remove_file(self.installing_path(index))?;
+            (state.current, state.on_release) = (None, None);
         }
         Ok(())
     }
 
     /// Removes a received snapshot that is not needed. A file that cannot be removed now is removed
     /// at the next start.
-    pub fn discard(&self, spool: SpoolTicket) {
-        drop(fs::remove_file(self.received(spool)));
+    pub fn discard(&self, ticket: SpoolTicket) {
+        drop(fs::remove_file(self.received_path(ticket)));
         let mut state = self.state.lock();
-        if state.held == Some(spool) {
-            (state.held, state.on_release) = (None, None);
+        if state.current == Some(ticket) {
+            (state.current, state.on_release) = (None, None);
         }
     }
 
     /// Keeps other snapshots out. The lock is not held meanwhile, because a snapshot may take
     /// minutes to arrive.
-    fn hold(&self) -> io::Result<SpoolTicket> {
+    fn acquire(&self) -> io::Result<SpoolTicket> {
         let mut state = self.state.lock();
-        if state.held.is_some() {
+        if state.current.is_some() {
             return Err(io::Error::other("another snapshot is stored here"));
         }
-        state.next += 1;
-        let spool = SpoolTicket(state.next);
-        state.held = Some(spool);
-        Ok(spool)
+        state.last_ticket += 1;
+        let ticket = SpoolTicket(state.last_ticket);
+        state.current = Some(ticket);
+        Ok(ticket)
     }
 
     fn write(
         &self,
-        spool: SpoolTicket,
+        ticket: SpoolTicket,
         source: &mut dyn Source,
-        spare: &dyn Fn() -> u64,
+        free_bytes: &dyn Fn() -> u64,
     ) -> io::Result<()> {
-        let copy = LimitedFile::create(&self.received(spool), self.bytes_max, spare)?;
-        let mut blocks = Blocks::new(Copied { source: Chunks::new(source), copy });
+        let copy = LimitedFile::create(&self.received_path(ticket), self.bytes_max, free_bytes)?;
+        let mut blocks = SnapshotBlocks::new(TeeReader { source: ChunkReader::new(source), copy });
         while blocks.next()?.is_some() {}
-        let mut copied = blocks.into_inner();
+        let mut tee = blocks.into_inner();
         // The transport confirms that a snapshot is complete only when it is read to its end.
-        if copied.read(&mut [0])? > 0 {
+        if tee.read(&mut [0])? > 0 {
             return Err(io::Error::other("there is data after the snapshot's end"));
         }
-        self.persist(copied.copy.file)
+        self.persist(tee.copy.file)
     }
 
     /// Makes the file of a received snapshot durable.
     fn persist(&self, file: BufWriter<File>) -> io::Result<()> {
         let file = file.into_inner()?;
-        let began = Instant::now();
+        let start = Instant::now();
         file.sync_all()?;
-        if let Some(syncs) = &self.syncs {
-            syncs.took(began.elapsed());
+        if let Some(sync_histogram) = &self.sync_histogram {
+            sync_histogram.took(start.elapsed());
         }
-        self.sync()
+        self.sync_directory()
     }
 
-    /// Makes the names of files durable. `sync_names` would skip a directory that it cannot open.
-    fn sync(&self) -> io::Result<()> {
-        File::open(&self.folder)?;
-        home::sync_names(&self.folder)
+    /// Makes the names of files durable. `fsync_dir` would skip a directory that it cannot open.
+    fn sync_directory(&self) -> io::Result<()> {
+        File::open(&self.directory)?;
+        home::fsync_dir(&self.directory)
     }
 
-    fn received(&self, spool: SpoolTicket) -> PathBuf {
-        self.folder.join(format!("{}.{RECEIVED}", spool.0))
+    fn received_path(&self, ticket: SpoolTicket) -> PathBuf {
+        self.directory.join(format!("{}.{RECEIVED_EXTENSION}", ticket.0))
     }
 
-    fn installing(&self, index: Index) -> PathBuf {
-        self.folder.join(format!("{index}.{INSTALLING}"))
+    fn installing_path(&self, index: Index) -> PathBuf {
+        self.directory.join(format!("{index}.{INSTALLING_EXTENSION}"))
     }
 }
 
@@ -272,10 +272,10 @@ impl SpoolConversion<'_> {
     /// A directory for the original and for other files that the conversion needs.
     #[must_use]
     pub fn directory(&self) -> PathBuf {
-        self.spool.folder.join(CONVERTING)
+        self.spool.directory.join(CONVERSION_DIR)
     }
 
-    /// Stores the snapshot as it arrives, and returns the path of its file. `spare` returns how
+    /// Stores the snapshot as it arrives, and returns the path of its file. `free_bytes` returns how
     /// many bytes can be written before space is low.
     ///
     /// # Errors
@@ -285,10 +285,10 @@ impl SpoolConversion<'_> {
     pub fn store_original(
         &mut self,
         source: &mut dyn Source,
-        spare: &dyn Fn() -> u64,
+        free_bytes: &dyn Fn() -> u64,
     ) -> io::Result<PathBuf> {
         let path = self.directory().join("original");
-        let mut file = LimitedFile::create(&path, self.spool.bytes_max, spare)?;
+        let mut file = LimitedFile::create(&path, self.spool.bytes_max, free_bytes)?;
         while let Some(chunk) = source.next().map_err(|error| io::Error::other(error.0))? {
             file.append(&chunk)?;
         }
@@ -306,16 +306,16 @@ impl SpoolConversion<'_> {
     pub fn store_records(
         &self,
         records: &mut dyn Records,
-        spare: &dyn Fn() -> u64,
+        free_bytes: &dyn Fn() -> u64,
     ) -> io::Result<()> {
-        let spare = || match spare() {
+        let free_bytes = || match free_bytes() {
             0 => 0,
             bytes => bytes.saturating_add(self.original_bytes),
         };
-        let path = self.spool.received(self.ticket);
-        let mut file = LimitedFile::create(&path, self.spool.bytes_max, &spare)?;
-        let mut encoder = Encoder::default();
-        while let Some(chunk) = encoder.chunk(records).map_err(io::Error::other)? {
+        let path = self.spool.received_path(self.ticket);
+        let mut file = LimitedFile::create(&path, self.spool.bytes_max, &free_bytes)?;
+        let mut encoder = BlockEncoder::default();
+        while let Some(chunk) = encoder.next_chunk(records).map_err(io::Error::other)? {
             file.append(&chunk)?;
         }
         self.spool.persist(file.file)
@@ -328,7 +328,7 @@ impl SpoolConversion<'_> {
     ///
     /// When no records were stored, or when the directory cannot be removed.
     pub fn finish(mut self) -> io::Result<SpoolTicket> {
-        fs::metadata(self.spool.received(self.ticket))?;
+        fs::metadata(self.spool.received_path(self.ticket))?;
         remove_directory(&self.directory())?;
         self.is_finished = true;
         Ok(self.ticket)
@@ -353,19 +353,19 @@ fn remove_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Reads a source's chunks as a stream of bytes.
-pub struct Chunks<'a> {
+pub struct ChunkReader<'a> {
     source: &'a mut dyn Source,
     chunk: Bytes,
 }
 
-impl<'a> Chunks<'a> {
+impl<'a> ChunkReader<'a> {
     /// Reads from the source's next chunk on.
     pub fn new(source: &'a mut dyn Source) -> Self {
         Self { source, chunk: Bytes::new() }
     }
 }
 
-impl Read for Chunks<'_> {
+impl Read for ChunkReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.chunk.is_empty() {
             match self.source.next().map_err(|error| io::Error::other(error.0))? {
@@ -380,12 +380,12 @@ impl Read for Chunks<'_> {
 }
 
 /// Copies everything that is read to a file.
-struct Copied<'a> {
-    source: Chunks<'a>,
+struct TeeReader<'a> {
+    source: ChunkReader<'a>,
     copy: LimitedFile<'a>,
 }
 
-impl Read for Copied<'_> {
+impl Read for TeeReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.source.read(buffer)?;
         self.copy.append(&buffer[..count])?;
@@ -398,12 +398,17 @@ struct LimitedFile<'a> {
     file: BufWriter<File>,
     written: u64,
     bytes_max: u64,
-    spare: &'a dyn Fn() -> u64,
+    free_bytes: &'a dyn Fn() -> u64,
 }
 
 impl<'a> LimitedFile<'a> {
-    fn create(path: &Path, bytes_max: u64, spare: &'a dyn Fn() -> u64) -> io::Result<Self> {
-        Ok(Self { file: BufWriter::new(File::create_new(path)?), written: 0, bytes_max, spare })
+    fn create(path: &Path, bytes_max: u64, free_bytes: &'a dyn Fn() -> u64) -> io::Result<Self> {
+        Ok(Self {
+            file: BufWriter::new(File::create_new(path)?),
+            written: 0,
+            bytes_max,
+            free_bytes,
+        })
     }
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -413,7 +418,7 @@ impl<'a> LimitedFile<'a> {
         }
         // The disk fills up while the file is written. The room that is left must be enough to
         // store the same records once more.
-        if self.written > (self.spare)() {
+        if self.written > (self.free_bytes)() {
             return Err(io::ErrorKind::StorageFull.into());
         }
         if self.written % UNSYNCED_BYTES_MAX < bytes.len() as u64 {

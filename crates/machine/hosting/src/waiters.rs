@@ -19,7 +19,7 @@ const REQUESTS_MAX: usize = 100_000;
 
 /// While more requests wait, they are answered in groups. With fewer, a group seldom has two
 /// answers for one thread.
-const GROUPS_ABOVE: usize = 8;
+const BATCH_THRESHOLD: usize = 8;
 
 /// The tickets of requests that wait, each with the channel for its answer.
 ///
@@ -35,19 +35,19 @@ type Shard<T> = Option<HashMap<Ticket, Waiter<T>, BuildHasherDefault<TicketHashe
 
 #[derive(Debug)]
 struct Waiter<T> {
-    answer: oneshot::Sender<T>,
+    sender: oneshot::Sender<T>,
     /// The runtime in which the request waits, if it may be answered in a group.
     runtime: Option<Runtime>,
 }
 
 /// Answers for requests of one runtime. They are sent when this is dropped, so a runtime that drops
 /// its tasks loses none.
-struct AnswerGroup<T>(Vec<(oneshot::Sender<T>, T)>);
+struct ResponseBatch<T>(Vec<(oneshot::Sender<T>, T)>);
 
-impl<T> Drop for AnswerGroup<T> {
+impl<T> Drop for ResponseBatch<T> {
     fn drop(&mut self) {
-        for (waiter, answer) in self.0.drain(..) {
-            drop(waiter.send(answer));
+        for (waiter, response) in self.0.drain(..) {
+            drop(waiter.send(response));
         }
     }
 }
@@ -67,14 +67,14 @@ impl<T> Waiters<T> {
         if waiting >= REQUESTS_MAX {
             return Err(RejectedWork::Full(()));
         }
-        let (answer, answered) = oneshot::channel();
-        let runtime = if waiting > GROUPS_ABOVE { Runtime::try_current().ok() } else { None };
-        let waiter = Waiter { answer, runtime };
+        let (sender, receiver) = oneshot::channel();
+        let runtime = if waiting > BATCH_THRESHOLD { Runtime::try_current().ok() } else { None };
+        let waiter = Waiter { sender, runtime };
         let mut shard = self.shard(ticket);
-        let former = shard.as_mut().ok_or(RejectedWork::Closed(()))?.insert(ticket, waiter);
-        assert!(former.is_none(), "two requests wait with {ticket:?}");
+        let previous = shard.as_mut().ok_or(RejectedWork::Closed(()))?.insert(ticket, waiter);
+        assert!(previous.is_none(), "two requests wait with {ticket:?}");
         self.count.fetch_add(1, Ordering::Relaxed);
-        Ok(answered)
+        Ok(receiver)
     }
 
     /// How many requests wait.
@@ -103,13 +103,13 @@ impl<T> Waiters<T> {
 
     /// Takes a ticket out, if its request still waits.
     pub fn take(&self, ticket: Ticket) -> Option<oneshot::Sender<T>> {
-        self.remove(ticket).map(|waiter| waiter.answer)
+        self.remove(ticket).map(|waiter| waiter.sender)
     }
 
     /// Answers the request with this ticket, if it still waits.
-    pub fn answer(&self, ticket: Ticket, answer: T) {
+    pub fn complete(&self, ticket: Ticket, response: T) {
         if let Some(waiter) = self.take(ticket) {
-            drop(waiter.send(answer));
+            drop(waiter.send(response));
         }
     }
 
@@ -118,36 +118,36 @@ impl<T> Waiters<T> {
     /// Tokio makes a system call for each task that another thread wakes. So under load each
     /// runtime gets one task, and that task wakes the requests. Their connections then also find
     /// all answers ready, and send them with one write.
-    pub fn answer_all(&self, answers: impl IntoIterator<Item = (Ticket, T)>)
+    pub fn complete_all(&self, responses: impl IntoIterator<Item = (Ticket, T)>)
     where
         T: Send + 'static,
     {
-        let mut groups: Vec<(Runtime, AnswerGroup<T>)> = Vec::new();
-        for (ticket, answer) in answers {
+        let mut batches: Vec<(Runtime, ResponseBatch<T>)> = Vec::new();
+        for (ticket, response) in responses {
             let Some(waiter) = self.remove(ticket) else { continue };
             let Some(runtime) = waiter.runtime else {
-                drop(waiter.answer.send(answer));
+                drop(waiter.sender.send(response));
                 continue;
             };
-            let answer = (waiter.answer, answer);
-            match groups.iter().position(|(known, _)| known.id() == runtime.id()) {
-                Some(place) => groups[place].1.0.push(answer),
-                None => groups.push((runtime, AnswerGroup(vec![answer]))),
+            let response = (waiter.sender, response);
+            match batches.iter().position(|(known, _)| known.id() == runtime.id()) {
+                Some(position) => batches[position].1.0.push(response),
+                None => batches.push((runtime, ResponseBatch(vec![response]))),
             }
         }
-        for (runtime, group) in groups {
+        for (runtime, batch) in batches {
             // A single answer is sent here, at the end of the iteration.
-            if group.0.len() > 1 {
-                runtime.spawn(async move { drop(group) });
+            if batch.0.len() > 1 {
+                runtime.spawn(async move { drop(batch) });
             }
         }
     }
 
     /// Answers all requests that wait, and refuses all later ones, because the member has stopped.
-    pub fn close(&self, answer: impl Fn() -> T) {
+    pub fn close(&self, response: impl Fn() -> T) {
         for shard in &self.shards {
             let waiters = shard.lock().take().unwrap_or_default();
-            waiters.into_values().for_each(|waiter| drop(waiter.answer.send(answer())));
+            waiters.into_values().for_each(|waiter| drop(waiter.sender.send(response())));
         }
     }
 
@@ -195,65 +195,65 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_finds_its_waiter_once() {
+    fn a_request_completes_only_once() {
         let waiters = Waiters::new();
         let mut first = waiters.register(Ticket(1)).expect("there is room");
         let mut second = waiters.register(Ticket(17)).expect("there is room");
-        waiters.answer(Ticket(17), "a");
+        waiters.complete(Ticket(17), "a");
         assert_eq!(second.try_recv(), Ok("a"));
         assert!(first.try_recv().is_err());
-        waiters.answer(Ticket(17), "b");
-        waiters.answer(Ticket(1), "c");
+        waiters.complete(Ticket(17), "b");
+        waiters.complete(Ticket(1), "c");
         assert_eq!(first.try_recv(), Ok("c"));
     }
 
     #[test]
-    fn one_task_answers_a_group_even_if_its_runtime_ends() {
+    fn one_task_delivers_a_batch_even_if_its_runtime_shuts_down() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         let waiters = Waiters::new();
         let entered = runtime.enter();
         let register = |ticket| waiters.register(Ticket(ticket)).expect("there is room");
         let waiting: Vec<_> = (0..100).map(register).collect();
         drop(entered);
-        waiters.answer_all((0..=100).map(|ticket| (Ticket(ticket), ticket)));
+        waiters.complete_all((0..=100).map(|ticket| (Ticket(ticket), ticket)));
         assert!(waiters.is_empty());
         assert_eq!(runtime.metrics().num_alive_tasks(), 1);
         drop(runtime);
-        for (ticket, mut answered) in (0_u64..).zip(waiting) {
-            assert_eq!(answered.try_recv(), Ok(ticket));
+        for (ticket, mut receiver) in (0_u64..).zip(waiting) {
+            assert_eq!(receiver.try_recv(), Ok(ticket));
         }
     }
 
     #[test]
-    fn a_request_that_is_given_up_is_removed() {
+    fn a_cancelled_request_is_removed() {
         let waiters = Waiters::<()>::new();
-        let answered = waiters.register(Ticket(1)).expect("there is room");
+        let receiver = waiters.register(Ticket(1)).expect("there is room");
         assert!(waiters.take(Ticket(1)).is_some());
         assert!(waiters.take(Ticket(1)).is_none());
-        drop(answered);
+        drop(receiver);
         assert_eq!(waiters.count.load(Ordering::Relaxed), 0);
     }
 
     #[test]
-    fn only_so_many_may_wait() {
+    fn the_number_of_waiting_requests_is_limited() {
         let waiters = Waiters::<()>::new();
         let waiting: Vec<_> = (0..REQUESTS_MAX as u64)
             .map(|ticket| waiters.register(Ticket(ticket)).expect("there is room"))
             .collect();
         let next = Ticket(REQUESTS_MAX as u64);
         assert!(matches!(waiters.register(next), Err(RejectedWork::Full(()))));
-        waiters.answer(Ticket(5), ());
+        waiters.complete(Ticket(5), ());
         assert!(waiters.register(next).is_ok());
         drop(waiting);
     }
 
     #[test]
-    fn all_requests_are_answered_at_the_end() {
+    fn closing_completes_all_waiting_requests() {
         let waiters = Waiters::new();
         let mut waiting = waiters.register(Ticket(1)).expect("there is room");
         waiters.close(|| "over");
         assert_eq!(waiting.try_recv(), Ok("over"));
         assert!(matches!(waiters.register(Ticket(2)), Err(RejectedWork::Closed(()))));
-        waiters.answer(Ticket(1), "late");
+        waiters.complete(Ticket(1), "late");
     }
 }

@@ -57,7 +57,7 @@ impl Config {
     }
 
     /// Checks the settings for the member with this id, and returns the sorted ids of all members.
-    pub(crate) fn voters(&self, id: NodeId) -> Result<Vec<NodeId>, StopReason> {
+    pub(crate) fn validated_voters(&self, id: NodeId) -> Result<Vec<NodeId>, StopReason> {
         let voters: BTreeSet<NodeId> = self.members.iter().map(|member| member.id).collect();
         // These bits keep the ids of the members' requests apart.
         let prefixes: BTreeSet<u64> = voters.iter().map(|voter| voter.0 & 0xffff).collect();

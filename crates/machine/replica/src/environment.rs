@@ -5,7 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use backend::Fault;
 use bytes::Bytes;
-use hosting::{BlockingQueue, CLIENT_WORK_MAX, Clock, Export, Ids, Spool, Waiters, on_the_wire};
+use hosting::{
+    BlockingQueue, CLIENT_WORK_MAX, Clock, RequestIdGenerator, SnapshotEncoder, Spool, Waiters,
+    transport_lane,
+};
 use machine::kit::Command;
 use machine::{BasicContext, Snapshot, StateMachine};
 use node::{Event, Marker, ProposalPriority, SpoolTicket, Ticket};
@@ -33,9 +36,9 @@ impl<M> BasicMachine for M where
 }
 
 /// Owns the log's reader, so that a slow read delays no other thread.
-pub(crate) struct OldEntries(pub(crate) Arc<dyn LogReader>);
+pub(crate) struct LogReadWorker(pub(crate) Arc<dyn LogReader>);
 
-impl Owner for OldEntries {
+impl Owner for LogReadWorker {
     /// The first index, the last one, and the most bytes. The node limits the number of reads.
     type Work = (Index, Index, usize);
 
@@ -45,13 +48,13 @@ impl Owner for OldEntries {
 }
 
 /// What the threads of a member share.
-pub(crate) struct Shared<M: BasicMachine> {
+pub(crate) struct ReplicaShared<M: BasicMachine> {
     pub(crate) clock: Clock,
-    pub(crate) ids: Ids,
+    pub(crate) ids: RequestIdGenerator,
     pub(crate) command_bytes_max: usize,
     pub(crate) orderer: BlockingQueue<Orderer<M>>,
     pub(crate) log_writer: BlockingQueue<LogWriter>,
-    pub(crate) old_entries: BlockingQueue<OldEntries>,
+    pub(crate) log_reader: BlockingQueue<LogReadWorker>,
     pub(crate) applier: BlockingQueue<Applier<M>>,
     /// Proposals and reads. The answer to a read is empty.
     pub(crate) waiters: Waiters<Result<Bytes, RequestError>>,
@@ -63,7 +66,7 @@ pub(crate) struct Shared<M: BasicMachine> {
     pub(crate) stop_reason: watch::Sender<Option<StopReason>>,
 }
 
-impl<M: BasicMachine> Shared<M> {
+impl<M: BasicMachine> ReplicaShared<M> {
     /// Queues an event for the node, however much work waits already.
     pub(crate) fn post(&self, event: Event) {
         self.orderer.post(OrderWork::Event(event));
@@ -71,10 +74,10 @@ impl<M: BasicMachine> Shared<M> {
 
     /// Stops the member. Work that waits is dropped, and requests are answered with an error.
     pub(crate) fn stop(&self, reason: StopReason) {
-        self.stop_reason.send_modify(|known| _ = known.get_or_insert(reason));
+        self.stop_reason.send_modify(|current| _ = current.get_or_insert(reason));
         self.orderer.abort();
         self.log_writer.abort();
-        self.old_entries.abort();
+        self.log_reader.abort();
         self.applier.abort();
         self.waiters.close(|| Err(RequestError::Stopped));
         // The transport is dropped without the lock.
@@ -87,7 +90,7 @@ impl<M: BasicMachine> Shared<M> {
     }
 }
 
-impl<M: BasicMachine> Environment for Shared<M> {
+impl<M: BasicMachine> Environment for ReplicaShared<M> {
     type StopReason = StopReason;
     type Machine = M;
     type Queue<O: Owner> = BlockingQueue<O>;
@@ -128,10 +131,10 @@ impl<M: BasicMachine> Environment for Shared<M> {
     fn perform(&self, effect: Effect<'_>) -> Result<(), StopReason> {
         match effect {
             Effect::Respond { ticket, response: NodeResponse::Readable } => {
-                self.waiters.answer(ticket, Ok(Bytes::new()));
+                self.waiters.complete(ticket, Ok(Bytes::new()));
             }
-            Effect::Respond { ticket, response: NodeResponse::Rejected(why) } => {
-                self.waiters.answer(ticket, Err(RequestError::of_refusal(why)));
+            Effect::Respond { ticket, response: NodeResponse::Rejected(reason) } => {
+                self.waiters.complete(ticket, Err(RequestError::from_rejection(reason)));
             }
             Effect::DiscardSnapshot { spool } => self.spool.discard(spool),
             Effect::Journal(_) => unreachable!("a replica accepts no consensus with a journal"),
@@ -144,21 +147,23 @@ impl<M: BasicMachine> Environment for Shared<M> {
                 return Err(StopReason::Outdated { leader, index });
             }
             Effect::ReadLog { first, last, bytes_max } => {
-                self.old_entries.post((first, last, bytes_max));
+                self.log_reader.post((first, last, bytes_max));
             }
             Effect::Removed => return Err(StopReason::Removed),
             Effect::Send { to, lane, frame } => {
                 if let Some(transport) = self.transport() {
-                    transport.send(to, on_the_wire(lane), frame);
+                    transport.send(to, transport_lane(lane), frame);
                 }
             }
             Effect::SendSnapshot { to, header, records } => {
                 if let Some(transport) = self.transport() {
-                    transport.send_snapshot(to, header, Box::new(Export::new(records)));
+                    transport.send_snapshot(to, header, Box::new(SnapshotEncoder::new(records)));
                 }
             }
             Effect::SnapshotInstalled { .. } => {
-                self.spool.installed().map_err(StopReason::io("removing an installed snapshot"))?;
+                self.spool
+                    .finish_install()
+                    .map_err(StopReason::io("removing an installed snapshot"))?;
                 self.snapshots_installed.fetch_add(1, Ordering::Relaxed);
             }
             // This member asks for no status, measures no timers and logs nothing. The pipeline
@@ -178,13 +183,13 @@ impl<M: BasicMachine> Environment for Shared<M> {
     }
 }
 
-impl<M: BasicMachine> BasicContext for Shared<M> {
+impl<M: BasicMachine> BasicContext for ReplicaShared<M> {
     fn now(&self) -> Time {
         self.clock.now()
     }
 
     fn answer(&self, request: u64, outcome: Bytes) {
-        self.waiters.answer(Ticket(request), Ok(outcome));
+        self.waiters.complete(Ticket(request), Ok(outcome));
     }
 
     fn propose(&self, term: Term, command: &[u8]) {
@@ -192,7 +197,7 @@ impl<M: BasicMachine> BasicContext for Shared<M> {
         if command.len() > self.command_bytes_max {
             return;
         }
-        let ticket = Ticket(self.ids.draw());
+        let ticket = Ticket(self.ids.next_id());
         let (command, urgency) = (Command::encode(ticket.0, command), ProposalPriority::Normal);
         let event =
             Event::Propose { ticket, command, priority: urgency, required_term: Some(term) };

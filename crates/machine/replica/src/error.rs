@@ -25,10 +25,10 @@ pub enum RequestError {
 impl RequestError {
     /// The error for a refusal of the node. [`Refused`](Self::Refused) promises that the request
     /// had no effect, so it cannot stand for an unknown outcome.
-    pub(crate) fn of_refusal(refusal: node::NodeRejection) -> Self {
-        match refusal {
+    pub(crate) fn from_rejection(rejection: node::NodeRejection) -> Self {
+        match rejection {
             node::NodeRejection::OutcomeUnknown => Self::TimedOut,
-            refusal => Self::Refused(refusal),
+            rejection => Self::Refused(rejection),
         }
     }
 }
@@ -120,9 +120,9 @@ mod tests {
 
     #[test]
     fn an_unknown_outcome_is_not_reported_as_refused() {
-        let unknown = RequestError::of_refusal(NodeRejection::OutcomeUnknown);
+        let unknown = RequestError::from_rejection(NodeRejection::OutcomeUnknown);
         assert!(matches!(unknown, RequestError::TimedOut));
-        let refused = RequestError::of_refusal(NodeRejection::NoSpace);
+        let refused = RequestError::from_rejection(NodeRejection::NoSpace);
         assert!(matches!(refused, RequestError::Refused(NodeRejection::NoSpace)));
     }
 }

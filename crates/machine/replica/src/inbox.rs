@@ -9,13 +9,13 @@ use pipeline::OrderWork;
 use transport::{Answer, CallError, CallTicket, Lane, Sink, Source, UnreadableSnapshot};
 use units::NodeId;
 
-use crate::environment::{BasicMachine, Shared};
+use crate::environment::{BasicMachine, ReplicaShared};
 use crate::error::StopReason;
 
 /// The reference is weak, because the member owns the transport, and the transport owns this.
-pub(crate) struct Inbox<M: BasicMachine>(pub(crate) Weak<Shared<M>>);
+pub(crate) struct ReplicaInbox<M: BasicMachine>(pub(crate) Weak<ReplicaShared<M>>);
 
-impl<M: BasicMachine> Inbox<M> {
+impl<M: BasicMachine> ReplicaInbox<M> {
     /// If too much work waits, the event is dropped like a message that the network loses.
     fn offer(&self, event: Event) {
         if let Some(member) = self.0.upgrade() {
@@ -24,7 +24,7 @@ impl<M: BasicMachine> Inbox<M> {
     }
 }
 
-impl<M: BasicMachine> Sink for Inbox<M> {
+impl<M: BasicMachine> Sink for ReplicaInbox<M> {
     fn frame(&self, from: NodeId, _: Lane, frame: Bytes) {
         self.offer(Event::Receive { from, frame });
     }

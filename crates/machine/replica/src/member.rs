@@ -7,8 +7,8 @@ use std::thread::{Builder, JoinHandle};
 use bytes::Bytes;
 use consensus::Consensus;
 use hosting::{
-    BlockingQueue, CLIENT_WORK_MAX, Clock, Ids, STATE_WORK_MAX, Spool, Waiters, catch_panic,
-    entropy, read_entries,
+    BlockingQueue, CLIENT_WORK_MAX, Clock, RequestIdGenerator, STATE_WORK_MAX, Spool, Waiters,
+    catch_panic, entropy, read_entries,
 };
 use machine::kit::{Command, founding_entries};
 use node::{Event, Intake, Marker, Node, ProposalPriority, ReadTicket, Ticket, decode_change};
@@ -23,12 +23,12 @@ use transport::{Sink, Transport};
 use units::{NodeId, Term, Time};
 
 use crate::config::Config;
-use crate::environment::{BasicMachine, OldEntries, Shared};
+use crate::environment::{BasicMachine, LogReadWorker, ReplicaShared};
 use crate::error::{RequestError, StopReason};
-use crate::inbox::Inbox;
+use crate::inbox::ReplicaInbox;
 
 /// More than the founding entries of any cluster. There are at most 65,536, of 15 bytes each.
-const FOUNDING_BYTES_MAX: usize = 1 << 20;
+const BOOTSTRAP_BYTES_MAX: usize = 1 << 20;
 
 /// A running member. Its futures need a Tokio runtime with timers.
 ///
@@ -36,7 +36,7 @@ const FOUNDING_BYTES_MAX: usize = 1 << 20;
 /// machine are then closed. Work that waits is dropped, as in a crash.
 pub struct Replica<M: BasicMachine> {
     config: Config,
-    shared: Arc<Shared<M>>,
+    shared: Arc<ReplicaShared<M>>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -63,25 +63,25 @@ impl<M: BasicMachine> Replica<M> {
         connect: impl FnOnce(Arc<dyn Sink>) -> Arc<dyn Transport>,
     ) -> Result<Self, StopReason> {
         let (id, applied) = (log.identity.node, machine.marker());
-        let (spool, start) = prepare(&config, &mut log, &applied)?;
+        let (spool, start) = prepare_storage(&config, &mut log, &applied)?;
         // An entry that is applied again must not answer a new request that has the same id.
-        let (clock, ids) = (Clock::start(), Ids::random(id));
+        let (clock, ids) = (Clock::start(), RequestIdGenerator::random(id));
         let consensus = consensus(clock.now(), config.consensus(id, entropy()), start);
         assert!(!consensus.has_journal(), "a replica cannot run a consensus with a journal");
         let mut node = Node::new(
-            node::Config { id, first_read: ReadTicket(ids.draw()), trim: config.trim },
+            node::Config { id, first_read: ReadTicket(ids.next_id()), trim: config.trim },
             node::StartPositions { applied, log: log.marker.position },
             Box::new(consensus),
         );
         if let Some(position) = machine.floor() {
             node.handle(clock.now(), Event::ReplicationFloor { position });
         }
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ReplicaShared {
             clock,
             ids,
             command_bytes_max: config.command_bytes_max,
             orderer: BlockingQueue::new(Orderer::new(node), clock),
-            old_entries: BlockingQueue::new(OldEntries(log.log.reader()), clock),
+            log_reader: BlockingQueue::new(LogReadWorker(log.log.reader()), clock),
             log_writer: BlockingQueue::new(LogWriter::new(log.log), clock),
             applier: BlockingQueue::new(Applier::new(machine), clock),
             waiters: Waiters::new(),
@@ -91,7 +91,7 @@ impl<M: BasicMachine> Replica<M> {
             snapshots_installed: AtomicU64::new(0),
             stop_reason: watch::Sender::new(None),
         });
-        let transport = connect(Arc::new(Inbox(Arc::downgrade(&shared))));
+        let transport = connect(Arc::new(ReplicaInbox(Arc::downgrade(&shared))));
         let peers: Vec<_> = config.members.iter().filter(|peer| peer.id != id).cloned().collect();
         transport.set_peers(&peers);
         *shared.transport.lock() = Some(transport);
@@ -111,10 +111,13 @@ impl<M: BasicMachine> Replica<M> {
         if command.len() > self.config.command_bytes_max {
             return Err(RequestError::TooLarge);
         }
-        let ticket = Ticket(self.shared.ids.draw());
+        let ticket = Ticket(self.shared.ids.next_id());
         let (command, urgency) = (Command::encode(ticket.0, command), ProposalPriority::Normal);
-        self.ask(ticket, Event::Propose { ticket, command, priority: urgency, required_term: None })
-            .await
+        self.submit(
+            ticket,
+            Event::Propose { ticket, command, priority: urgency, required_term: None },
+        )
+        .await
     }
 
     /// Waits until this member's state machine has published every command that was answered
@@ -124,8 +127,8 @@ impl<M: BasicMachine> Replica<M> {
     ///
     /// When a leader and a quorum do not confirm this in time.
     pub async fn linearize(&self) -> Result<(), RequestError> {
-        let ticket = Ticket(self.shared.ids.draw());
-        self.ask(ticket, Event::Read { ticket }).await.map(drop)
+        let ticket = Ticket(self.shared.ids.next_id());
+        self.submit(ticket, Event::Read { ticket }).await.map(drop)
     }
 
     /// Queues a request for [`StateMachine::handle`](machine::StateMachine::handle).
@@ -152,21 +155,21 @@ impl<M: BasicMachine> Replica<M> {
     /// Waits until the member has stopped by itself, and returns the reason.
     pub async fn stopped(&self) -> StopReason {
         let mut reason = self.shared.stop_reason.subscribe();
-        let known = reason.wait_for(Option::is_some).await;
-        known.ok().and_then(|known| known.clone()).unwrap_or(StopReason::Requested)
+        let current = reason.wait_for(Option::is_some).await;
+        current.ok().and_then(|current| current.clone()).unwrap_or(StopReason::Requested)
     }
 
-    async fn ask(&self, ticket: Ticket, event: Event) -> Result<Bytes, RequestError> {
+    async fn submit(&self, ticket: Ticket, event: Event) -> Result<Bytes, RequestError> {
         let shared = &*self.shared;
-        let answered = shared.waiters.register(ticket)?;
+        let receiver = shared.waiters.register(ticket)?;
         if let Err(rejected) = shared.orderer.offer(OrderWork::Event(event), CLIENT_WORK_MAX) {
             // There is nothing to withdraw, and the queue may be full.
             shared.waiters.take(ticket);
             return Err(rejected.into());
         }
-        let _waiting = WaitingRequest { shared, ticket };
-        let answer = timeout(self.config.request_timeout, answered).await;
-        answer.map_err(|_| RequestError::TimedOut)?.unwrap_or(Err(RequestError::Stopped))
+        let _guard = WithdrawGuard { shared, ticket };
+        let response = timeout(self.config.request_timeout, receiver).await;
+        response.map_err(|_| RequestError::TimedOut)?.unwrap_or(Err(RequestError::Stopped))
     }
 
     fn start_threads(&mut self, id: NodeId) -> Result<(), StopReason> {
@@ -174,7 +177,7 @@ impl<M: BasicMachine> Replica<M> {
             shared.log_writer.serve(|writer, work| run_log_writer(shared, writer, work))
         })?;
         self.spawn(format!("read-{id}"), |shared| {
-            shared.old_entries.serve(|reader, reads| {
+            shared.log_reader.serve(|reader, reads| {
                 for (first, last, bytes_max) in reads {
                     let entries = read_entries(&*reader.0, first, last, bytes_max)?;
                     shared.post(Event::EntriesRead { first, entries });
@@ -194,7 +197,7 @@ impl<M: BasicMachine> Replica<M> {
     fn spawn(
         &mut self,
         name: String,
-        run: fn(&Shared<M>) -> Result<(), StopReason>,
+        run: fn(&ReplicaShared<M>) -> Result<(), StopReason>,
     ) -> Result<(), StopReason> {
         let shared = Arc::clone(&self.shared);
         let thread = Builder::new().name(name).spawn(move || {
@@ -216,12 +219,12 @@ impl<M: BasicMachine> Drop for Replica<M> {
 }
 
 /// Dropping it withdraws the request from the node, unless it was answered.
-struct WaitingRequest<'a, M: BasicMachine> {
-    shared: &'a Shared<M>,
+struct WithdrawGuard<'a, M: BasicMachine> {
+    shared: &'a ReplicaShared<M>,
     ticket: Ticket,
 }
 
-impl<M: BasicMachine> Drop for WaitingRequest<'_, M> {
+impl<M: BasicMachine> Drop for WithdrawGuard<'_, M> {
     fn drop(&mut self) {
         if self.shared.waiters.take(self.ticket).is_some() {
             self.shared.post(Event::Withdraw { ticket: self.ticket });
@@ -230,12 +233,12 @@ impl<M: BasicMachine> Drop for WaitingRequest<'_, M> {
 }
 
 /// Makes the log match the state machine. Returns the state from which consensus starts.
-fn prepare(
+fn prepare_storage(
     config: &Config,
     log: &mut Opened,
     applied: &Marker,
 ) -> Result<(Spool, consensus::Start), StopReason> {
-    let voters = config.voters(log.identity.node)?;
+    let voters = config.validated_voters(log.identity.node)?;
     let (spool, installing) = Spool::open(config.spool.clone(), config.snapshot_bytes_max)
         .map_err(StopReason::io("opening the folder for snapshots"))?;
     // Founding sets term 1, so this also completes a first start that a crash has interrupted.
@@ -248,27 +251,27 @@ fn prepare(
     })?;
     // Members that are only added to the list would found a second cluster with the same id, and
     // its leader would mix its entries into this log.
-    let founders = founders(&*log.log.reader(), applied)?;
-    if founders != voters {
-        let ids = founders.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let bootstrap_members = bootstrap_members(&*log.log.reader(), applied)?;
+    if bootstrap_members != voters {
+        let ids = bootstrap_members.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let problem = format!("the list of members must have the ids of the first start: {ids}");
         return Err(StopReason::Config(problem));
     }
     // Until here, the file explains why the state machine is ahead of the log.
-    spool.installed().map_err(StopReason::io("removing an installed snapshot"))?;
+    spool.finish_install().map_err(StopReason::io("removing an installed snapshot"))?;
     Ok((spool, start))
 }
 
 /// The sorted ids of the members with which the cluster was founded.
-fn founders(log: &dyn LogReader, applied: &Marker) -> Result<Vec<NodeId>, StopReason> {
-    let mut founders = applied.conf_state.voters.clone();
+fn bootstrap_members(log: &dyn LogReader, applied: &Marker) -> Result<Vec<NodeId>, StopReason> {
+    let mut bootstrap_members = applied.conf_state.voters.clone();
     // The state machine may lack founding entries. Only they have term 1.
     let (first, (_, last)) = (applied.position.index.next(), log.bounds());
     if applied.position.term <= Term(1) && first <= last {
-        let entries = read_entries(log, first, last, FOUNDING_BYTES_MAX)?;
-        let founding = entries.iter().take_while(|entry| entry.term == Term(1));
-        let changes = founding.filter_map(|entry| decode_change(entry.kind, &entry.data).ok());
-        founders.extend(changes.flat_map(|change| change.steps).map(|step| step.node));
+        let entries = read_entries(log, first, last, BOOTSTRAP_BYTES_MAX)?;
+        let bootstrap = entries.iter().take_while(|entry| entry.term == Term(1));
+        let changes = bootstrap.filter_map(|entry| decode_change(entry.kind, &entry.data).ok());
+        bootstrap_members.extend(changes.flat_map(|change| change.steps).map(|step| step.node));
     }
-    Ok(founders)
+    Ok(bootstrap_members)
 }

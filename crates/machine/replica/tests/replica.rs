@@ -112,7 +112,7 @@ impl StateMachine for Proposer {
 }
 
 #[tokio::test]
-async fn a_leading_machine_proposes_commands_unless_they_are_too_large() {
+async fn the_leaders_state_machine_can_propose_commands_within_the_size_limit() {
     let (disks, has_proposed) = (Disks::new(), Arc::new(AtomicBool::new(false)));
     let wrap = |register| Proposer { register, has_proposed: Arc::clone(&has_proposed) };
     let replica = disks.start_with(&[1], wrap).expect("the member starts");
@@ -121,7 +121,7 @@ async fn a_leading_machine_proposes_commands_unless_they_are_too_large() {
 }
 
 #[tokio::test]
-async fn answered_commands_survive_a_crash_and_refused_ones_change_nothing() {
+async fn acknowledged_commands_survive_a_crash_and_rejected_ones_change_nothing() {
     let disks = Disks::new();
     let replica = disks.start(&[1]).expect("the member starts");
     assert_eq!(soon(replica.propose(b"first")).await, Ok("".into()));
@@ -153,7 +153,7 @@ fn an_invalid_list_of_members_is_rejected() {
 }
 
 #[tokio::test]
-async fn a_later_start_with_other_members_is_rejected_and_changes_nothing() {
+async fn a_restart_with_a_different_member_list_is_rejected_and_changes_nothing() {
     let is_rejected =
         |disks: &Disks, members: &[u64]| matches!(disks.start(members), Err(StopReason::Config(_)));
     let disks = Disks::new();

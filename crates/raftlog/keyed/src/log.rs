@@ -177,7 +177,7 @@ impl<S: Store> KeyedLog<S> {
         if S::CAN_LOSE_SYNCED_DATA {
             self.watermark.raise(count)?;
         } else {
-            self.watermark.note(count)?;
+            self.watermark.raise_unsynced(count)?;
         }
         self.count = count;
         self.changed = false;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use home::{Fault, Home, Watermark, sync_below};
+use home::{Fault, Home, Watermark, sync_recursively};
 use raftlog::{Identity, Marker};
 use units::{HardState, Index, Position, Term};
 
@@ -36,10 +36,10 @@ pub(crate) fn create<S: Store>(
     options: &S::Options,
 ) -> Result<Start<S>, Fault> {
     let mut home = Home::open(directory, S::KIND)?;
-    if home.content().is_some() {
+    if home.current().is_some() {
         return Err(foreign(directory, "it already contains a log"));
     }
-    let place = home.make_next()?;
+    let place = home.create_next()?;
     let files = place.path().join(FILES);
     let store = S::create(&files, options)?;
     let (generation, marker) = (Generation::default(), Marker::default());
@@ -49,7 +49,7 @@ pub(crate) fn create<S: Store>(
         (codec::COUNT.to_vec(), codec::count(FIRST)),
     ];
     store.write(Group { puts, gone: None })?;
-    sync_below(&files)?;
+    sync_recursively(&files)?;
     let watermark = Watermark::create(&place.path().join(SYNCED), FIRST)?;
     // This call makes the content valid, so everything in it must be durable before.
     home.advance()?;
@@ -65,7 +65,7 @@ pub(crate) fn open<S: Store>(directory: &Path, options: &S::Options) -> Result<S
         return Err(foreign(directory, "it contains no log"));
     }
     let home = Home::open(directory, S::KIND)?;
-    let Some(place) = home.content() else {
+    let Some(place) = home.current() else {
         return Err(foreign(directory, "it contains no log"));
     };
     let watermark = Watermark::open(&place.path().join(SYNCED))?;

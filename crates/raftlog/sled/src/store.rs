@@ -5,7 +5,7 @@ use std::path::Path;
 
 use home::{Fault, HomeKind, catch_damage};
 use keyedlog::{Group, Key, Visit};
-use store_sled::{Store, fault};
+use store_sled::{SledDatabase, fault};
 
 /// The number of keys that are removed at once, because other operations wait for a batch.
 const CHUNK: usize = 1024;
@@ -38,7 +38,7 @@ impl Options {
 }
 
 /// A `sled` database that contains a log.
-pub struct SledStore(Store);
+pub struct SledStore(SledDatabase);
 
 impl keyedlog::Store for SledStore {
     type Options = Options;
@@ -54,7 +54,7 @@ impl keyedlog::Store for SledStore {
 
     fn open(directory: &Path, options: &Options) -> Result<Self, Fault> {
         let Options { cache_bytes, power_failure: PowerFailure::MayCostTheLog } = *options;
-        Store::open(directory, cache_bytes, keyedlog::COUNT).map(Self)
+        SledDatabase::open(directory, cache_bytes, keyedlog::COUNT).map(Self)
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {

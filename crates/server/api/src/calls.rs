@@ -3,7 +3,7 @@
 //! embedded client reaches a handler without the checks of its row.
 
 use futures_util::StreamExt;
-use lifecycle::{Need, Obstacle};
+use lifecycle::{Requirements, UnavailableReason};
 use prost::Message;
 use proto::{
     Method, OwnMethod, autopilotpb, etcdserverpb as pb, health, historypb, inspectpb, limitspb,
@@ -84,18 +84,26 @@ pub(crate) enum CallOrigin {
 }
 
 /// What a call needs from the member. Every learner answers some methods.
-pub(crate) fn requirements(method: Method, caller: &Caller) -> Need {
-    Need { voter: !is_for_learners(method), leader: caller.requires_leader, ..Need::DATA }
+pub(crate) fn requirements(method: Method, caller: &Caller) -> Requirements {
+    Requirements {
+        voter: !is_for_learners(method),
+        leader: caller.requires_leader,
+        ..Requirements::DATA
+    }
 }
 
 /// What keeps the member from serving a client's call.
-pub(crate) fn obstacle(shared: &ApiContext, method: Method, caller: &Caller) -> Option<Obstacle> {
+pub(crate) fn obstacle(
+    shared: &ApiContext,
+    method: Method,
+    caller: &Caller,
+) -> Option<UnavailableReason> {
     // The stream may replace one that etcd would have kept, so it gets `no leader` no earlier.
     let may_have_moved = || {
         caller.moves_streams && shared.health_probe.is_some() && !shared.terminator.is_leader_lost()
     };
     let obstacle = shared.obstacle(requirements(method, caller));
-    obstacle.filter(|obstacle| *obstacle != Obstacle::NoLeader || !may_have_moved())
+    obstacle.filter(|obstacle| *obstacle != UnavailableReason::NoLeader || !may_have_moved())
 }
 
 impl RpcTable {
@@ -108,11 +116,13 @@ impl RpcTable {
     ) -> Result<(), Status> {
         let obstacle = match self.origin {
             CallOrigin::Client => obstacle(&self.shared, method, caller),
-            CallOrigin::Locks => self.shared.obstacle(Need::DATA),
+            CallOrigin::Locks => self.shared.obstacle(Requirements::DATA),
         };
         match obstacle {
             // No user can log in at such a member, and its status says how to replace it.
-            Some(Obstacle::OutOfService) if method == Method::MaintenanceStatus => return Ok(()),
+            Some(UnavailableReason::OutOfService) if method == Method::MaintenanceStatus => {
+                return Ok(());
+            }
             Some(obstacle) => return Err(error::of_obstacle(obstacle)),
             None => {}
         }
@@ -147,7 +157,11 @@ impl RpcTable {
 
     /// As in etcd, a learner refuses a downgrade before it checks the caller.
     fn reject_change_on_learner(&self, request: &pb::DowngradeRequest) -> Result<(), Status> {
-        if compat::is_for_learners(request) { Ok(()) } else { self.shared.require(Need::VOTER) }
+        if compat::is_for_learners(request) {
+            Ok(())
+        } else {
+            self.shared.require(Requirements::VOTER)
+        }
     }
 
     /// Whether a call counts toward the rate of its user. A user at its limit keeps its leases and
@@ -444,7 +458,7 @@ macro_rules! own_calls {
                 -> Result<$answer, Status>
             {
                 let (voter, leader) = (!learner!($learner), caller.requires_leader);
-                self.shared.require(Need { voter, leader, ..Need::DATA })?;
+                self.shared.require(Requirements { voter, leader, ..Requirements::DATA })?;
                 let mut record = self.shared.audit(OwnMethod::$method.path(), caller, &request);
                 let result = match self.check_permission(RequiredPermission::$permission, caller).await {
                     Ok(()) => self.$($field).+.$function(caller, request).await,

@@ -4,7 +4,7 @@
 //! `ErrGRPC…` in etcd's client library.
 
 use host::{Handle, TimeoutCause};
-use lifecycle::Obstacle;
+use lifecycle::UnavailableReason;
 use proto::{ApplyRule, Reason};
 use state::admission::WriteRejection;
 use state::check::InvalidRequest;
@@ -310,7 +310,7 @@ pub(crate) fn of_journal(handle: &Handle, error: host::Error) -> Option<Status> 
     let fault = handle.journal_refusal()?;
     match error {
         // Clients retry after `Unavailable` until their deadline, and do not show the text.
-        host::Error::NoLeader => Some(of_obstacle(Obstacle::Journal(fault))),
+        host::Error::NoLeader => Some(of_obstacle(UnavailableReason::Journal(fault))),
         host::Error::TimedOut(_) => {
             Some(Status::unavailable(format!("etcdd: {fault}; the write may still be applied")))
         }
@@ -329,12 +329,12 @@ pub(crate) fn out_of_service() -> Status {
 }
 
 /// The refusal of a member that cannot serve.
-pub(crate) fn of_obstacle(obstacle: Obstacle) -> Status {
+pub(crate) fn of_obstacle(obstacle: UnavailableReason) -> Status {
     match obstacle {
-        Obstacle::Journal(fault) => Status::failed_precondition(format!("etcdd: {fault}")),
-        Obstacle::Learner => not_supported_for_learner(),
-        Obstacle::NoLeader => no_leader(),
-        Obstacle::OutOfService => out_of_service(),
+        UnavailableReason::Journal(fault) => Status::failed_precondition(format!("etcdd: {fault}")),
+        UnavailableReason::Learner => not_supported_for_learner(),
+        UnavailableReason::NoLeader => no_leader(),
+        UnavailableReason::OutOfService => out_of_service(),
     }
 }
 

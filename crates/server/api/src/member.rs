@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::HeaderMap;
 use host::Handle;
-use lifecycle::Fitness;
+use lifecycle::ServingHealth;
 use metrics::Page;
 use parking_lot::Mutex;
 use port::Hooks;
@@ -128,8 +128,8 @@ impl Api {
             let own_id = handle.identity().node.0;
             let is_drained = || handle.peek(|state| state.registry().drained.contains(&own_id));
             let report = |health| match health {
-                Fitness::Fit | Fitness::LowOnSpace if is_drained() => {
-                    diversion.set_health(Fitness::Drained)
+                ServingHealth::Healthy | ServingHealth::LowOnSpace if is_drained() => {
+                    diversion.set_health(ServingHealth::Drained)
                 }
                 health => diversion.set_health(health),
             };

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::Either;
 use host::{Handle, WriteError};
-use lifecycle::{Condition, Need, Obstacle};
+use lifecycle::{Requirements, ServingStatus, UnavailableReason};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, ResponseHeader};
 use services::Caller;
@@ -124,13 +124,13 @@ impl ApiContext {
 
     /// What keeps this member from serving a call with this need.
     #[inline]
-    pub(crate) fn obstacle(&self, need: Need) -> Option<Obstacle> {
+    pub(crate) fn obstacle(&self, need: Requirements) -> Option<UnavailableReason> {
         let is_limited_learner = need.voter && !self.learner_serves && self.is_learner();
-        Condition { is_limited_learner, ..self.handle.condition(need) }.obstacle(need)
+        ServingStatus { is_limited_learner, ..self.handle.condition(need) }.unavailable_reason(need)
     }
 
     /// Refuses a call with this need, if there is an obstacle.
-    pub(crate) fn require(&self, need: Need) -> Result<(), Status> {
+    pub(crate) fn require(&self, need: Requirements) -> Result<(), Status> {
         self.obstacle(need).map_or(Ok(()), |obstacle| Err(error::of_obstacle(obstacle)))
     }
 

@@ -4,9 +4,9 @@
 //! threads of their own, and no request and no stop waits for them.
 
 mod current;
-mod duty;
 mod error;
 mod mounts;
+mod ownership;
 mod problems;
 mod restore;
 mod schedule;
@@ -17,5 +17,7 @@ mod target_state;
 pub use current::CurrentSchedule;
 pub(crate) use current::{check_new_target, older_than};
 pub use error::BackupTaskError;
-pub use restore::{check_flags, has_any, is_repeated, must_restore, restore, restore_point};
+pub use restore::{
+    check_flags, has_backup, must_restore, restore, restore_point, was_restored_before,
+};
 pub use target::{is_snapshot, open, open_to_restore};

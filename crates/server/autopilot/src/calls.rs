@@ -9,10 +9,12 @@ use state::Level;
 use tonic::Status;
 use tracing::{info, warn};
 use units::NodeId;
-use upkeep::question::{Answer, Question};
+use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
-use crate::exchange::json;
-use crate::pilot::{Heritage, Pilot, VOTERS_MAX, check_room, from_now, life};
+use crate::peer_http::json;
+use crate::pilot::{
+    BackupSecrets, Pilot, VOTERS_MAX, check_registry_size, parse_lifetime, unix_time_after,
+};
 use crate::{consequences, drain, events, member_reports, revocation, rotation, settings, users};
 
 #[async_trait]
@@ -22,8 +24,8 @@ impl Autopilot for Pilot {
         _: &Caller,
         _: pb::StatusRequest,
     ) -> Result<pb::StatusResponse, Status> {
-        let (has_quorum, answers) =
-            tokio::join!(self.has_quorum(), self.ask_all(Question::Candidacy(())));
+        let (has_quorum, responses) =
+            tokio::join!(self.has_quorum(), self.query_all(PeerRequest::ReconcilerSettings(())));
         let leader = self.handle.leading().leadership.leader.filter(|_| has_quorum);
         let (registry, members) = self.cluster();
         let members = members.current.iter().map(|(id, member)| {
@@ -32,8 +34,8 @@ impl Autopilot for Pilot {
                 name: member.name.clone(),
                 is_voter: !member.is_learner,
                 is_leader: leader == Some(*id),
-                answers: answers.contains_key(id),
-                has_autopilot: answers.get(id).is_some_and(has_autopilot),
+                answers: responses.contains_key(id),
+                has_autopilot: responses.get(id).is_some_and(has_autopilot),
             })
         });
         let (timeline, conflicts) = self.timeline_statuses();
@@ -55,23 +57,24 @@ impl Autopilot for Pilot {
         if !self.config.cluster.autopilot.is_on {
             return Err(Status::failed_precondition("this member runs without --autopilot"));
         }
-        let configured = self.change(|registry, members| {
+        let configured = self.update_registry(|registry, members| {
             if request.voters > 0 {
                 registry.voters = request.voters;
             }
             if request.sets_names {
                 registry.names = BTreeSet::from_iter(request.names.clone()).into_iter().collect();
             }
-            let why = if registry.voters > VOTERS_MAX {
+            let problem = if registry.voters > VOTERS_MAX {
                 format!("a cluster can have at most {VOTERS_MAX} voters")
             } else if (1..registry.voters as usize).contains(&registry.names.len()) {
                 format!("{} voters need at least as many names in --members", registry.voters)
             } else if !members.current.values().any(|member| registry.wants(&member.name)) {
                 "--members names no present member".to_owned()
             } else {
-                return check_room(registry).map(|()| (registry.voters, registry.names.clone()));
+                return check_registry_size(registry)
+                    .map(|()| (registry.voters, registry.names.clone()));
             };
-            Err(Status::invalid_argument(why))
+            Err(Status::invalid_argument(problem))
         });
         let (voters, names) = configured.await?;
         info!("voters" = voters, "names" = ?names, "set the wanted members");
@@ -102,19 +105,20 @@ impl Autopilot for Pilot {
         request: pb::TokenCreateRequest,
     ) -> Result<pb::TokenCreateResponse, Status> {
         self.machine_dir()?;
-        let (secret, expires) = (pki::new_secret(), from_now(life(request.life_seconds)?));
+        let (secret, expires) =
+            (pki::new_secret(), unix_time_after(parse_lifetime(request.life_seconds)?));
         let stored = message!(pb::Token { hash: pki::hash(&secret), expires: expires });
-        let created = self.change(|registry, members| {
-            let authority = self.ca_state()?.fingerprint().map_err(Status::internal)?;
+        let created = self.update_registry(|registry, members| {
+            let ca_fingerprint = self.ca_state()?.fingerprint().map_err(Status::internal)?;
             registry.tokens.push(stored.clone());
-            check_room(registry)?;
+            check_registry_size(registry)?;
             let voters = members.current.values().filter(|member| !member.is_learner);
             let peers = voters.filter_map(|voter| voter.peer_urls.first()?.parse().ok()).collect();
-            Ok(pki::Token { secret: secret.clone(), authority, peers })
+            Ok(pki::JoinToken { secret: secret.clone(), ca_fingerprint, peers })
         });
         let token = created.await?;
         info!("token-id" = stored.id(), "created a token");
-        Ok(message!(pb::TokenCreateResponse { token: token.reveal() }))
+        Ok(message!(pb::TokenCreateResponse { token: token.encode() }))
     }
 
     async fn token_revoke(
@@ -122,11 +126,11 @@ impl Autopilot for Pilot {
         _: &Caller,
         request: pb::RevokeRequest,
     ) -> Result<pb::RevokeResponse, Status> {
-        let revoked = self.change(|registry, _| {
+        let result = self.update_registry(|registry, _| {
             let count = registry.tokens.extract_if(.., |token| token.id() == request.name).count();
-            revoked(count, "no token has this ID; see `etcdctl token list`")
+            revoke_response(count, "no token has this ID; see `etcdctl token list`")
         });
-        revoked.await.inspect(|_| info!("token-id" = request.name, "revoked a token"))
+        result.await.inspect(|_| info!("token-id" = request.name, "revoked a token"))
     }
 
     async fn cert_issue(
@@ -143,7 +147,7 @@ impl Autopilot for Pilot {
         request: pb::RevokeRequest,
     ) -> Result<pb::RevokeResponse, Status> {
         let report = revocation::revoke(self, &request.name).await?;
-        revoked(report.certificates.len(), &report.if_none)
+        revoke_response(report.certificates.len(), &report.if_none)
     }
 
     async fn revoke_with_report(
@@ -192,7 +196,8 @@ impl Autopilot for Pilot {
         _: &Caller,
         request: pb::ConfigSetRequest,
     ) -> Result<pb::ConfigPreviewResponse, Status> {
-        let consequences = consequences::of(self, &settings::propose(self, &request).await?).await;
+        let consequences =
+            consequences::preview(self, &settings::propose(self, &request).await?).await;
         Ok(message!(pb::ConfigPreviewResponse { consequences: consequences }))
     }
 
@@ -201,10 +206,10 @@ impl Autopilot for Pilot {
         _: &Caller,
         request: pb::BackupFactsRequest,
     ) -> Result<pb::BackupFactsResponse, Status> {
-        let can_name =
+        let needs_history_id =
             self.handle.peek(|it| it.level >= Level::REGISTRY && it.registry().history.is_empty());
-        if request.names_history && can_name {
-            let named = self.change(|registry, _| {
+        if request.names_history && needs_history_id {
+            let named = self.update_registry(|registry, _| {
                 if registry.history.is_empty() {
                     registry.history = pki::new_secret();
                 }
@@ -212,8 +217,8 @@ impl Autopilot for Pilot {
             });
             named.await?;
         }
-        let (authorities, leaked_recipients) = match self.machine_dir() {
-            Ok(_) if request.wants_authorities => authorities(self, request)?,
+        let (cas, leaked_recipients) = match self.machine_dir() {
+            Ok(_) if request.wants_authorities => export_cas(self, request)?,
             _ => Default::default(),
         };
         let clock_ahead_seconds =
@@ -224,15 +229,17 @@ impl Autopilot for Pilot {
         let registry = state.registry();
         Ok(message!(pb::BackupFactsResponse {
             timeline: timeline.unwrap_or_default(),
-            run: format!("{}-{}", self.run.id, self.handle.data_replacements()),
+            run: format!("{}-{}", self.runtime.id, self.handle.data_replacements()),
             peer_urls: self.running_urls(),
             ledger: ledger.encode_to_vec().into(),
-            problems: self.run.backup_problems.lock().clone(),
+            problems: self.runtime.backup_problems.lock().clone(),
             // A drain alone leaves nothing that a backup would miss.
-            registry_version: registry.for_snapshot().map_or(0, |kept| kept.version),
+            registry_version: registry
+                .for_snapshot()
+                .map_or(0, |registry_snapshot| registry_snapshot.version),
             history: registry.history.clone(),
             restored_from: registry.restored_from.clone(),
-            authorities: authorities,
+            authorities: cas,
             leaked_recipients: leaked_recipients,
             clock_ahead_seconds: clock_ahead_seconds,
         }))
@@ -240,7 +247,7 @@ impl Autopilot for Pilot {
 }
 
 /// What an encrypted backup gets, and the recipients that must not get it.
-fn authorities(
+fn export_cas(
     pilot: &Pilot,
     request: pb::BackupFactsRequest,
 ) -> Result<(String, Vec<String>), Status> {
@@ -255,14 +262,14 @@ fn authorities(
         warn!("saving a backup without the CAs, because this etcdctl would accept a leaked key");
         return Ok((String::new(), leaked));
     }
-    Ok((json(&heritage(pilot, keyring)?), leaked))
+    Ok((json(&backup_secrets(pilot, keyring)?), leaked))
 }
 
-fn heritage(pilot: &Pilot, keyring: pki::Keyring) -> Result<Heritage, Status> {
+fn backup_secrets(pilot: &Pilot, keyring: pki::Keyring) -> Result<BackupSecrets, Status> {
     let registry = pilot.cluster().0;
     let machines = registry.machines.iter().filter(|it| it.is_revoked).map(|it| &it.hash);
     let users = registry.certificates.iter().filter(|it| it.is_revoked);
-    Ok(Heritage {
+    Ok(BackupSecrets {
         authorities: keyring.signers(keyring.state.for_machines()).map_err(Status::internal)?,
         revoked_machines: machines.cloned().collect(),
         revoked_certificates: users
@@ -275,11 +282,11 @@ fn heritage(pilot: &Pilot, keyring: pki::Keyring) -> Result<Heritage, Status> {
     })
 }
 
-fn has_autopilot(answer: &Answer) -> bool {
-    matches!(answer, Answer::Candidacy(candidacy) if candidacy.has_autopilot)
+fn has_autopilot(response: &PeerResponse) -> bool {
+    matches!(response, PeerResponse::ReconcilerSettings(candidacy) if candidacy.has_autopilot)
 }
 
-fn revoked(count: usize, if_none: &str) -> Result<pb::RevokeResponse, Status> {
+fn revoke_response(count: usize, if_none: &str) -> Result<pb::RevokeResponse, Status> {
     match u32::try_from(count).unwrap_or(u32::MAX) {
         0 => Err(Status::not_found(if_none)),
         count => Ok(message!(pb::RevokeResponse { count: count })),

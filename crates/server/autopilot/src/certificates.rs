@@ -10,9 +10,9 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use tracing::{info, warn};
 
-use crate::enrolment::{self, ApplyOptions, EnrolmentError, cache_of};
+use crate::enrolment::{self, EnrolmentError, EnrolmentOptions, cluster_cache};
 use crate::lineage::{self, Lineage};
-use crate::listener_rules::note_own_key;
+use crate::listener_rules::record_own_key;
 use crate::pilot::{Pilot, profile, recorded_ca_state};
 use crate::{machines, settings};
 
@@ -22,87 +22,92 @@ pub const KEYS_MISSING: &str = "this machine lacks the keys of the authorities; 
 
 /// The longest pause between two looks at the files. A clock can jump, so no timer is set for the
 /// time of the renewal.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A member without a leader asks this often whether its credential is revoked. Its peers would
 /// refuse its connections then, and could not tell it.
-const ASK_EVERY: Duration = Duration::from_secs(5);
+const REVOCATION_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Renews the machine's certificates, and gives it the keys of the authorities while it is a voter.
 /// There is no pilot while the member starts. Returns only if the credential is revoked.
-pub async fn keep(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError {
+pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError {
     let Some(directory) = config.cluster.autopilot.machine_dir.clone().map(MachineDir) else {
         return pending().await;
     };
     let mut changes = pilot.map(|pilot| pilot.handle.watch_cluster());
-    let (mut ask_at, mut logged) = (Instant::now() + LOOK_EVERY, None);
+    let (mut next_poll, mut last_error) = (Instant::now() + CHECK_INTERVAL, None);
     // Flags only change at a start.
     let mut has_recorded_flags = false;
     loop {
-        let led = pilot.filter(|pilot| pilot.is_led());
-        let is_in_doubt = led.is_none() && ask_at <= Instant::now();
-        if led.is_some() || is_in_doubt {
-            ask_at = Instant::now() + ASK_EVERY;
+        let with_leader = pilot.filter(|pilot| pilot.has_leader());
+        let must_poll = with_leader.is_none() && next_poll <= Instant::now();
+        if with_leader.is_some() || must_poll {
+            next_poll = Instant::now() + REVOCATION_POLL_INTERVAL;
         }
-        let has_wrong_keys = led.is_some_and(|pilot| match pilot.is_voter() {
+        let has_wrong_keys = with_leader.is_some_and(|pilot| match pilot.is_voter() {
             true => pilot.complete_keyring().is_err(),
             false => directory.can_sign(),
         });
-        let looked = async {
+        let refresh = async {
             // A failure in one of these steps must not hold up the others.
-            let stored = led.map_or(Ok(()), |pilot| store_facts(pilot, &directory));
+            let stored =
+                with_leader.map_or(Ok(()), |pilot| persist_cluster_info(pilot, &directory));
             let registry = pilot.map(|pilot| pilot.cluster().0).unwrap_or_default();
             let listed = registry.certificates.iter().filter(|it| it.is_revoked);
             let mut revoked = Vec::from_iter(listed.map(|it| it.serial.clone()));
-            if is_in_doubt {
+            if must_poll {
                 // The peers refuse a revoked certificate, and may need this vote for a quorum.
                 let peers = directory.peers().unwrap_or_default();
-                let greetings = lineage::greetings(&directory, &peers).await;
-                revoked.extend(greetings.into_iter().flat_map(|(_, it)| it.revoked_serials));
+                let infos = lineage::fetch_cluster_info(&directory, &peers).await;
+                revoked.extend(infos.into_iter().flat_map(|(_, it)| it.revoked_serials));
             }
-            let renewed = match has_revoked_file(&directory, &revoked) {
+            let renewed = match has_revoked_certificate(&directory, &revoked) {
                 true => renew(&directory, config, "one is revoked").await,
                 false => renew_if_due(&directory, config).await,
             };
-            if let Some(pilot) = led {
-                machines::claim(pilot, &directory.credential()?).await?;
+            if let Some(pilot) = with_leader {
+                machines::link_to_member(pilot, &directory.credential()?).await?;
                 record_ca_state(pilot).await?;
             }
-            if is_in_doubt || has_wrong_keys {
-                ask_voters(&directory, config).await.map_err(|error| match error {
-                    EnrolmentError::Unavailable(why) if has_wrong_keys && !directory.can_sign() => {
-                        EnrolmentError::Unavailable(format!("{KEYS_MISSING} ({why})"))
+            if must_poll || has_wrong_keys {
+                request_from_voters(&directory, config).await.map_err(|error| match error {
+                    EnrolmentError::Unavailable(cause)
+                        if has_wrong_keys && !directory.can_sign() =>
+                    {
+                        EnrolmentError::Unavailable(format!("{KEYS_MISSING} ({cause})"))
                     }
                     error => error,
                 })?;
             }
-            if let Some(pilot) = led.filter(|pilot| !has_recorded_flags && pilot.is_upgraded()) {
+            if let Some(pilot) =
+                with_leader.filter(|pilot| !has_recorded_flags && pilot.is_upgraded())
+            {
                 settings::record_flags(pilot).await?;
                 has_recorded_flags = true;
             }
             renewed.and(stored)
         };
-        match looked.await {
-            Ok(()) => logged = logged.filter(|_| led.is_none()),
+        match refresh.await {
+            Ok(()) => last_error = last_error.filter(|_| with_leader.is_none()),
             Err(revoked @ EnrolmentError::Revoked) => return revoked,
-            Err(error) if logged == Some(error.to_string()) => {}
+            Err(error) if last_error == Some(error.to_string()) => {}
             Err(error) => {
                 warn!("error" = %error, "failed to refresh this machine's certificates");
-                logged = Some(error.to_string());
+                last_error = Some(error.to_string());
             }
         }
         match &mut changes {
-            Some(changes) => drop(timeout(LOOK_EVERY, changes.changed()).await),
-            None => sleep(LOOK_EVERY).await,
+            Some(changes) => drop(timeout(CHECK_INTERVAL, changes.changed()).await),
+            None => sleep(CHECK_INTERVAL).await,
         }
     }
 }
 
 /// Gives up the keys of the authorities, on the machine of a member that was removed for good.
-pub async fn retire(config: &Config) {
+pub async fn release_ca_keys(config: &Config) {
     let directory = config.cluster.autopilot.machine_dir.clone().map(MachineDir);
     if let Some(directory) = directory.filter(MachineDir::can_sign)
-        && let Err(error) = ask_voters(&directory, config).await
+        && let Err(error) = request_from_voters(&directory, config).await
         && directory.can_sign()
     {
         warn!("error" = %error, "keeping the keys of the authorities, which may be the last ones");
@@ -114,14 +119,14 @@ pub async fn retire(config: &Config) {
 /// # Errors
 ///
 /// When its files are damaged.
-pub fn wanted_profile(
+pub fn required_profile(
     directory: &MachineDir,
     config: &Config,
 ) -> Result<CertificateProfile, EnrolmentError> {
     let cache = directory.cache();
     let config = config
         .with_live_settings(&cache.settings)
-        .map_err(|why| EnrolmentError::Unavailable(why.to_string()))?;
+        .map_err(|cause| EnrolmentError::Unavailable(cause.to_string()))?;
     let has_unique_serials = cache.has_unique_serials;
     Ok(CertificateProfile { has_unique_serials, ..profile(&config, &directory.credential()?)? })
 }
@@ -139,7 +144,7 @@ pub async fn renew_if_due(directory: &MachineDir, config: &Config) -> Result<(),
             info!("path" = %directory.file(name).display(), "regenerated a file");
         }
     }
-    match directory.renewal_reason(&wanted_profile(directory, config)?, SystemTime::now()) {
+    match directory.renewal_reason(&required_profile(directory, config)?, SystemTime::now()) {
         Some(reason) => renew(directory, config, reason).await,
         None => Ok(()),
     }
@@ -151,69 +156,76 @@ async fn renew(
     config: &Config,
     reason: &str,
 ) -> Result<(), EnrolmentError> {
-    let profile = wanted_profile(directory, config)?;
+    let profile = required_profile(directory, config)?;
     match directory.keyring().ok().filter(|it| it.signers(it.state.for_machines()).is_ok()) {
         Some(keyring) => directory.renew(&keyring, &profile)?,
-        None => ask_voters(directory, config).await?,
+        None => request_from_voters(directory, config).await?,
     }
     if let Some(reason) = directory.renewal_reason(&profile, SystemTime::now()) {
-        let why =
+        let cause =
             format!("after a renewal, {reason}; compare the releases and clocks of the voters");
-        return Err(EnrolmentError::Unavailable(why));
+        return Err(EnrolmentError::Unavailable(cause));
     }
     info!("reason" = reason, "renewed this machine's certificates");
     Ok(())
 }
 
 /// Whether an operator has revoked the serial number of one of this machine's certificates.
-fn has_revoked_file(directory: &MachineDir, revoked: &[String]) -> bool {
-    let own = MachineDir::CERTIFICATES.map(|name| Some(directory.certificate(name)?.serial()));
+fn has_revoked_certificate(directory: &MachineDir, revoked: &[String]) -> bool {
+    let serials = MachineDir::CERTIFICATES.map(|name| Some(directory.certificate(name)?.serial()));
     // Until then, a renewal has the same serial number.
-    directory.cache().has_unique_serials && own.iter().flatten().any(|it| revoked.contains(it))
+    directory.cache().has_unique_serials && serials.iter().flatten().any(|it| revoked.contains(it))
 }
 
 /// This machine does not ask itself, so it gives up the keys only if another one has them.
-async fn ask_voters(directory: &MachineDir, config: &Config) -> Result<(), EnrolmentError> {
-    let (mut peers, own) = (directory.peers()?, directory.credential()?.peer_url);
-    peers.retain(|url| url.as_str() != own);
+async fn request_from_voters(
+    directory: &MachineDir,
+    config: &Config,
+) -> Result<(), EnrolmentError> {
+    let (mut peers, own_url) = (directory.peers()?, directory.credential()?.peer_url);
+    peers.retain(|url| url.as_str() != own_url);
     if peers.is_empty() && directory.keyring().is_ok_and(|keyring| keyring.is_complete()) {
         return Ok(());
     }
-    let options =
-        ApplyOptions { sans: wanted_profile(directory, config)?.sans, ..ApplyOptions::default() };
-    enrolment::apply(directory, &config.data_dir, &peers, options).await.map(drop)
+    let options = EnrolmentOptions {
+        sans: required_profile(directory, config)?.sans,
+        ..EnrolmentOptions::default()
+    };
+    enrolment::request_certificates(directory, &config.data_dir, &peers, options).await.map(drop)
 }
 
 /// Stores what the machine needs while its member does not run.
-fn store_facts(pilot: &Pilot, directory: &MachineDir) -> Result<(), EnrolmentError> {
-    note_own_key(pilot, directory);
+fn persist_cluster_info(pilot: &Pilot, directory: &MachineDir) -> Result<(), EnrolmentError> {
+    record_own_key(pilot, directory);
     // Otherwise `init` would bootstrap again after a lost disk.
     directory.set(MachineDir::UNFINISHED, None)?;
     pilot.ca_state()?;
-    directory.set_cache(&cache_of(pilot))?;
+    directory.set_cache(&cluster_cache(pilot))?;
     directory.set_peers(&pilot.peer_urls())?;
     if directory.file(MachineDir::CONFIGURATION).exists()
         && !directory.file(MachineDir::ETCDCTL).exists()
     {
-        directory
-            .write_etcdctl_variables(&pilot.config.advertise_client_urls.to_strings().join(","))?;
+        directory.write_etcdctl_env(&pilot.config.advertise_client_urls.to_strings().join(","))?;
     }
     Ok(Lineage::of(pilot).write(&pilot.config.data_dir)?)
 }
 
 /// Brings the registry up to date after a restore, or after an expired CA was replaced here.
 async fn record_ca_state(pilot: &Pilot) -> Result<(), Status> {
-    let (own, leads) = (pilot.ca_state()?, pilot.handle.leading().ready);
+    let (local_state, is_leader) = (pilot.ca_state()?, pilot.handle.leading().ready);
     let is_outdated = |registry: &Registry| match recorded_ca_state(registry) {
-        None => own.version > 0,
-        Some(it) => own.succeeds(&it) || leads && it != own && !it.succeeds(&own),
+        None => local_state.version > 0,
+        Some(it) => {
+            local_state.is_successor_of(&it)
+                || is_leader && it != local_state && !it.is_successor_of(&local_state)
+        }
     };
     if !pilot.is_upgraded() || !is_outdated(&pilot.cluster().0) {
         return Ok(());
     }
-    let recorded = pilot.change(|registry, _| {
+    let recorded = pilot.update_registry(|registry, _| {
         if is_outdated(registry) {
-            machines::adopt_ca_state(registry, &own);
+            machines::adopt_ca_state(registry, &local_state);
         }
         Ok(())
     });

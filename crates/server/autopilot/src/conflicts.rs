@@ -1,16 +1,16 @@
 //! Shows the member's timeline to its peers, and conflicting timelines to operators.
 
 use axum::body::Body;
-use lifecycle::fencing::{ForkFacts, TimelineReport};
+use lifecycle::fencing::{ForkHistory, TimelineReport};
 use metrics::Page;
 use proto::autopilotpb::TimelineStatus;
 use recovery::Timeline;
 use tokio::time::timeout;
 use tonic::Status;
 use units::NodeId;
-use upkeep::question::Question;
+use upkeep::peer_rpc::PeerRequest;
 
-use crate::exchange::request;
+use crate::peer_http::read_request;
 use crate::pilot::{Pilot, TimelineState};
 
 /// The endpoint of the peer port that returns a [`TimelineReport`] as JSON. A PUT announces the
@@ -22,20 +22,24 @@ const ANNOUNCEMENTS_MAX: usize = 16;
 
 impl Pilot {
     /// Replaces the conflicts, each with its peer URL.
-    pub fn set_conflicts(&self, found: Vec<(String, TimelineReport)>) {
-        *self.run.timelines.conflicts.lock() = found;
+    pub fn set_conflicts(&self, conflicts: Vec<(String, TimelineReport)>) {
+        *self.runtime.timelines.conflicts.lock() = conflicts;
     }
 
     /// Replaces what the member's reports say about forks.
-    pub fn set_forks(&self, forks: ForkFacts) {
-        *self.run.timelines.forks.lock() = forks;
+    pub fn set_forks(&self, forks: ForkHistory) {
+        *self.runtime.timelines.forks.lock() = forks;
     }
 
     /// Adds the metrics of the timeline and its conflicts to a page.
-    pub fn show_conflicts(&self, page: &mut Page) {
+    pub fn write_conflict_metrics(&self, page: &mut Page) {
         let timeline = self.handle.peek(|state| state.timeline().to_string());
         page.add("etcdd_timeline_info", &[("timeline", &*timeline)], true);
-        page.add("etcdd_timeline_conflicts", &[], self.run.timelines.conflicts.lock().len() as u64);
+        page.add(
+            "etcdd_timeline_conflicts",
+            &[],
+            self.runtime.timelines.conflicts.lock().len() as u64,
+        );
     }
 
     /// What this member says about its history.
@@ -53,14 +57,14 @@ impl Pilot {
             cluster: self.handle.identity().cluster.0,
             timeline: Timeline::clone(state.timeline()),
             revision: state.snapshot.revision().0,
-            has_leader: self.is_led(),
-            forks: self.run.timelines.forks.lock().clone(),
+            has_leader: self.has_leader(),
+            forks: self.runtime.timelines.forks.lock().clone(),
         }
     }
 
     /// Waits for the report of a member on another timeline. Dropping the future loses none.
     pub async fn next_announcement(&self) -> TimelineReport {
-        let TimelineState { announcements, announced, .. } = &self.run.timelines;
+        let TimelineState { announcements, announced, .. } = &self.runtime.timelines;
         loop {
             if let Some(report) = announcements.lock().pop_front() {
                 return report;
@@ -70,17 +74,17 @@ impl Pilot {
     }
 
     /// Whether a member responds to a peer RPC within an election timeout.
-    pub async fn responds(&self, member: NodeId) -> bool {
-        let asked = self.handle.query_member(member, Question::Version(()));
-        matches!(timeout(self.config.election_timeout, asked).await, Ok(Some(_)))
+    pub async fn is_responsive(&self, member: NodeId) -> bool {
+        let response = self.handle.query_member(member, PeerRequest::Version(()));
+        matches!(timeout(self.config.election_timeout, response).await, Ok(Some(_)))
     }
 
     pub(crate) async fn receive_announcement(&self, body: Body) -> Result<(), Status> {
-        let report = request(body).await?;
-        let mut waiting = self.run.timelines.announcements.lock();
-        if waiting.len() < ANNOUNCEMENTS_MAX {
-            waiting.push_back(report);
-            self.run.timelines.announced.notify_one();
+        let report = read_request(body).await?;
+        let mut queue = self.runtime.timelines.announcements.lock();
+        if queue.len() < ANNOUNCEMENTS_MAX {
+            queue.push_back(report);
+            self.runtime.timelines.announced.notify_one();
         }
         Ok(())
     }
@@ -96,6 +100,6 @@ impl Pilot {
             })
         };
         let own = (self.config.advertise_peer_urls.to_strings().join(","), self.timeline_report());
-        (status(&own), self.run.timelines.conflicts.lock().iter().map(status).collect())
+        (status(&own), self.runtime.timelines.conflicts.lock().iter().map(status).collect())
     }
 }

@@ -12,38 +12,38 @@ use proto::message;
 
 use crate::member_reports::label;
 use crate::pilot::Pilot;
-use crate::settings::Proposal;
+use crate::settings::SettingsProposal;
 
 const KEEP_FOR: &str = "backup-keep-for";
 const TARGET: &str = "backup-target";
 
 /// The live settings of one member.
-struct Change<'a> {
+struct SettingsChange<'a> {
     before: &'a Variables,
     after: &'a Variables,
 }
 
-pub(crate) async fn of(pilot: &Pilot, proposal: &Proposal) -> Vec<ConfigConsequence> {
+pub(crate) async fn preview(pilot: &Pilot, proposal: &SettingsProposal) -> Vec<ConfigConsequence> {
     let (mut members, mut targets) = (BTreeMap::<_, Vec<String>>::new(), BTreeSet::new());
-    let mut found = Vec::new();
+    let mut consequences = Vec::new();
     for (member, report) in &proposal.reports {
         let Ok(report) = report else {
             let text =
                 format!("member {} does not respond, so what it loses is unknown", label(member));
-            found.push(message!(ConfigConsequence { text: text }));
+            consequences.push(message!(ConfigConsequence { text: text }));
             continue;
         };
         let assumed = || report.settings.clone().into_iter().chain(proposal.next.clone()).collect();
         let mut after: Variables = report.proposed.clone().unwrap_or_else(assumed);
         let mut before = report.settings.clone();
         // A member shows no recipients while its backups are stopped.
-        for (values, shared) in [(&mut before, &proposal.present), (&mut after, &proposal.next)] {
+        for (values, shared) in [(&mut before, &proposal.current), (&mut after, &proposal.next)] {
             if values.get(TARGET).is_none_or(String::is_empty) {
                 let list = shared.get(RECIPIENTS_FLAG).or(report.flags.get(RECIPIENTS_FLAG));
                 values.insert(RECIPIENTS_FLAG.to_owned(), list.cloned().unwrap_or_default());
             }
         }
-        let change = Change { before: &before, after: &after };
+        let change = SettingsChange { before: &before, after: &after };
         for consequence in change.consequences() {
             members.entry(consequence).or_default().push(label(member));
         }
@@ -51,30 +51,31 @@ pub(crate) async fn of(pilot: &Pilot, proposal: &Proposal) -> Vec<ConfigConseque
     }
     let responding = proposal.reports.iter().filter(|(_, report)| report.is_ok()).count();
     for ((text, is_severe), names) in members {
-        let is_common = names.len() == responding;
-        let text = if is_common { text } else { format!("on {}, {text}", names.join(", ")) };
-        found.push(message!(ConfigConsequence { text: text, is_severe: is_severe }));
+        let affects_all = names.len() == responding;
+        let text = if affects_all { text } else { format!("on {}, {text}", names.join(", ")) };
+        consequences.push(message!(ConfigConsequence { text: text, is_severe: is_severe }));
     }
     for (target, keep_for) in targets {
         let text = deleted_backups(pilot, &target, keep_for).await;
-        found.extend(text.map(|text| message!(ConfigConsequence { text: text, is_severe: true })));
+        consequences
+            .extend(text.map(|text| message!(ConfigConsequence { text: text, is_severe: true })));
     }
-    found
+    consequences
 }
 
-impl Change<'_> {
+impl SettingsChange<'_> {
     /// Each text, and whether it is severe.
     fn consequences(&self) -> Vec<(String, bool)> {
         let others = [
-            self.history(),
-            self.quota(),
-            self.names(),
-            self.retention(),
-            self.interval(),
+            self.shorter_history(),
+            self.lower_quota(),
+            self.dropped_sans(),
+            self.shorter_retention(),
+            self.longer_interval(),
             self.dropped_recipients(),
         ];
         let others = others.into_iter().flatten().map(|text| (text, false));
-        others.chain(self.end_of_encryption().map(|text| (text, true))).collect()
+        others.chain(self.disabled_encryption().map(|text| (text, true))).collect()
     }
 
     fn values(&self, name: &str) -> [&str; 2] {
@@ -82,7 +83,7 @@ impl Change<'_> {
     }
 
     /// The items that a list loses.
-    fn dropped(&self, name: &str) -> Option<String> {
+    fn removed_items(&self, name: &str) -> Option<String> {
         let [before, after] =
             self.values(name).map(|it| BTreeSet::from_iter(it.split_terminator(',')));
         Some(Vec::from_iter(before.difference(&after).copied()).join(", "))
@@ -94,11 +95,11 @@ impl Change<'_> {
         before.zip(after).is_some_and(|(before, after)| after < before)
     }
 
-    fn history(&self) -> Option<String> {
+    fn shorter_history(&self) -> Option<String> {
         const RETENTION: &str = "auto-compaction-retention";
         let ([before, after], modes) =
             (self.values(RETENTION), self.values("auto-compaction-mode"));
-        let is_less = match modes {
+        let keeps_less = match modes {
             _ if after == "0" => false,
             _ if before == "0" => true,
             ["periodic", "periodic"] => self.is_shorter(RETENTION),
@@ -110,7 +111,7 @@ impl Change<'_> {
             (_, "revision") => format!("{value} revisions"),
             _ => value.to_owned(),
         };
-        is_less.then(|| {
+        keeps_less.then(|| {
             format!(
                 "compaction keeps {} of history instead of {}, and deletes older revisions",
                 span(after, modes[1]),
@@ -119,21 +120,21 @@ impl Change<'_> {
         })
     }
 
-    fn quota(&self) -> Option<String> {
+    fn lower_quota(&self) -> Option<String> {
         let [before, after] = self.values("quota-backend-bytes").map(|it| it.parse::<u64>().ok());
         let after = after.filter(|after| before.is_none_or(|before| *after < before))?;
         let before = before.map_or("none".to_owned(), |it| it.to_string());
         Some(format!("writes stop at a quota of {after} bytes, instead of {before}"))
     }
 
-    fn names(&self) -> Option<String> {
-        let names = self.dropped("tls-san")?;
+    fn dropped_sans(&self) -> Option<String> {
+        let names = self.removed_items("tls-san")?;
         Some(format!(
             "the server certificate drops {names}; clients that use such a name will fail"
         ))
     }
 
-    fn retention(&self) -> Option<String> {
+    fn shorter_retention(&self) -> Option<String> {
         match (self.values(TARGET), self.values(KEEP_FOR)) {
             (["", _], _) => None,
             ([_, ""], _) => Some("scheduled backups stop".to_owned()),
@@ -142,7 +143,7 @@ impl Change<'_> {
         }
     }
 
-    fn interval(&self) -> Option<String> {
+    fn longer_interval(&self) -> Option<String> {
         let [before, after] = self.values("backup-interval");
         let is_longer = go::parse_duration(after).ok()? > go::parse_duration(before).ok()?;
         is_longer.then(|| format!("a backup is saved every {after} instead of every {before}"))
@@ -150,14 +151,14 @@ impl Change<'_> {
 
     fn dropped_recipients(&self) -> Option<String> {
         let [_, after] = self.values(RECIPIENTS_FLAG);
-        let names = self.dropped(RECIPIENTS_FLAG).filter(|_| !after.is_empty())?;
+        let names = self.removed_items(RECIPIENTS_FLAG).filter(|_| !after.is_empty())?;
         Some(format!(
             "new backups are not encrypted to {names}; keep that key for the older ones, which \
              have the CA keys; if it has leaked, run `etcdctl ca start --leaked-backup-key`"
         ))
     }
 
-    fn end_of_encryption(&self) -> Option<String> {
+    fn disabled_encryption(&self) -> Option<String> {
         let [before, after] = self.values(RECIPIENTS_FLAG);
         (!before.is_empty() && after.is_empty())
             .then(|| "new backups are not encrypted, and lack the CAs".to_owned())
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_loss_has_a_consequence() {
+    fn only_changes_that_lose_something_are_reported() {
         for (before, after, expected) in [
             ("~retention=2h", "~retention=30m", "keeps 30m0s of history instead of 2h0m0s"),
             ("~retention=0", "~retention=2h", "instead of all"),
@@ -225,13 +226,13 @@ mod tests {
             ("%target=/b %encrypt-to=age1a", "%target=/c", "not encrypted, and"),
         ] {
             let [before, after] = [before, after].map(settings);
-            let found = Change { before: &before, after: &after }.consequences();
+            let consequences = SettingsChange { before: &before, after: &after }.consequences();
             let is_severe = expected.contains("encrypted");
             assert!(
-                matches!(&found[..], [it] if it.0.contains(expected) && it.1 == is_severe),
-                "{found:?}"
+                matches!(&consequences[..], [it] if it.0.contains(expected) && it.1 == is_severe),
+                "{consequences:?}"
             );
-            let reverse = Change { before: &after, after: &before }.consequences();
+            let reverse = SettingsChange { before: &after, after: &before }.consequences();
             assert_eq!(reverse.is_empty(), expected != "keeps 9 revisions", "{reverse:?}");
         }
     }

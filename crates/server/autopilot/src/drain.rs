@@ -7,15 +7,15 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tracing::{info, warn};
 use units::NodeId;
-use upkeep::question::{Answer, ProbeReport, Question};
+use upkeep::peer_rpc::{PeerRequest, PeerResponse, ProbeReport};
 
 use crate::pilot::Pilot;
 
 /// How often the members are asked before a drain is refused. A single late probe is usual.
-const ROUNDS: usize = 3;
+const PROBE_ROUNDS: usize = 3;
 
 /// Ends the drain of a member that has just started.
-pub fn end_own_drain(pilot: Pilot) -> impl Future<Output = ()> {
+pub fn undo_own_drain(pilot: Pilot) -> impl Future<Output = ()> {
     let own = pilot.handle.identity().node;
     let is_drained = pilot.cluster().0.drained.contains(&own.0);
     async move {
@@ -32,11 +32,11 @@ pub(crate) async fn drain(pilot: &Pilot, id: NodeId) -> Result<(), Status> {
             "not supported with a journal: any member can be stopped",
         ));
     }
-    for round in 1..=ROUNDS {
-        match mark(pilot, id).await? {
+    for round in 1..=PROBE_ROUNDS {
+        match mark_drained(pilot, id).await? {
             Ok(()) => break,
-            Err(why) if round == ROUNDS => {
-                return Err(Status::failed_precondition(why.to_string()));
+            Err(reason) if round == PROBE_ROUNDS => {
+                return Err(Status::failed_precondition(reason.to_string()));
             }
             Err(_) => sleep(pilot.config.election_timeout / 2).await,
         }
@@ -54,7 +54,7 @@ pub(crate) async fn drain(pilot: &Pilot, id: NodeId) -> Result<(), Status> {
 }
 
 pub(crate) async fn undo(pilot: &Pilot, id: NodeId) -> Result<(), Status> {
-    let undone = pilot.change(|registry, members| {
+    let undone = pilot.update_registry(|registry, members| {
         registry.drained.retain(|drained| *drained != id.0);
         check_member(members, id)
     });
@@ -72,19 +72,20 @@ struct QuorumAtRisk {
 }
 
 /// The inner error says that the other voters would be no quorum.
-async fn mark(pilot: &Pilot, id: NodeId) -> Result<Result<(), QuorumAtRisk>, Status> {
-    let mut answers = pilot.ask_all(Question::Probe(())).await;
-    answers.retain(|_, answer| *answer != Answer::Probe(ProbeReport::Late.into()));
-    let marked = pilot.change(|registry, members| {
+async fn mark_drained(pilot: &Pilot, id: NodeId) -> Result<Result<(), QuorumAtRisk>, Status> {
+    let mut responses = pilot.query_all(PeerRequest::Probe(())).await;
+    responses.retain(|_, response| *response != PeerResponse::Probe(ProbeReport::Late.into()));
+    let marked = pilot.update_registry(|registry, members| {
         check_member(members, id)?;
-        let remains =
-            |it: NodeId| it != id && answers.contains_key(&it) && !registry.drained.contains(&it.0);
-        if !members.is_majority(remains) {
+        let keeps_serving = |it: NodeId| {
+            it != id && responses.contains_key(&it) && !registry.drained.contains(&it.0)
+        };
+        if !members.is_majority(keeps_serving) {
             let voters = members.current.iter().filter(|(_, member)| !member.is_learner);
             return Ok(Err(QuorumAtRisk {
                 id,
                 voters: members.voters(),
-                serving: voters.filter(|(id, _)| remains(**id)).count(),
+                serving: voters.filter(|(id, _)| keeps_serving(**id)).count(),
             }));
         }
         registry.drained.retain(|it| *it != id.0 && members.current.contains_key(&NodeId(*it)));

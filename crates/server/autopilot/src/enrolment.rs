@@ -16,8 +16,8 @@ use axum::extract::State;
 use axum::routing::{get, put};
 use futures_util::future::join_all;
 use pki::{
-    CertificateProfile, ClusterCache, Credential, Issued, KeyProof, MachineDir, MachineKeys,
-    PublicKeys, Variables,
+    CertificateProfile, ClusterCache, IssuedCertificates, KeyProof, MachineCredential, MachineDir,
+    MachineKeys, MachinePublicKeys, Variables,
 };
 use proto::autopilotpb::Registry;
 use recovery::Timeline;
@@ -28,9 +28,11 @@ use tonic::{Code, Status};
 use tracing::{info, warn};
 use urls::Url;
 
-pub use crate::exchange::GUEST_PROTOCOL;
-use crate::exchange::{GREETING_PATH, answer, guest, guest_connector, json, request};
-use crate::lineage::{Greeting, Lineage, recorded_timeline};
+use crate::lineage::{Lineage, PublicClusterInfo, recorded_timeline};
+pub use crate::peer_http::ENROLMENT_ALPN;
+use crate::peer_http::{
+    CLUSTER_INFO_PATH, enrolment_client, enrolment_connector, json, json_response, read_request,
+};
 use crate::pilot::Pilot;
 use crate::{machines, reachability, settings};
 
@@ -54,7 +56,7 @@ pub enum EnrolmentError {
 /// What a machine asks for, besides certificates for its name and address.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default)]
-pub struct ApplyOptions {
+pub struct EnrolmentOptions {
     /// The secret of a token, for a machine that the cluster may not know.
     pub token_secret: Option<String>,
     /// The SANs of its server certificate.
@@ -65,7 +67,7 @@ pub struct ApplyOptions {
 
 /// What a machine learns about its cluster.
 #[derive(Deserialize, Serialize)]
-pub struct ClusterFacts {
+pub struct EnrolledCluster {
     /// The peer URLs of all machines.
     pub peers: Vec<String>,
     /// The flags that machines inherit.
@@ -88,8 +90,8 @@ pub enum MoveStep {
 }
 
 #[derive(Deserialize, Serialize)]
-struct Applicant {
-    credential: Credential,
+struct MachineIdentity {
+    credential: MachineCredential,
     /// The cluster whose data the machine has.
     cluster: Option<String>,
     #[serde(default)]
@@ -100,19 +102,19 @@ struct Applicant {
 }
 
 #[derive(Deserialize, Serialize)]
-struct Application {
+struct CertificateRequest {
     #[serde(flatten)]
-    applicant: Applicant,
+    applicant: MachineIdentity,
     #[serde(flatten)]
-    options: ApplyOptions,
-    keys: PublicKeys,
+    options: EnrolmentOptions,
+    keys: MachinePublicKeys,
 }
 
 #[derive(Deserialize, Serialize)]
-struct Grant {
-    issued: Issued,
+struct CertificateResponse {
+    issued: IssuedCertificates,
     #[serde(flatten)]
-    facts: ClusterFacts,
+    facts: EnrolledCluster,
 }
 
 impl From<Status> for EnrolmentError {
@@ -128,47 +130,51 @@ impl From<pki::Error> for EnrolmentError {
 }
 
 /// The first step. Returns a member that claims to have or have had one of these peer CAs, if
-/// possible one with a quorum. Only a [pinned](Greeting::is_pinned_by) CA may be trusted.
+/// possible one with a quorum. Only a [pinned](PublicClusterInfo::is_pinned_by) CA may be trusted.
 ///
 /// # Errors
 ///
 /// When no server has this authority.
-pub async fn greet(
+pub async fn find_cluster(
     peers: &[Url],
     fingerprints: &[String],
-) -> Result<(Url, Greeting), EnrolmentError> {
-    let connector = &guest_connector(None);
-    let ask =
-        |url| async move { guest(connector, url).send::<Greeting>(GREETING_PATH, None).await };
-    let (mut found, mut failures, mut strangers) = (Vec::new(), Vec::new(), 0);
-    for (url, answer) in peers.iter().zip(join_all(peers.iter().map(ask)).await) {
-        match answer {
+) -> Result<(Url, PublicClusterInfo), EnrolmentError> {
+    let connector = &enrolment_connector(None);
+    let fetch = |url| async move {
+        enrolment_client(connector, url).send::<PublicClusterInfo>(CLUSTER_INFO_PATH, None).await
+    };
+    let (mut matching, mut failures, mut foreign_count) = (Vec::new(), Vec::new(), 0);
+    for (url, response) in peers.iter().zip(join_all(peers.iter().map(fetch)).await) {
+        match response {
             Ok(Ok(it))
                 if fingerprints
                     .iter()
-                    .any(|own| it.is_pinned_by(own) || it.fingerprints.contains(own)) =>
+                    .any(|pinned| it.is_pinned_by(pinned) || it.fingerprints.contains(pinned)) =>
             {
-                found.push((url.clone(), it));
+                matching.push((url.clone(), it));
             }
             Ok(Err(status)) if status.code() == Code::Unavailable => {
                 failures.push(format!("{url}: {}", status.message()));
             }
-            Err(why) if why.kind == ConnectErrorKind::NoApplicationProtocol => {
-                failures.push(format!("{url}: {why}; is this the port for peers?"));
+            Err(reason) if reason.kind == ConnectErrorKind::NoApplicationProtocol => {
+                failures.push(format!("{url}: {reason}; is this the port for peers?"));
             }
             Ok(_) => {
-                strangers += 1;
+                foreign_count += 1;
                 failures.push(format!("{url} does not have the authority that the token names"));
             }
-            Err(why) => failures.push(format!("{url}: {why}")),
+            Err(reason) => failures.push(format!("{url}: {reason}")),
         }
     }
-    let error = if strangers == peers.len() {
+    let error = if foreign_count == peers.len() {
         EnrolmentError::Refused
     } else {
         EnrolmentError::Unavailable
     };
-    found.into_iter().max_by_key(|(_, it)| it.has_quorum).ok_or_else(|| error(failures.join("; ")))
+    matching
+        .into_iter()
+        .max_by_key(|(_, it)| it.has_quorum)
+        .ok_or_else(|| error(failures.join("; ")))
 }
 
 /// The second step. The directory must have the credential and the peers' authority. Stores the
@@ -177,16 +183,19 @@ pub async fn greet(
 /// # Errors
 ///
 /// When none of the peers issues certificates.
-pub async fn apply(
+pub async fn request_certificates(
     directory: &MachineDir,
     data_dir: &Path,
     peers: &[Url],
-    options: ApplyOptions,
-) -> Result<ClusterFacts, EnrolmentError> {
-    let (keys, applicant) =
-        (MachineKeys::generate()?, Applicant::new(directory, directory.credential()?, data_dir)?);
-    let body = json(&Application { applicant, options, keys: keys.public() });
-    let Grant { issued, facts } = send(directory, peers, CERTIFICATES_PATH, body).await?;
+    options: EnrolmentOptions,
+) -> Result<EnrolledCluster, EnrolmentError> {
+    let (keys, applicant) = (
+        MachineKeys::generate()?,
+        MachineIdentity::new(directory, directory.credential()?, data_dir)?,
+    );
+    let body = json(&CertificateRequest { applicant, options, keys: keys.public() });
+    let CertificateResponse { issued, facts } =
+        send_to_any(directory, peers, CERTIFICATES_PATH, body).await?;
     if facts.used_target.is_some() {
         directory.set(MachineDir::USED_TARGET, facts.used_target.as_deref())?;
     }
@@ -205,56 +214,61 @@ pub async fn request_move(
     directory: &MachineDir,
     data_dir: &Path,
     peers: &[Url],
-    moved: &Credential,
+    moved: &MachineCredential,
     step: MoveStep,
 ) -> Result<(), EnrolmentError> {
-    let body = json(&(Applicant::new(directory, moved.clone(), data_dir)?, step));
-    send(directory, peers, ADDRESS_PATH, body).await
+    let body = json(&(MachineIdentity::new(directory, moved.clone(), data_dir)?, step));
+    send_to_any(directory, peers, ADDRESS_PATH, body).await
 }
 
 /// The pages for guests.
-pub fn pages(pilot: &Pilot) -> Router {
-    let greet = async |State(pilot): State<Pilot>| answer(greeting(&pilot).await);
-    let issue = async |State(pilot): State<Pilot>, body: Body| answer(grant(&pilot, body).await);
-    let pages = Router::new().route(GREETING_PATH, get(greet)).route(CERTIFICATES_PATH, put(issue));
-    let relocate =
-        async |State(pilot): State<Pilot>, body: Body| answer(move_machine(&pilot, body).await);
-    let probe = async |State(pilot): State<Pilot>, body: Body| {
-        answer(reachability::respond(&pilot, body).await)
+pub fn routes(pilot: &Pilot) -> Router {
+    let describe = async |State(pilot): State<Pilot>| json_response(cluster_info(&pilot).await);
+    let issue = async |State(pilot): State<Pilot>, body: Body| {
+        json_response(issue_certificates(&pilot, body).await)
     };
-    let pages = pages.route(ADDRESS_PATH, put(relocate)).route(reachability::PATH, put(probe));
-    pages.with_state(pilot.clone())
+    let router =
+        Router::new().route(CLUSTER_INFO_PATH, get(describe)).route(CERTIFICATES_PATH, put(issue));
+    let change_address = async |State(pilot): State<Pilot>, body: Body| {
+        json_response(move_machine(&pilot, body).await)
+    };
+    let probe = async |State(pilot): State<Pilot>, body: Body| {
+        json_response(reachability::handle_request(&pilot, body).await)
+    };
+    let router =
+        router.route(ADDRESS_PATH, put(change_address)).route(reachability::PATH, put(probe));
+    router.with_state(pilot.clone())
 }
 
 /// The page for the guests of a member that does not run yet.
-pub fn starting_page() -> Router {
+pub fn startup_routes() -> Router {
     Router::new()
-        .fallback(async || answer(Err::<(), _>(Status::unavailable("it does not run yet"))))
+        .fallback(async || json_response(Err::<(), _>(Status::unavailable("it does not run yet"))))
 }
 
 /// What a machine keeps of the registry.
-pub(crate) fn cache_of(pilot: &Pilot) -> ClusterCache {
+pub(crate) fn cluster_cache(pilot: &Pilot) -> ClusterCache {
     ClusterCache {
         settings: pilot.cluster().0.settings.clone(),
         has_unique_serials: pilot.is_upgraded(),
     }
 }
 
-impl Applicant {
+impl MachineIdentity {
     fn new(
         directory: &MachineDir,
-        credential: Credential,
+        credential: MachineCredential,
         data_dir: &Path,
     ) -> Result<Self, EnrolmentError> {
         let timeline = recorded_timeline(data_dir)
-            .map_err(|why| EnrolmentError::Unavailable(why.to_string()))?;
+            .map_err(|reason| EnrolmentError::Unavailable(reason.to_string()))?;
         let (cluster, proofs) =
             (Lineage::read(data_dir).map(|it| it.cluster), directory.proofs(&credential));
         Ok(Self { credential, cluster, timeline, proofs })
     }
 
     /// Checks that this member can decide about the machine.
-    async fn check_responsible(&self, pilot: &Pilot) -> Result<(), Status> {
+    async fn check_can_serve(&self, pilot: &Pilot) -> Result<(), Status> {
         let state = pilot.complete_keyring()?.state;
         if !pilot.has_quorum().await {
             return Err(Status::unavailable("this member reaches no quorum"));
@@ -274,21 +288,21 @@ impl Applicant {
     }
 
     /// Whether the machine needs no token because of a rotation.
-    fn is_current(&self, pilot: &Pilot) -> Result<bool, Status> {
+    fn has_followed_rotation(&self, pilot: &Pilot) -> Result<bool, Status> {
         let state = pilot.ca_state()?;
         Ok(!state.has_rotated()
-            || !pilot.can_exclude_leaks()
+            || !pilot.has_key_proofs()
             || self.proofs.iter().any(|proof| proof.is_valid(&self.credential, &state)))
     }
 
     /// After a rotation, the credential alone could come from a stolen machine or an old disk.
-    fn check_current(
+    fn check_rotation(
         &self,
         pilot: &Pilot,
         token_secret: Option<&str>,
         registry: &Registry,
     ) -> Result<(), Status> {
-        if self.is_current(pilot)? {
+        if self.has_followed_rotation(pilot)? {
             return Ok(());
         }
         machines::check_token(token_secret, registry).map_err(|_| {
@@ -301,16 +315,16 @@ impl Applicant {
 }
 
 /// Tries the peers in turn, until one decides.
-async fn send<T: DeserializeOwned>(
+async fn send_to_any<T: DeserializeOwned>(
     directory: &MachineDir,
     peers: &[Url],
     path: &str,
     body: String,
 ) -> Result<T, EnrolmentError> {
-    let connector = guest_connector(Some(&directory.file(MachineDir::PEER_AUTHORITY)));
+    let connector = enrolment_connector(Some(&directory.file(MachineDir::PEER_CA)));
     let (mut failures, mut has_unknown_ca) = (Vec::new(), false);
     for url in peers.iter().filter(|url| url.is_secure()) {
-        let why = match guest(&connector, url).send(path, Some(body.clone())).await {
+        let reason = match enrolment_client(&connector, url).send(path, Some(body.clone())).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(status)) => match status.code() {
                 Code::PermissionDenied => {
@@ -331,7 +345,7 @@ async fn send<T: DeserializeOwned>(
                 error.message
             }
         };
-        failures.push(format!("{url}: {why}"));
+        failures.push(format!("{url}: {reason}"));
     }
     if failures.is_empty() {
         failures.push("no other machine is known".into());
@@ -343,31 +357,31 @@ async fn send<T: DeserializeOwned>(
     Err(EnrolmentError::Unavailable(failures.join("; ")))
 }
 
-async fn greeting(pilot: &Pilot) -> Result<Greeting, Status> {
+async fn cluster_info(pilot: &Pilot) -> Result<PublicClusterInfo, Status> {
     let (has_quorum, state) = (pilot.has_quorum().await, pilot.ca_state()?);
-    let (authority, fingerprints) = (state.for_machines()[1].clone(), state.fingerprints());
+    let (peer_ca, fingerprints) = (state.for_machines()[1].clone(), state.fingerprints());
     let (lineage, revoked_serials) = (Lineage::of(pilot), machines::revoked_serials(pilot));
-    Ok(Greeting { authority, fingerprints, has_quorum, lineage, revoked_serials })
+    Ok(PublicClusterInfo { authority: peer_ca, fingerprints, has_quorum, lineage, revoked_serials })
 }
 
 async fn move_machine(pilot: &Pilot, body: Body) -> Result<(), Status> {
-    let (applicant, step): (Applicant, MoveStep) = request(body).await?;
-    applicant.check_responsible(pilot).await?;
+    let (applicant, step): (MachineIdentity, MoveStep) = read_request(body).await?;
+    applicant.check_can_serve(pilot).await?;
     relocate(pilot, &applicant, None, step).await
 }
 
 async fn relocate(
     pilot: &Pilot,
-    applicant: &Applicant,
+    applicant: &MachineIdentity,
     token_secret: Option<&str>,
     step: MoveStep,
 ) -> Result<(), Status> {
     let credential = &applicant.credential;
     let is_running = machines::check_move(pilot, credential).await?;
-    applicant.check_current(pilot, token_secret, &pilot.cluster().0)?;
+    applicant.check_rotation(pilot, token_secret, &pilot.cluster().0)?;
     pilot
         .keyring()?
-        .check(credential, &profile(pilot, BTreeSet::new()))
+        .check_can_issue(credential, &profile(pilot, BTreeSet::new()))
         .map_err(Status::invalid_argument)?;
     match step {
         MoveStep::Check => Ok(()),
@@ -379,37 +393,39 @@ async fn relocate(
     }
 }
 
-async fn grant(pilot: &Pilot, body: Body) -> Result<Grant, Status> {
-    let Application { applicant, options, keys } = request(body).await?;
+async fn issue_certificates(pilot: &Pilot, body: Body) -> Result<CertificateResponse, Status> {
+    let CertificateRequest { applicant, options, keys } = read_request(body).await?;
     let (credential, token_secret) = (&applicant.credential, options.token_secret.as_deref());
-    applicant.check_responsible(pilot).await?;
+    applicant.check_can_serve(pilot).await?;
     let profile = profile(pilot, options.sans.clone());
     if options.replaces {
-        machines::replace(pilot, credential, token_secret).await?;
+        machines::remove_replaced(pilot, credential, token_secret).await?;
     }
     // Without current certificates, a machine that has moved by force cannot report its address.
     let (registry, members) = pilot.cluster();
     let known = machines::find(credential, &registry, &members)?;
-    if known.is_some_and(|it| it.peer_url != credential.peer_url) && !applicant.is_current(pilot)? {
+    if known.is_some_and(|it| it.peer_url != credential.peer_url)
+        && !applicant.has_followed_rotation(pilot)?
+    {
         relocate(pilot, &applicant, token_secret, MoveStep::Commit).await?;
     }
-    let granted = pilot.change(|registry, members| {
-        machines::check(pilot, credential, token_secret, registry, members)?;
-        applicant.check_current(pilot, token_secret, registry)?;
+    let signed = pilot.update_registry(|registry, members| {
+        machines::check_enrolment(pilot, credential, token_secret, registry, members)?;
+        applicant.check_rotation(pilot, token_secret, registry)?;
         let issued = pilot
             .complete_keyring()?
             .issue(credential, &keys, &profile)
             .map_err(Status::invalid_argument)?;
         machines::register(registry, credential);
         let hash = pki::hash(&credential.secret);
-        let own = registry.machines.iter().find(|it| it.hash == hash).map(|it| it.member);
+        let member_id = registry.machines.iter().find(|it| it.hash == hash).map(|it| it.member);
         // `member update` changes the URL, and a restore changes the ID.
         let mut voters = members.current.values().filter(|member| !member.is_learner);
-        let is_voter =
-            voters.any(|it| Some(it.id) == own || it.peer_urls.contains(&credential.peer_url));
+        let is_voter = voters
+            .any(|it| Some(it.id) == member_id || it.peer_urls.contains(&credential.peer_url));
         Ok(if is_voter { issued } else { issued.without_keys() })
     });
-    let issued = granted.await.inspect_err(|status| {
+    let issued = signed.await.inspect_err(|status| {
         warn!("name" = credential.name, "error" = status.message(), "refused a machine");
     })?;
     info!("name" = credential.name, "signed the certificates of a machine");
@@ -417,14 +433,14 @@ async fn grant(pilot: &Pilot, body: Body) -> Result<Grant, Status> {
         settings::record_flags(pilot).await?;
     }
     let (registry, _) = pilot.cluster();
-    let facts = ClusterFacts {
+    let facts = EnrolledCluster {
         peers: pilot.peer_urls(),
         flags: registry.flags.clone(),
         voters: registry.voters,
         used_target: pki::read(&pilot.machine_dir()?.file(MachineDir::USED_TARGET)).ok(),
-        cache: Some(cache_of(pilot)),
+        cache: Some(cluster_cache(pilot)),
     };
-    Ok(Grant { issued, facts })
+    Ok(CertificateResponse { issued, facts })
 }
 
 fn profile(pilot: &Pilot, sans: BTreeSet<String>) -> CertificateProfile {

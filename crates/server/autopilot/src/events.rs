@@ -3,36 +3,36 @@
 use std::collections::BTreeMap;
 
 use proto::autopilotpb::ClusterEvent;
-use upkeep::question::{Answer, Question};
+use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
 use crate::pilot::Pilot;
 
 /// Reports with the same text within this time are of one event. It allows for clocks that differ,
 /// and for members that lag.
-const SAME_WITHIN_MS: u64 = 60_000;
+const DEDUP_WINDOW_MS: u64 = 60_000;
 
 /// The newest event comes first. Members have their last names.
 pub(crate) async fn list(pilot: &Pilot) -> Vec<ClusterEvent> {
     let mut reports = Vec::new();
-    for (id, answer) in pilot.ask_all(Question::Events(())).await {
-        let Answer::Events(list) = answer else { continue };
+    for (id, response) in pilot.query_all(PeerRequest::Events(())).await {
+        let PeerResponse::Events(list) = response else { continue };
         reports.extend(list.events.into_iter().map(|event| ((id, event.is_firsthand), event)));
     }
     reports.sort_by_key(|(_, event)| event.time_ms);
     // If one witness reports the same text twice, it has happened twice.
     let mut merged: Vec<(Vec<_>, ClusterEvent)> = Vec::new();
-    for (witness, event) in reports {
+    for (reporter, event) in reports {
         let recent = merged.iter_mut().rev();
         let mut recent =
-            recent.take_while(|(_, it)| it.time_ms.abs_diff(event.time_ms) < SAME_WITHIN_MS);
-        match recent.find(|(_, known)| known.text == event.text) {
-            Some((witnesses, known)) if !witnesses.contains(&witness) => {
-                witnesses.push(witness);
+            recent.take_while(|(_, it)| it.time_ms.abs_diff(event.time_ms) < DEDUP_WINDOW_MS);
+        match recent.find(|(_, existing)| existing.text == event.text) {
+            Some((reporters, existing)) if !reporters.contains(&reporter) => {
+                reporters.push(reporter);
                 if event.is_firsthand {
-                    (known.reason, known.is_firsthand) = (event.reason, true);
+                    (existing.reason, existing.is_firsthand) = (event.reason, true);
                 }
             }
-            _ => merged.push((vec![witness], event)),
+            _ => merged.push((vec![reporter], event)),
         }
     }
     let mut events: Vec<_> = merged.into_iter().rev().map(|(_, event)| event).collect();

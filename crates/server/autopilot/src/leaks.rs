@@ -12,7 +12,7 @@ use crate::pilot::Pilot;
 use crate::{machines, settings};
 
 /// The checked leaks of a request.
-pub(crate) struct Leaks {
+pub(crate) struct ReportedLeaks {
     /// The lost machines, also if they are removed already.
     pub(crate) machines: Vec<Machine>,
     /// The recipients whose private keys have leaked.
@@ -21,9 +21,12 @@ pub(crate) struct Leaks {
     replacement: Option<BTreeSet<String>>,
 }
 
-impl Leaks {
-    pub(crate) async fn of(pilot: &Pilot, request: &CaRotateRequest) -> Result<Self, Status> {
-        let refuse = |why: &str| Err(Status::invalid_argument(why));
+impl ReportedLeaks {
+    pub(crate) async fn from_request(
+        pilot: &Pilot,
+        request: &CaRotateRequest,
+    ) -> Result<Self, Status> {
+        let reject = |problem: &str| Err(Status::invalid_argument(problem));
         let machines = lost_machines(pilot, &request.lost_machines)?;
         let [leaked, new] = [&request.leaked_recipients, &request.new_recipients]
             .map(|list| BTreeSet::from_iter(list.iter().map(|it| it.trim().to_lowercase())));
@@ -32,37 +35,37 @@ impl Leaks {
         }
         // The value is not shown, because it may be a private key.
         if leaked.iter().chain(&new).any(|it| !it.starts_with("age1")) {
-            return refuse("name each backup key by its public key, which begins with age1");
+            return reject("name each backup key by its public key, which begins with age1");
         }
-        let present = recipients(&member_reports::all(pilot, None).await);
-        let recipients = if leaked.is_empty() { &present - &new } else { leaked };
-        let next = &(&present - &recipients) | &new;
+        let current = recipients(&member_reports::collect(pilot, None).await);
+        let recipients = if leaked.is_empty() { &current - &new } else { leaked };
+        let next = &(&current - &recipients) | &new;
         if !new.is_disjoint(&recipients) {
-            refuse("the new backup key must differ from the leaked one")
-        } else if present.is_empty() && !new.is_empty() {
-            refuse("no scheduled backup is encrypted; pass only --leaked-backup-key")
-        } else if next.is_empty() && !present.is_empty() {
-            refuse("the scheduled backups need another key; add --new-backup-key")
+            reject("the new backup key must differ from the leaked one")
+        } else if current.is_empty() && !new.is_empty() {
+            reject("no scheduled backup is encrypted; pass only --leaked-backup-key")
+        } else if next.is_empty() && !current.is_empty() {
+            reject("the scheduled backups need another key; add --new-backup-key")
         } else if recipients.is_empty() {
-            refuse("this replaces no key; name the former one with --leaked-backup-key")
-        } else if !new.is_empty() && next == present {
-            refuse(
+            reject("this replaces no key; name the former one with --leaked-backup-key")
+        } else if !new.is_empty() && next == current {
+            reject(
                 "the scheduled backups use the new key, and not the leaked one; check that the two \
                  are not swapped, and then omit --new-backup-key",
             )
         } else {
-            Ok(Self { machines, recipients, replacement: Some(next).filter(|it| *it != present) })
+            Ok(Self { machines, recipients, replacement: Some(next).filter(|it| *it != current) })
         }
     }
 
     /// Removes the machines, and replaces the recipients. Returns a sentence for each step.
-    pub(crate) async fn shut_out(&self, pilot: &Pilot) -> Result<Vec<String>, Status> {
+    pub(crate) async fn lock_out(&self, pilot: &Pilot) -> Result<Vec<String>, Status> {
         let mut notes = Vec::new();
         for machine in self.machines.iter().filter(|it| !it.is_revoked) {
             let name = &machine.name;
             machines::remove(pilot, machine).await.map_err(|status| {
-                let why = format!("cannot remove {name:?}, so no rotation has started");
-                Status::aborted(format!("{why}: {}. {}", status.message(), notes.join(" ")))
+                let problem = format!("cannot remove {name:?}, so no rotation has started");
+                Status::aborted(format!("{problem}: {}. {}", status.message(), notes.join(" ")))
             })?;
             notes.push(format!("Removed the machine {name:?}, and revoked its certificates."));
         }
@@ -74,7 +77,7 @@ impl Leaks {
         }
         if !self.recipients.is_empty() {
             notes.push(
-                match pilot.can_exclude_leaks() {
+                match pilot.has_key_proofs() {
                     true => {
                         "No backup gives the CAs to a leaked key. Give your own backup timers \
                          a new key, and an etcdctl after 0.1.4, or they save without the CAs."
@@ -103,28 +106,28 @@ pub(crate) fn recipients(reports: &MemberReports) -> BTreeSet<String> {
 /// to remove a running voter while it needs that one.
 fn lost_machines(pilot: &Pilot, names: &[String]) -> Result<Vec<Machine>, Status> {
     let (registry, mut lost) = (pilot.cluster().0, Vec::new());
-    let runs = |it: &Machine| !it.is_revoked && pilot.is_connected(it.member);
+    let is_running = |it: &Machine| !it.is_revoked && pilot.is_connected(it.member);
     for name in names {
         let ids = |it: &Machine| [format!("{:x}", it.member), format!("{:.16}", it.hash)];
         let is_named = |it: &&Machine| it.name == *name || ids(it).contains(name);
         let named = Vec::from_iter(registry.machines.iter().filter(is_named).cloned());
-        let why = if name.is_empty() || named.is_empty() {
+        let problem = if name.is_empty() || named.is_empty() {
             format!("no machine has the name {name:?}; see `etcdctl autopilot status`")
-        } else if named.len() > 1 && named.iter().any(runs) {
+        } else if named.len() > 1 && named.iter().any(is_running) {
             let line = |it: &Machine| {
-                let state = if runs(it) { "runs" } else { "has left" };
+                let state = if is_running(it) { "runs" } else { "has left" };
                 format!("\n  {:.16}: {state}, at {}", it.hash, it.peer_url)
             };
             let lines = String::from_iter(named.iter().map(line));
             format!("several machines have had the name {name:?}; pass the lost one's ID:{lines}")
-        } else if named.iter().any(|it| Some(&it.hash) == pilot.run.machine.as_ref()) {
+        } else if named.iter().any(|it| Some(&it.hash) == pilot.runtime.machine_hash.as_ref()) {
             format!("{name:?} is the machine at this endpoint; run the command on another voter")
         } else {
             lost.extend(named);
             continue;
         };
-        return Err(Status::invalid_argument(why));
+        return Err(Status::invalid_argument(problem));
     }
-    lost.sort_by_key(runs);
+    lost.sort_by_key(is_running);
     Ok(lost)
 }

@@ -16,18 +16,18 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use urls::Url;
 
-use crate::exchange::{GREETING_PATH, guest, guest_connector, json};
+use crate::peer_http::{CLUSTER_INFO_PATH, enrolment_client, enrolment_connector, json};
 use crate::pilot::Pilot;
 
 /// The file in the folder `member`. It can be read while the member runs, and goes with its data.
-const NOTE: &str = "lineage.json";
+const LINEAGE_FILE: &str = "lineage.json";
 
 /// How long a silent machine delays a start. This allows for one lost packet.
-const PATIENCE: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a member tells any guest.
 #[derive(Deserialize, Serialize)]
-pub struct Greeting {
+pub struct PublicClusterInfo {
     /// The certificate of the peers' authority.
     pub authority: String,
     /// The fingerprints of all peer CAs that its cluster has or had.
@@ -57,7 +57,7 @@ pub async fn find_restored(
 ) -> Option<(String, TimelineId)> {
     let directory = MachineDir(config.cluster.autopilot.machine_dir.clone()?);
     let own = Lineage::read(&config.data_dir)?;
-    let succeeds = |(_, other): &(String, Lineage)| {
+    let is_restored_from_own = |(_, other): &(String, Lineage)| {
         !other.restored_from.is_empty()
             && [&own.history, &own.cluster].contains(&&other.restored_from)
     };
@@ -66,7 +66,7 @@ pub async fn find_restored(
     // The list also has former members, and a drill may run on one of them.
     peers.retain(|url| record.timeline.is_unknown() || record.voters.contains(&url.to_string()));
     let others = other_clusters(&directory, &own, &peers).await;
-    let (url, other) = others.into_iter().find(succeeds)?;
+    let (url, other) = others.into_iter().find(is_restored_from_own)?;
     // Release 0.1.3 has no timelines, but it gives each restored cluster a random ID.
     Some((url, other.timeline.or(other.cluster.parse().ok())?))
 }
@@ -90,26 +90,26 @@ pub struct OtherCluster {
 /// # Errors
 ///
 /// When one does.
-pub async fn check_same(
+pub async fn check_same_cluster(
     directory: &MachineDir,
-    data: &Path,
+    data_dir: &Path,
     peers: &[Url],
 ) -> Result<(), OtherCluster> {
-    let Some(own) = Lineage::read(data) else { return Ok(()) };
+    let Some(own) = Lineage::read(data_dir) else { return Ok(()) };
     let others = other_clusters(directory, &own, peers).await;
     let Some((url, other)) = others.first() else { return Ok(()) };
     Err(OtherCluster {
         url: url.to_string(),
         other: other.cluster.to_string(),
         own: own.cluster.to_string(),
-        member_dir: data.join("member"),
+        member_dir: data_dir.join("member"),
     })
 }
 
 /// Whether a machine's member has served with this data directory.
 #[must_use]
-pub fn has_served(data: &Path) -> bool {
-    Lineage::read(data).is_some()
+pub fn has_served(data_dir: &Path) -> bool {
+    Lineage::read(data_dir).is_some()
 }
 
 /// Whether a setup command ignores `--force-new-cluster` on this data directory.
@@ -117,21 +117,21 @@ pub fn has_served(data: &Path) -> bool {
 /// # Errors
 ///
 /// When the directory cannot be read.
-pub fn is_force_repeated(data: &Path, previous_had_flag: bool) -> Result<bool, datadir::Error> {
-    let record = RecoveryFiles::at(data).force()?;
+pub fn is_force_repeated(data_dir: &Path, previous_had_flag: bool) -> Result<bool, datadir::Error> {
+    let record = RecoveryFiles::at(data_dir).force_record()?;
     Ok(lifecycle::force::is_command_repeated(previous_had_flag, &record))
 }
 
 /// The timeline of the data in this directory.
-pub(crate) fn recorded_timeline(data: &Path) -> Result<Timeline, datadir::Error> {
-    Ok(RecoveryFiles::at(data).timeline()?.timeline)
+pub(crate) fn recorded_timeline(data_dir: &Path) -> Result<Timeline, datadir::Error> {
+    Ok(RecoveryFiles::at(data_dir).timeline()?.timeline)
 }
 
-impl Greeting {
+impl PublicClusterInfo {
     /// Whether the certificate in this greeting has this fingerprint.
     #[must_use]
     pub fn is_pinned_by(&self, fingerprint: &str) -> bool {
-        pki::Authority::fingerprint(&self.authority).is_ok_and(|it| it == fingerprint)
+        pki::CertificateAuthority::fingerprint(&self.authority).is_ok_and(|it| it == fingerprint)
     }
 }
 
@@ -147,12 +147,12 @@ impl Lineage {
     }
 
     /// `None` if no member has served with this directory.
-    pub(crate) fn read(data: &Path) -> Option<Self> {
-        serde_json::from_str(&pki::read(&data.join("member").join(NOTE)).ok()?).ok()
+    pub(crate) fn read(data_dir: &Path) -> Option<Self> {
+        serde_json::from_str(&pki::read(&data_dir.join("member").join(LINEAGE_FILE)).ok()?).ok()
     }
 
-    pub(crate) fn write(&self, data: &Path) -> Result<(), pki::Error> {
-        MachineDir(data.join("member")).set(NOTE, Some(&json(self)))
+    pub(crate) fn write(&self, data_dir: &Path) -> Result<(), pki::Error> {
+        MachineDir(data_dir.join("member")).set(LINEAGE_FILE, Some(&json(self)))
     }
 }
 
@@ -162,20 +162,27 @@ async fn other_clusters(
     own: &Lineage,
     peers: &[Url],
 ) -> Vec<(String, Lineage)> {
-    let greetings = greetings(directory, peers).await.into_iter();
-    let others = greetings.filter(|(_, it)| it.has_quorum && it.lineage.cluster != own.cluster);
-    others.map(|(url, greeting)| (url, greeting.lineage)).collect()
+    let infos = fetch_cluster_info(directory, peers).await.into_iter();
+    let others = infos.filter(|(_, it)| it.has_quorum && it.lineage.cluster != own.cluster);
+    others.map(|(url, info)| (url, info.lineage)).collect()
 }
 
 /// The URL and the greeting of each of these peers that responds, and whose CA this machine trusts.
-pub(crate) async fn greetings(directory: &MachineDir, peers: &[Url]) -> Vec<(String, Greeting)> {
-    let connector = &guest_connector(Some(&directory.file(MachineDir::PEER_AUTHORITY)));
-    let ask = |url: &'_ Url| {
+pub(crate) async fn fetch_cluster_info(
+    directory: &MachineDir,
+    peers: &[Url],
+) -> Vec<(String, PublicClusterInfo)> {
+    let connector = &enrolment_connector(Some(&directory.file(MachineDir::PEER_CA)));
+    let fetch = |url: &'_ Url| {
         let url = url.clone();
         async move {
-            let sent = timeout(PATIENCE, guest(connector, &url).send(GREETING_PATH, None)).await;
-            Some((url.to_string(), sent.ok()?.ok()?.ok()?))
+            let response = timeout(
+                PROBE_TIMEOUT,
+                enrolment_client(connector, &url).send(CLUSTER_INFO_PATH, None),
+            )
+            .await;
+            Some((url.to_string(), response.ok()?.ok()?.ok()?))
         }
     };
-    join_all(peers.iter().map(ask)).await.into_iter().flatten().collect()
+    join_all(peers.iter().map(fetch)).await.into_iter().flatten().collect()
 }

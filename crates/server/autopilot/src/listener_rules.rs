@@ -14,41 +14,42 @@ use crate::pilot::{Pilot, recorded_ca_state};
 const OWN_KEYS_MAX: usize = 256;
 
 /// Passes the revoked certificates to the listeners, at once and after each change.
-pub fn follow(pilot: Pilot) -> impl Future<Output = ()> {
+pub fn watch_revocations(pilot: Pilot) -> impl Future<Output = ()> {
     let mut changes = pilot.handle.watch_cluster();
-    apply(&pilot);
+    apply_revocations(&pilot);
     async move {
         while changes.changed().await.is_ok() {
-            apply(&pilot);
+            apply_revocations(&pilot);
         }
     }
 }
 
 /// Passes the certificates and CAs that are revoked at present to the listeners.
-pub fn apply(pilot: &Pilot) {
+pub fn apply_revocations(pilot: &Pilot) {
     // Otherwise the rules of an earlier registry could arrive last.
-    let _applying = pilot.run.applying_revocations.lock();
+    let _applying = pilot.runtime.applying_revocations.lock();
     let ((registry, _), mut rules) = (pilot.cluster(), RevocationRules::default());
     pilot.observe_registry(&registry);
     let machines = registry.machines.iter().filter(|it| it.is_revoked);
     let users = registry.certificates.iter().filter(|it| it.is_revoked);
     rules.serial_prefixes = machines.map(|it| pki::serial_prefix(&it.hash)).collect();
     rules.serials = users.map(|it| it.serial.clone()).collect();
-    // `certificates::keep` logs it if the files cannot be updated.
+    // `certificates::maintain` logs it if the files cannot be updated.
     if let Ok(directory) = pilot.machine_dir()
         && let Some(state) = pilot.ca_state().ok().or_else(|| recorded_ca_state(&registry))
     {
-        note_own_key(pilot, &directory);
+        record_own_key(pilot, &directory);
         rules.retired_cas = bundle::parse(&state.retired_bundle());
-        let own = state.trusted().flat_map(|[chain, _]| bundle::parse(&bundle::first(chain)));
-        rules.backdating_cas = own.map(|ca| (ca, pki::BACKDATED)).collect();
+        let trusted_cas =
+            state.trusted().flat_map(|[chain, _]| bundle::parse(&bundle::first(chain)));
+        rules.backdating_cas = trusted_cas.map(|ca| (ca, pki::BACKDATED)).collect();
         pki::USER_SERIAL_SUFFIX.clone_into(&mut rules.backdated_suffix);
         rules.spared_keys = state.spared_keys;
     }
     pilot.listeners.peers.set_rules(rules.clone());
     // Release 0.1.4 does not replace a revoked certificate, and the quorum may need such a member.
-    if pilot.can_exclude_leaks() {
-        pilot.listeners.dialed.set_rules(rules.clone());
+    if pilot.has_key_proofs() {
+        pilot.listeners.outbound.set_rules(rules.clone());
     }
     for (user, time) in &registry.revoked_users {
         let issued = UNIX_EPOCH + Duration::from_secs(time.unsigned_abs());
@@ -66,9 +67,9 @@ pub fn apply(pilot: &Pilot) {
     pilot.listeners.clients.set_rules(rules);
 }
 
-pub(crate) fn note_own_key(pilot: &Pilot, directory: &MachineDir) {
+pub(crate) fn record_own_key(pilot: &Pilot, directory: &MachineDir) {
     let key = directory.certificate(MachineDir::PEER).map(|it| it.public_key());
-    let mut keys = pilot.run.peer_keys.lock();
+    let mut keys = pilot.runtime.peer_keys.lock();
     if keys.len() < OWN_KEYS_MAX {
         keys.extend(key);
     }

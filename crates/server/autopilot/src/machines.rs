@@ -2,24 +2,24 @@
 
 use std::time::Duration;
 
-use pki::{CaState, Credential, MachineDir};
+use pki::{CaState, MachineCredential, MachineDir};
 use proto::autopilotpb::{Machine, Registry};
 use state::{MemberChange, Members};
 use tonic::Status;
 use tracing::info;
 use units::NodeId;
-use upkeep::question::Question;
+use upkeep::peer_rpc::PeerRequest;
 
-use crate::exchange::json;
-use crate::pilot::{Pilot, from_now};
+use crate::peer_http::json;
+use crate::pilot::{Pilot, unix_time_after};
 
 /// Lists a machine at its URL, where it succeeds any other one. A restored registry can have an
 /// earlier URL of it.
-pub fn register(registry: &mut Registry, credential: &Credential) {
+pub fn register(registry: &mut Registry, credential: &MachineCredential) {
     let hash = pki::hash(&credential.secret);
     let (name, peer_url) = (credential.name.clone(), credential.peer_url.clone());
-    for former in registry.machines.iter_mut().filter(|it| it.hash != hash) {
-        former.is_revoked |= former.peer_url == peer_url;
+    for other in registry.machines.iter_mut().filter(|it| it.hash != hash) {
+        other.is_revoked |= other.peer_url == peer_url;
     }
     match registry.machines.iter_mut().find(|machine| machine.hash == hash) {
         Some(known) => known.peer_url = peer_url,
@@ -56,19 +56,19 @@ pub(crate) fn revoked_serials(pilot: &Pilot) -> Vec<String> {
 }
 
 /// Checks that a machine may have certificates.
-pub(crate) fn check(
+pub(crate) fn check_enrolment(
     pilot: &Pilot,
-    credential: &Credential,
+    credential: &MachineCredential,
     token_secret: Option<&str>,
     registry: &Registry,
     members: &Members,
 ) -> Result<(), Status> {
-    let Credential { name, peer_url, .. } = credential;
+    let MachineCredential { name, peer_url, .. } = credential;
     match find(credential, registry, members)? {
         Some(known) if known.peer_url == *peer_url => return Ok(()),
         Some(known) => {
-            let why = format!("the credential is for another address, {}", known.peer_url);
-            return Err(Status::invalid_argument(format!("{why}; run `etcdd move --address`")));
+            let reason = format!("the credential is for another address, {}", known.peer_url);
+            return Err(Status::invalid_argument(format!("{reason}; run `etcdd move --address`")));
         }
         None => check_token(token_secret, registry)?,
     }
@@ -85,7 +85,7 @@ pub(crate) fn check(
     // A machine that is joining has no member yet.
     let is_present =
         |it: &&Machine| it.member == 0 || members.current.contains_key(&NodeId(it.member));
-    match namesakes(name, peer_url, registry, members).find(is_present) {
+    match with_same_name(name, peer_url, registry, members).find(is_present) {
         None => Ok(()),
         Some(other) => Err(Status::already_exists(format!(
             "the machine at {} has the name {name:?}; set --name, or add --replace if that machine \
@@ -96,7 +96,7 @@ pub(crate) fn check(
 }
 
 /// The valid machines with this name at other addresses.
-pub(crate) fn namesakes<'a>(
+pub(crate) fn with_same_name<'a>(
     name: &str,
     peer_url: &str,
     registry: &'a Registry,
@@ -107,22 +107,23 @@ pub(crate) fn namesakes<'a>(
 }
 
 /// Removes the machines that have the name of a new one, unless they run.
-pub(crate) async fn replace(
+pub(crate) async fn remove_replaced(
     pilot: &Pilot,
-    credential: &Credential,
+    credential: &MachineCredential,
     token_secret: Option<&str>,
 ) -> Result<(), Status> {
-    let ((registry, members), Credential { name, peer_url, .. }) = (pilot.cluster(), credential);
+    let ((registry, members), MachineCredential { name, peer_url, .. }) =
+        (pilot.cluster(), credential);
     if find(credential, &registry, &members)?.is_some() {
         return Ok(());
     }
     check_token(token_secret, &registry)?;
-    let running = pilot.ask_all(Question::Version(())).await;
-    for former in Vec::from_iter(namesakes(name, peer_url, &registry, &members)) {
+    let responsive = pilot.query_all(PeerRequest::Version(())).await;
+    for former in Vec::from_iter(with_same_name(name, peer_url, &registry, &members)) {
         let id = NodeId(former.member);
-        if running.contains_key(&id) {
-            let why = format!("{name:?} still runs at {}", former.peer_url);
-            return Err(Status::already_exists(format!("{why}; stop it first, or set --name")));
+        if responsive.contains_key(&id) {
+            let reason = format!("{name:?} still runs at {}", former.peer_url);
+            return Err(Status::already_exists(format!("{reason}; stop it first, or set --name")));
         }
         remove(pilot, former).await?;
         info!("name" = name, "peer-url" = former.peer_url, "removed a machine that is replaced");
@@ -140,25 +141,31 @@ pub(crate) async fn remove(pilot: &Pilot, machine: &Machine) -> Result<(), Statu
 }
 
 /// Checks that a machine can move to the address in its credential. Returns whether it runs.
-pub(crate) async fn check_move(pilot: &Pilot, credential: &Credential) -> Result<bool, Status> {
+pub(crate) async fn check_move(
+    pilot: &Pilot,
+    credential: &MachineCredential,
+) -> Result<bool, Status> {
     let (registry, members) = pilot.cluster();
     let machine = find(credential, &registry, &members)?.ok_or_else(unknown_machine)?;
     let (id, url) = (NodeId(machine.member), &credential.peer_url);
     let mut valid = registry.machines.iter().filter(|it| is_valid(it, &registry, &members));
     if let Some(other) = valid.find(|it| it.peer_url == *url && it.hash != machine.hash) {
-        let why =
+        let reason =
             format!("the machine {:?} has the URL {url}; move or remove it first", other.name);
-        return Err(Status::already_exists(why));
+        return Err(Status::already_exists(reason));
     }
-    let running = pilot.ask_all(Question::Version(())).await;
-    if !members.is_majority(|voter| voter != id && running.contains_key(&voter)) {
+    let responsive = pilot.query_all(PeerRequest::Version(())).await;
+    if !members.is_majority(|voter| voter != id && responsive.contains_key(&voter)) {
         return Err(Status::unavailable("the other voters are no quorum"));
     }
-    Ok(running.contains_key(&id))
+    Ok(responsive.contains_key(&id))
 }
 
 /// Gives a machine and its member the address in the credential.
-pub(crate) async fn set_address(pilot: &Pilot, credential: &Credential) -> Result<(), Status> {
+pub(crate) async fn set_address(
+    pilot: &Pilot,
+    credential: &MachineCredential,
+) -> Result<(), Status> {
     let ((registry, members), url) = (pilot.cluster(), &credential.peer_url);
     let machine = find(credential, &registry, &members)?.ok_or_else(unknown_machine)?;
     let (id, peer_urls) = (NodeId(machine.member), vec![url.clone()]);
@@ -175,12 +182,15 @@ pub(crate) async fn set_address(pilot: &Pilot, credential: &Credential) -> Resul
 }
 
 /// Ties the machine to this member, whose removal then revokes it. A restore changes all IDs.
-pub(crate) async fn claim(pilot: &Pilot, credential: &Credential) -> Result<(), Status> {
-    let ((registry, _), own) = (pilot.cluster(), pilot.handle.identity().node.0);
+pub(crate) async fn link_to_member(
+    pilot: &Pilot,
+    credential: &MachineCredential,
+) -> Result<(), Status> {
+    let ((registry, _), own_id) = (pilot.cluster(), pilot.handle.identity().node.0);
     let hash = pki::hash(&credential.secret);
     let Some(machine) = registry.machines.iter().find(|it| it.hash == hash) else { return Ok(()) };
-    if machine.member != own {
-        update(pilot, &hash, |machine| machine.member = own).await?;
+    if machine.member != own_id {
+        update(pilot, &hash, |machine| machine.member = own_id).await?;
     }
     let directory = pilot.machine_dir()?;
     if directory.file(MachineDir::MOVING).exists() {
@@ -191,7 +201,7 @@ pub(crate) async fn claim(pilot: &Pilot, credential: &Credential) -> Result<(), 
 }
 
 async fn update(pilot: &Pilot, hash: &str, change: impl Fn(&mut Machine)) -> Result<(), Status> {
-    let updated = pilot.change(|registry, _| {
+    let updated = pilot.update_registry(|registry, _| {
         registry.machines.iter_mut().filter(|it| it.hash == hash).for_each(&change);
         Ok(())
     });
@@ -199,7 +209,7 @@ async fn update(pilot: &Pilot, hash: &str, change: impl Fn(&mut Machine)) -> Res
 }
 
 pub(crate) fn find<'a>(
-    credential: &Credential,
+    credential: &MachineCredential,
     registry: &'a Registry,
     members: &Members,
 ) -> Result<Option<&'a Machine>, Status> {
@@ -221,13 +231,13 @@ pub(crate) fn unknown_machine() -> Status {
 
 pub(crate) fn check_token(secret: Option<&str>, registry: &Registry) -> Result<(), Status> {
     let hash = secret.map(pki::hash);
-    let why = match registry.tokens.iter().find(|token| Some(&token.hash) == hash.as_ref()) {
-        Some(token) if token.expires > from_now(Duration::ZERO) => return Ok(()),
+    let reason = match registry.tokens.iter().find(|token| Some(&token.hash) == hash.as_ref()) {
+        Some(token) if token.expires > unix_time_after(Duration::ZERO) => return Ok(()),
         Some(_) => "the token has expired",
         None if secret.is_none() => return Err(unknown_machine()),
         None => "the token is wrong, was revoked, or has long expired",
     };
-    Err(Status::unauthenticated(format!("{why}; `etcdctl token create` prints a new token")))
+    Err(Status::unauthenticated(format!("{reason}; `etcdctl token create` prints a new token")))
 }
 
 #[cfg(test)]
@@ -235,11 +245,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_machine_does_not_revoke_one_that_has_left_its_address() {
+    fn reusing_an_address_does_not_revoke_the_machine_that_moved_away() {
         let mut registry = Registry::default();
         for names in [["a", "a", "old"], ["a", "a", "new"], ["b", "b", "old"]] {
             let [secret, name, peer_url] = names.map(String::from);
-            register(&mut registry, &Credential { secret, name, peer_url });
+            register(&mut registry, &MachineCredential { secret, name, peer_url });
         }
         assert_eq!(Vec::from_iter(registry.machines.iter().map(|it| it.is_revoked)), [false; 2]);
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use config::{Config, RECIPIENTS_FLAG};
 use futures_util::future::join_all;
-use lifecycle::discovery::NoResponse;
+use lifecycle::discovery::UnusableResponse;
 use pki::{MachineDir, Variables, bundle};
 use serde::{Deserialize, Serialize};
 use state::Member;
@@ -14,10 +14,10 @@ use tls::{Connector, ParsedCertificate};
 use tonic::{Code, Status};
 use urls::Url;
 
-use crate::exchange::{Contact, json, request};
 use crate::expiry::unix_seconds;
 use crate::listener_rules;
-use crate::pilot::{Pilot, from_now, profile};
+use crate::peer_http::{PeerHttpClient, json, read_request};
+use crate::pilot::{Pilot, profile, unix_time_after};
 
 pub(crate) const PATH: &str = "/autopilot/report";
 
@@ -25,7 +25,7 @@ pub(crate) const PATH: &str = "/autopilot/report";
 const CLIENTS_MAX: usize = 4_000;
 
 /// How long a comparison of clocks waits for a member. A frozen one must not hold up a backup.
-const CLOCK_PATIENCE: Duration = Duration::from_millis(500);
+const CLOCK_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What a member reports about itself.
 #[derive(Default, Deserialize, Serialize)]
@@ -45,11 +45,11 @@ pub(crate) struct MemberReport {
     pub(crate) has_all_keys: bool,
     /// Whether its certificates are from the CAs that remain after a rotation.
     pub(crate) uses_newest_cas: bool,
-    pub(crate) clients: Vec<ConnectedClient>,
+    pub(crate) clients: Vec<CertificateSummary>,
     /// The users with a connection from before its present server certificate.
     pub(crate) earlier_clients: BTreeSet<String>,
     /// Its own certificates, with the file names as users.
-    pub(crate) own_certificates: Vec<ConnectedClient>,
+    pub(crate) own_certificates: Vec<CertificateSummary>,
     /// The public keys with which it has connected to peers.
     pub(crate) own_keys: BTreeSet<String>,
     /// The public keys of the peers that are connected to it.
@@ -61,15 +61,16 @@ pub(crate) struct MemberReport {
 impl MemberReport {
     /// Whether its clock differs from this one so much that one member could refuse the other's
     /// new certificates.
-    pub(crate) fn has_other_time(&self) -> bool {
-        let difference = |time: i64| Duration::from_secs(time.abs_diff(from_now(Duration::ZERO)));
+    pub(crate) fn has_clock_skew(&self) -> bool {
+        let difference =
+            |time: i64| Duration::from_secs(time.abs_diff(unix_time_after(Duration::ZERO)));
         self.now_seconds.is_some_and(|time| difference(time) > pki::BACKDATED / 2)
     }
 }
 
 /// The client certificate of an open connection.
 #[derive(Deserialize, Serialize)]
-pub(crate) struct ConnectedClient {
+pub(crate) struct CertificateSummary {
     pub(crate) serial: String,
     pub(crate) user: String,
     pub(crate) expires: i64,
@@ -80,7 +81,7 @@ pub(crate) struct ConnectedClient {
 }
 
 /// Each member with its report, or with the reason why there is none.
-pub(crate) type MemberReports = Vec<(Member, Result<MemberReport, NoResponse>)>;
+pub(crate) type MemberReports = Vec<(Member, Result<MemberReport, UnusableResponse>)>;
 
 #[derive(Deserialize, Serialize)]
 struct ReportRequest {
@@ -90,18 +91,18 @@ struct ReportRequest {
 }
 
 /// Asks the members in the order of their names. Each checks the `proposed` shared settings.
-pub(crate) async fn all(pilot: &Pilot, proposed: Option<&Variables>) -> MemberReports {
+pub(crate) async fn collect(pilot: &Pilot, proposed: Option<&Variables>) -> MemberReports {
     // The check of a bucket can take a while.
-    let patience = 3 * pilot.config.election_timeout
+    let time_limit = 3 * pilot.config.election_timeout
         + proposed.map(|_| pilot.config.request_timeout()).unwrap_or_default();
-    all_within(pilot, proposed, patience).await
+    collect_within(pilot, proposed, time_limit).await
 }
 
 /// How many seconds this member's clock is ahead of at least half of the members that respond.
 pub(crate) async fn clock_ahead_s(pilot: &Pilot) -> i64 {
-    let sent_s = from_now(Duration::ZERO);
-    let reports = all_within(pilot, None, CLOCK_PATIENCE).await;
-    let received_s = from_now(Duration::ZERO);
+    let sent_s = unix_time_after(Duration::ZERO);
+    let reports = collect_within(pilot, None, CLOCK_CHECK_TIMEOUT).await;
+    let received_s = unix_time_after(Duration::ZERO);
     let times = reports.into_iter().filter_map(|(_, report)| report.ok()?.now_seconds);
     let mut offsets =
         Vec::from_iter(times.map(|time| time.min(received_s).max(sent_s).saturating_sub(time)));
@@ -109,48 +110,51 @@ pub(crate) async fn clock_ahead_s(pilot: &Pilot) -> i64 {
     offsets.get(offsets.len() / 2).copied().unwrap_or_default()
 }
 
-async fn all_within(
+async fn collect_within(
     pilot: &Pilot,
     proposed: Option<&Variables>,
-    patience: Duration,
+    time_limit: Duration,
 ) -> MemberReports {
     let config = &pilot.config;
     let connector = &Connector::new(&config.peer_tls, &[b"http/1.1"])
         .with_connect_timeout(config.connect_timeout())
-        .with_revocations(Some(&pilot.listeners.dialed));
+        .with_revocations(Some(&pilot.listeners.outbound));
     let mut members = Vec::from_iter(pilot.cluster().1.current.values().cloned());
     members.sort_by(|one, other| one.name.cmp(&other.name));
-    let ask = |member: Member| async move {
-        let asked = ReportRequest { member: member.id, proposed: proposed.cloned() };
+    let query = |member: Member| async move {
+        let report_request = ReportRequest { member: member.id, proposed: proposed.cloned() };
         let report = match member.peer_urls.first().and_then(|url| url.parse::<Url>().ok()) {
-            _ if member.id == pilot.handle.identity().node.0 => Ok(report(pilot, asked).await),
+            _ if member.id == pilot.handle.identity().node.0 => {
+                Ok(report(pilot, report_request).await)
+            }
             Some(url) => {
-                Contact { connector, url: &url, address: None, patience }
-                    .send(PATH, Some(json(&asked)))
+                PeerHttpClient { connector, url: &url, address: None, time_limit }
+                    .send(PATH, Some(json(&report_request)))
                     .await
             }
             None => Err("it has no valid peer URL".to_owned().into()),
         };
-        let report = report.map_err(|why| format!("does not respond: {why}")).and_then(|it| {
-            it.map_err(|status| match status.code() {
-                Code::Unimplemented => "is starting, or runs an older release".to_owned(),
-                _ => status.message().to_owned(),
-            })
-        });
-        (member, report.map_err(NoResponse))
+        let report =
+            report.map_err(|reason| format!("does not respond: {reason}")).and_then(|it| {
+                it.map_err(|status| match status.code() {
+                    Code::Unimplemented => "is starting, or runs an older release".to_owned(),
+                    _ => status.message().to_owned(),
+                })
+            });
+        (member, report.map_err(UnusableResponse))
     };
-    join_all(members.into_iter().map(ask)).await
+    join_all(members.into_iter().map(query)).await
 }
 
 /// Whether the reports of a majority of the voters meet a condition.
 pub(crate) fn has_majority(
     reports: &MemberReports,
-    meets: impl Fn(&Member, &MemberReport) -> bool,
+    predicate: impl Fn(&Member, &MemberReport) -> bool,
 ) -> bool {
     let voters = || reports.iter().filter(|(member, _)| !member.is_learner);
-    let fitting =
-        voters().filter(|(member, report)| report.as_ref().is_ok_and(|it| meets(member, it)));
-    2 * fitting.count() > voters().count()
+    let matching =
+        voters().filter(|(member, report)| report.as_ref().is_ok_and(|it| predicate(member, it)));
+    2 * matching.count() > voters().count()
 }
 
 /// The name of a member, or its ID if it has not started yet.
@@ -158,8 +162,8 @@ pub(crate) fn label(member: &Member) -> String {
     if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
 }
 
-pub(crate) async fn respond(pilot: &Pilot, body: Body) -> Result<MemberReport, Status> {
-    let mut report = report(pilot, request(body).await?).await?;
+pub(crate) async fn handle_request(pilot: &Pilot, body: Body) -> Result<MemberReport, Status> {
+    let mut report = report(pilot, read_request(body).await?).await?;
     if pilot.config.peer_tls.trusted.is_none() {
         // Anyone may have asked.
         report.settings.retain(|name, _| !name.starts_with("backup-"));
@@ -167,29 +171,33 @@ pub(crate) async fn respond(pilot: &Pilot, body: Body) -> Result<MemberReport, S
     Ok(report)
 }
 
-async fn report(pilot: &Pilot, asked: ReportRequest) -> Result<MemberReport, Status> {
-    if asked.member != pilot.handle.identity().node.0 {
+async fn report(pilot: &Pilot, report_request: ReportRequest) -> Result<MemberReport, Status> {
+    if report_request.member != pilot.handle.identity().node.0 {
         return Err(Status::not_found("another member has its address"));
     }
     // This catches up if possible. Without a quorum, the report still shows what the member uses.
     let is_behind = !pilot.has_quorum().await;
-    listener_rules::apply(pilot);
-    let effective = pilot.effective_config().map_err(|why| Status::internal(why.to_string()))?;
-    let (settings, now_seconds) = (effective.live_settings(), Some(from_now(Duration::ZERO)));
+    listener_rules::apply_revocations(pilot);
+    let effective =
+        pilot.effective_config().map_err(|reason| Status::internal(reason.to_string()))?;
+    let (settings, now_seconds) =
+        (effective.live_settings(), Some(unix_time_after(Duration::ZERO)));
     let mut report = MemberReport { settings, now_seconds, is_behind, ..MemberReport::default() };
-    if let Some(proposed) = &asked.proposed {
-        report.objection =
-            check_settings(pilot, &effective, proposed).await.err().map(|why| why.to_string());
+    if let Some(proposed) = &report_request.proposed {
+        report.objection = check_settings(pilot, &effective, proposed)
+            .await
+            .err()
+            .map(|reason| reason.to_string());
         report.proposed = pilot.config_with(proposed.clone()).ok().map(|it| it.live_settings());
     }
     let Ok(directory) = pilot.machine_dir() else { return Ok(report) };
     let (state, (registry, _), listeners) = (pilot.ca_state()?, pilot.cluster(), &pilot.listeners);
     let old_ca =
         state.next.as_ref().and_then(|_| bundle::parse(&state.current[0]).into_iter().next());
-    let described = |certificate: &ParsedCertificate, user: String| {
+    let summarize = |certificate: &ParsedCertificate, user: String| {
         let serial = certificate.serial();
         let mut prefixes = registry.machines.iter().map(|it| pki::serial_prefix(&it.hash));
-        ConnectedClient {
+        CertificateSummary {
             user,
             expires: unix_seconds(certificate.validity()[1]),
             is_machine: prefixes.any(|prefix| serial.starts_with(&prefix)),
@@ -198,8 +206,8 @@ async fn report(pilot: &Pilot, asked: ReportRequest) -> Result<MemberReport, Sta
         }
     };
     let connected = [&listeners.clients, &listeners.metrics].map(|it| it.connected()).concat();
-    report.clients = connected.iter().map(|it| described(it, it.names().common_name)).collect();
-    let own = |name: &str| Some(described(&directory.certificate(name)?, name.to_owned()));
+    report.clients = connected.iter().map(|it| summarize(it, it.names().common_name)).collect();
+    let own = |name: &str| Some(summarize(&directory.certificate(name)?, name.to_owned()));
     report.own_certificates = MachineDir::CERTIFICATES.into_iter().filter_map(own).collect();
     if let Ok(written) = directory.file(MachineDir::SERVER).metadata().and_then(|it| it.modified())
     {
@@ -208,7 +216,7 @@ async fn report(pilot: &Pilot, asked: ReportRequest) -> Result<MemberReport, Sta
         let user = |it: Option<ParsedCertificate>| match it {
             None => Some(String::new()),
             // `etcdctl` reads a machine's files at each call.
-            Some(it) => Some(described(&it, it.names().common_name))
+            Some(it) => Some(summarize(&it, it.names().common_name))
                 .filter(|it| !it.is_machine)
                 .map(|it| it.user),
         };
@@ -217,13 +225,13 @@ async fn report(pilot: &Pilot, asked: ReportRequest) -> Result<MemberReport, Sta
     }
     report.clients.sort_by_key(|client| (!client.is_old, client.expires));
     report.clients.truncate(CLIENTS_MAX);
-    let peers = [&listeners.peers, &listeners.dialed].map(|it| it.connected()).concat();
+    let peers = [&listeners.peers, &listeners.outbound].map(|it| it.connected()).concat();
     Ok(MemberReport {
         flags: pilot.config.cluster.autopilot.inherited_flags.clone(),
         ca_version: state.version,
         has_all_keys: pilot.complete_keyring().is_ok(),
         uses_newest_cas: directory.is_certified_by(state.newest()),
-        own_keys: pilot.run.peer_keys.lock().clone(),
+        own_keys: pilot.runtime.peer_keys.lock().clone(),
         peer_keys: peers.iter().map(ParsedCertificate::public_key).collect(),
         ..report
     })
@@ -251,14 +259,14 @@ enum UnusableSettings {
 /// Checks only what would change, so that one broken setting does not keep another from a fix.
 async fn check_settings(
     pilot: &Pilot,
-    present: &Config,
+    current: &Config,
     proposed: &Variables,
 ) -> Result<(), UnusableSettings> {
     let next = pilot.config_with(proposed.clone())?;
-    let (before, after) = (present.live_settings(), next.live_settings());
+    let (before, after) = (current.live_settings(), next.live_settings());
     let size = pilot.handle.peek(|state| state.size());
     if let Some(quota) =
-        next.quota_bytes.filter(|it| *it <= size && Some(*it) != present.quota_bytes)
+        next.quota_bytes.filter(|it| *it <= size && Some(*it) != current.quota_bytes)
     {
         return Err(UnusableSettings::QuotaTooSmall { quota, size });
     }
@@ -266,7 +274,7 @@ async fn check_settings(
         && let (Ok(keyring), Ok(directory)) = (pilot.keyring(), pilot.machine_dir())
     {
         let credential = directory.credential()?;
-        keyring.check(&credential, &profile(&next, &credential)?)?;
+        keyring.check_can_issue(&credential, &profile(&next, &credential)?)?;
     }
     if before[RECIPIENTS_FLAG] != after[RECIPIENTS_FLAG]
         && let Ok(state) = pilot.ca_state()
@@ -290,10 +298,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_large_known_difference_counts_as_another_time() {
+    fn only_a_large_known_clock_difference_counts_as_skew() {
         let differs = |seconds: Option<i64>| {
-            let now_seconds = seconds.map(|it| from_now(Duration::ZERO) + it);
-            MemberReport { now_seconds, ..MemberReport::default() }.has_other_time()
+            let now_seconds = seconds.map(|it| unix_time_after(Duration::ZERO) + it);
+            MemberReport { now_seconds, ..MemberReport::default() }.has_clock_skew()
         };
         assert_eq!(
             [None, Some(60), Some(7_200), Some(-7_200)].map(differs),

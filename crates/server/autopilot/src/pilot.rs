@@ -8,13 +8,15 @@ use config::Config;
 use datadir::RecoveryFiles;
 use futures_util::future::join_all;
 use host::Handle;
-use lifecycle::fencing::{ForkFacts, TimelineReport};
+use lifecycle::fencing::{ForkHistory, TimelineReport};
 use lifecycle::force::{ForceRecord, LastStart};
 use parking_lot::Mutex;
-use pki::{Authorities, CaState, CertificateProfile, Credential, Keyring, MachineDir, Variables};
+use pki::{
+    CaState, CertificateProfile, Keyring, MachineCredential, MachineDir, SigningCas, Variables,
+};
 use prost::Message;
 use proto::autopilotpb::{BackupProblem, Certificate, Machine, Registry};
-use recovery::retention::{VersionTimer, keeps_credential};
+use recovery::retention::{VersionTimer, tick_credential};
 use serde::{Deserialize, Serialize};
 use state::{Level, Members, Refusal};
 use tls::Revocations;
@@ -23,27 +25,27 @@ use tokio::time::timeout;
 use tonic::Status;
 use tracing::info;
 use units::NodeId;
-use upkeep::question::{Answer, Question};
+use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
 /// The most voters that can be wanted. Each further one slows all writes, and adds no safety that
 /// matters.
 pub const VOTERS_MAX: u32 = 9;
 
 /// Operators may fill the registry up to here. The rest remains for revocations and new members.
-const FILLED_BYTES_MAX: usize = Registry::BYTES_MAX * 3 / 4;
+const REGISTRY_SOFT_BYTES_MAX: usize = Registry::BYTES_MAX * 3 / 4;
 
 /// A running member, as the autopilot sees it. Cheap to clone.
 #[derive(Clone)]
 pub struct Pilot {
     pub(crate) handle: Handle,
     pub(crate) config: Arc<Config>,
-    pub(crate) run: Arc<MemberRun>,
-    pub(crate) listeners: Listeners,
+    pub(crate) runtime: Arc<RuntimeState>,
+    pub(crate) listeners: TlsListeners,
 }
 
 /// The revocations and the connections of a member's TLS listeners.
 #[derive(Clone, Default)]
-pub struct Listeners {
+pub struct TlsListeners {
     /// Of the client URLs.
     pub clients: Revocations,
     /// Of the metrics URLs.
@@ -51,18 +53,18 @@ pub struct Listeners {
     /// Of the peer URLs.
     pub peers: Revocations,
     /// Of the connections that the member opens to its peers.
-    pub dialed: Revocations,
+    pub outbound: Revocations,
 }
 
 /// What the pilot knows only until the member stops.
-pub(crate) struct MemberRun {
+pub(crate) struct RuntimeState {
     pub(crate) id: String,
-    pub(crate) began: Instant,
+    pub(crate) started: Instant,
     pub(crate) timelines: TimelineState,
     /// The public keys of the peer certificates that this member has used.
     pub(crate) peer_keys: Mutex<BTreeSet<String>>,
     /// The hash of the machine's credential.
-    pub(crate) machine: Option<String>,
+    pub(crate) machine_hash: Option<String>,
     /// What the backup schedule needs an operator for.
     pub(crate) backup_problems: Mutex<Vec<BackupProblem>>,
     /// Held while the listeners get new rules.
@@ -74,16 +76,16 @@ pub(crate) struct MemberRun {
 #[derive(Default)]
 pub(crate) struct TimelineState {
     pub(crate) conflicts: Mutex<Vec<(String, TimelineReport)>>,
-    pub(crate) forks: Mutex<ForkFacts>,
+    pub(crate) forks: Mutex<ForkHistory>,
     pub(crate) announcements: Mutex<VecDeque<TimelineReport>>,
     pub(crate) announced: Notify,
 }
 
 /// What an encrypted backup has besides the state.
 #[derive(Deserialize, Serialize)]
-pub struct Heritage {
+pub struct BackupSecrets {
     /// The CAs that sign for machines. A backup of release 0.1.3 has only these.
-    pub(crate) authorities: Authorities,
+    pub(crate) authorities: SigningCas,
     pub(crate) keyring: Option<Keyring>,
     /// The flags that machines inherit, and the shared settings.
     pub configuration: Option<(Variables, Variables)>,
@@ -99,17 +101,17 @@ pub struct Heritage {
     pub peers: Vec<String>,
 }
 
-impl Heritage {
+impl BackupSecrets {
     /// Adds the revocations to the registry of an earlier backup, which may lack their records.
-    pub fn revoke_in(&self, registry: &mut Registry) {
+    pub fn apply_revocations(&self, registry: &mut Registry) {
         // A later cluster may have revoked a user without having the records of this backup.
         for certificate in registry.certificates.iter_mut().filter(|it| !it.is_anonymous) {
-            let (later, known) = (
+            let (later, recorded) = (
                 self.revoked_users.get(&certificate.user),
                 registry.revoked_users.get(&certificate.user),
             );
             let issued = certificate.expires - certificate.life_seconds;
-            certificate.is_revoked |= later > known && later >= Some(&issued);
+            certificate.is_revoked |= later > recorded && later >= Some(&issued);
         }
         registry.revoked_users.extend(self.revoked_users.clone());
         registry.machines.retain(|it| !self.revoked_machines.contains(&it.hash));
@@ -142,24 +144,24 @@ impl Pilot {
     pub fn new(handle: &Handle, config: &Config) -> Self {
         let (timelines, peer_keys, registry_timer, listeners, backup_problems) = Default::default();
         let directory = config.cluster.autopilot.machine_dir.clone().map(MachineDir);
-        let machine = directory.and_then(|it| Some(pki::hash(it.credential().ok()?.secret)));
-        let (id, began) = (pki::new_secret(), Instant::now());
-        let run = Arc::new(MemberRun {
+        let machine_hash = directory.and_then(|it| Some(pki::hash(it.credential().ok()?.secret)));
+        let (id, started) = (pki::new_secret(), Instant::now());
+        let runtime = Arc::new(RuntimeState {
             id,
-            began,
+            started,
             timelines,
             peer_keys,
-            machine,
+            machine_hash,
             backup_problems,
             applying_revocations: Mutex::default(),
             registry_timer,
         });
-        Self { handle: handle.clone(), config: Arc::new(config.clone()), run, listeners }
+        Self { handle: handle.clone(), config: Arc::new(config.clone()), runtime, listeners }
     }
 
     /// The same pilot, which applies revocations to these listeners.
     #[must_use]
-    pub fn with_listeners(self, listeners: Listeners) -> Self {
+    pub fn with_listeners(self, listeners: TlsListeners) -> Self {
         Self { listeners, ..self }
     }
 
@@ -170,14 +172,15 @@ impl Pilot {
     /// When the file system reports an error.
     pub fn finish_force(&self) -> Result<(), datadir::Error> {
         let files = RecoveryFiles::at(&self.config.data_dir);
-        let finish =
-            |stored| files.set_force(&ForceRecord { last_start: LastStart::WithoutFlag, ..stored });
-        files.force().and_then(finish)
+        let finish = |stored| {
+            files.set_force_record(&ForceRecord { last_start: LastStart::WithoutFlag, ..stored })
+        };
+        files.force_record().and_then(finish)
     }
 
     /// For how long this member has known this version of the registry.
     pub(crate) fn observe_registry(&self, registry: &Registry) -> Duration {
-        self.run.registry_timer.lock().observe(registry.version, self.run.began.elapsed())
+        self.runtime.registry_timer.lock().observe(registry.version, self.runtime.started.elapsed())
     }
 
     pub(crate) fn cluster(&self) -> (Arc<Registry>, Arc<Members>) {
@@ -194,8 +197,8 @@ impl Pilot {
     /// The sorted peer URLs at which the cluster runs. A cloned member is still registered with the
     /// URLs of the original, so its own come from its flags.
     pub(crate) fn running_urls(&self) -> Vec<String> {
-        let (members, own) = (self.cluster().1, self.handle.identity().node.0);
-        let others = members.current.values().filter(|member| member.id != own);
+        let (members, own_id) = (self.cluster().1, self.handle.identity().node.0);
+        let others = members.current.values().filter(|member| member.id != own_id);
         let mut urls = self.config.advertise_peer_urls.to_strings();
         urls.extend(others.flat_map(|member| member.peer_urls.clone()));
         urls.sort();
@@ -210,13 +213,13 @@ impl Pilot {
     }
 
     pub(crate) fn is_voter(&self) -> bool {
-        let own = self.handle.identity().node;
-        self.handle.peek(|state| state.conf_state.voters.contains(&own))
+        let own_id = self.handle.identity().node;
+        self.handle.peek(|state| state.conf_state.voters.contains(&own_id))
     }
 
     /// Whether this member leads, or reaches its leader. A learner never forgets a lost leader.
     #[must_use]
-    pub fn is_led(&self) -> bool {
+    pub fn has_leader(&self) -> bool {
         self.handle.leading().leadership.leader.is_some_and(|id| self.is_connected(id.0))
     }
 
@@ -227,20 +230,20 @@ impl Pilot {
 
     /// Whether a quorum confirms at once that this member's state is current.
     pub async fn has_quorum(&self) -> bool {
-        let patience = self.config.election_timeout;
+        let time_limit = self.config.election_timeout;
         self.handle.leading().leadership.leader.is_some()
-            && matches!(timeout(patience, self.handle.linearize()).await, Ok(Ok(())))
+            && matches!(timeout(time_limit, self.handle.linearize()).await, Ok(Ok(())))
     }
 
     /// The answers of the members that give one within an election timeout.
-    pub(crate) async fn ask_all(&self, question: Question) -> BTreeMap<NodeId, Answer> {
-        let ask = |id: NodeId| async move {
-            let answer =
-                timeout(self.config.election_timeout, self.handle.query_member(id, question)).await;
-            Some((id, answer.ok()??))
+    pub(crate) async fn query_all(&self, request: PeerRequest) -> BTreeMap<NodeId, PeerResponse> {
+        let query = |id: NodeId| async move {
+            let response =
+                timeout(self.config.election_timeout, self.handle.query_member(id, request)).await;
+            Some((id, response.ok()??))
         };
         let members: Vec<NodeId> = self.cluster().1.current.keys().copied().collect();
-        join_all(members.into_iter().map(ask)).await.into_iter().flatten().collect()
+        join_all(members.into_iter().map(query)).await.into_iter().flatten().collect()
     }
 
     /// Changes the registry, and drops what has expired.
@@ -248,17 +251,17 @@ impl Pilot {
     /// # Errors
     ///
     /// That of `change`, or why the cluster does not store the result.
-    pub async fn change<T>(
+    pub async fn update_registry<T>(
         &self,
         mut change: impl FnMut(&mut Registry, &Members) -> Result<T, Status>,
     ) -> Result<T, Status> {
         let changed = self.handle.change_registry(|registry, members| {
-            let mut aged = registry.clone();
-            drop_expired(&mut aged, self.observe_registry(registry));
-            let mut changed = aged.clone();
+            let mut pruned = registry.clone();
+            drop_expired(&mut pruned, self.observe_registry(registry));
+            let mut changed = pruned.clone();
             let outcome = change(&mut changed, members);
             // The countdowns alone are not worth a write, which would cause a full backup.
-            if changed != aged {
+            if changed != pruned {
                 drop_expired(&mut changed, Duration::ZERO);
                 *registry = changed;
             }
@@ -276,15 +279,19 @@ impl Pilot {
     }
 
     pub(crate) fn machine_dir(&self) -> Result<MachineDir, Status> {
-        let why =
+        let reason =
             "this cluster has no authority of its own, because `etcdd init` has not founded it";
         let path = self.config.cluster.autopilot.machine_dir.clone();
-        path.map(MachineDir).ok_or_else(|| Status::failed_precondition(why))
+        path.map(MachineDir).ok_or_else(|| Status::failed_precondition(reason))
     }
 
     /// Whether the registry lists this machine. Otherwise its data is from a foreign snapshot.
     pub(crate) fn is_registered(&self) -> bool {
-        self.cluster().0.machines.iter().any(|it| Some(&it.hash) == self.run.machine.as_ref())
+        self.cluster()
+            .0
+            .machines
+            .iter()
+            .any(|it| Some(&it.hash) == self.runtime.machine_hash.as_ref())
     }
 
     /// The member's configuration, overridden by the shared settings.
@@ -307,7 +314,7 @@ impl Pilot {
     }
 
     /// Whether all members send and check a [`pki::KeyProof`], and remember leaked backup keys.
-    pub(crate) fn can_exclude_leaks(&self) -> bool {
+    pub(crate) fn has_key_proofs(&self) -> bool {
         self.handle.peek(|state| state.level >= Level::KEY_PROOFS)
     }
 
@@ -318,15 +325,15 @@ impl Pilot {
 
     pub(crate) async fn require_upgrade(&self) -> Result<(), Status> {
         self.catch_up().await?;
-        let why = "this needs etcdd 0.1.4 on all members, and `etcdctl upgrade finish`";
-        self.is_upgraded().then_some(()).ok_or_else(|| Status::failed_precondition(why))
+        let reason = "this needs etcdd 0.1.4 on all members, and `etcdctl upgrade finish`";
+        self.is_upgraded().then_some(()).ok_or_else(|| Status::failed_precondition(reason))
     }
 
     /// The cluster's CAs. This brings the machine's files up to date with the registry.
     pub(crate) fn ca_state(&self) -> Result<CaState, Status> {
         let directory = self.machine_dir()?;
         if let Some(state) = recorded_ca_state(&self.cluster().0)
-            && directory.advance(&state).map_err(Status::internal)?
+            && directory.advance_ca_state(&state).map_err(Status::internal)?
         {
             info!("phase" = ?state.phase, "followed a step of the CA rotation");
         }
@@ -346,10 +353,10 @@ impl Pilot {
 
     /// The keyring, if it also has the keys of a rotation that has begun.
     pub(crate) fn complete_keyring(&self) -> Result<Keyring, Status> {
-        let why = "this voter lacks the key of a CA; see `etcdctl ca status`";
+        let reason = "this voter lacks the key of a CA; see `etcdctl ca status`";
         Some(self.keyring()?)
             .filter(Keyring::is_complete)
-            .ok_or_else(|| Status::failed_precondition(why))
+            .ok_or_else(|| Status::failed_precondition(reason))
     }
 }
 
@@ -358,7 +365,10 @@ impl Pilot {
 /// # Errors
 ///
 /// When the credential is malformed.
-pub fn profile(config: &Config, machine: &Credential) -> Result<CertificateProfile, pki::Error> {
+pub fn profile(
+    config: &Config,
+    machine: &MachineCredential,
+) -> Result<CertificateProfile, pki::Error> {
     let (life, sans) =
         (config.cluster.autopilot.certificate_life, config.server_names(&machine.host()?));
     Ok(CertificateProfile { life, sans, has_unique_serials: false })
@@ -371,28 +381,29 @@ pub(crate) fn recorded_ca_state(registry: &Registry) -> Option<CaState> {
 
 /// Advances the countdowns of tokens and certificates, or starts them.
 fn drop_expired(registry: &mut Registry, waited: Duration) {
-    let now = from_now(Duration::ZERO);
-    let keeps = |left_s: &mut Option<u64>, expires: i64| {
-        keeps_credential(left_s, waited, expires.saturating_sub(now))
+    let now = unix_time_after(Duration::ZERO);
+    let is_retained = |left_s: &mut Option<u64>, expires: i64| {
+        tick_credential(left_s, waited, expires.saturating_sub(now))
     };
-    registry.tokens.retain_mut(|it| keeps(&mut it.keep_seconds, it.expires));
-    registry.certificates.retain_mut(|it| keeps(&mut it.keep_seconds, it.expires));
+    registry.tokens.retain_mut(|it| is_retained(&mut it.keep_seconds, it.expires));
+    registry.certificates.retain_mut(|it| is_retained(&mut it.keep_seconds, it.expires));
 }
 
 /// A time in seconds since 1970.
-pub(crate) fn from_now(span: Duration) -> i64 {
-    let time = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_add(span);
+pub(crate) fn unix_time_after(delay: Duration) -> i64 {
+    let time = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_add(delay);
     time.as_secs().try_into().unwrap_or(i64::MAX)
 }
 
-pub(crate) fn life(seconds: i64) -> Result<Duration, Status> {
-    let life = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0).map(Duration::from_secs);
-    life.ok_or_else(|| Status::invalid_argument("the life must be at least a second"))
+pub(crate) fn parse_lifetime(seconds: i64) -> Result<Duration, Status> {
+    let lifetime =
+        u64::try_from(seconds).ok().filter(|seconds| *seconds > 0).map(Duration::from_secs);
+    lifetime.ok_or_else(|| Status::invalid_argument("the life must be at least a second"))
 }
 
-pub(crate) fn check_room(registry: &Registry) -> Result<(), Status> {
-    let why = "the registry has too many certificates, tokens or names";
-    (registry.encoded_len() <= FILLED_BYTES_MAX)
+pub(crate) fn check_registry_size(registry: &Registry) -> Result<(), Status> {
+    let reason = "the registry has too many certificates, tokens or names";
+    (registry.encoded_len() <= REGISTRY_SOFT_BYTES_MAX)
         .then_some(())
-        .ok_or_else(|| Status::failed_precondition(why))
+        .ok_or_else(|| Status::failed_precondition(reason))
 }

@@ -13,7 +13,7 @@ use config::Config;
 use futures_util::future::join_all;
 use host::Incident;
 use lifecycle::ForceHazard;
-use lifecycle::discovery::{ClusterReport, DiscoveryRound, NoResponse, Presence};
+use lifecycle::discovery::{ClusterReport, DiscoveryRound, MachinePresence, UnusableResponse};
 use pki::MachineDir;
 use serde::{Deserialize, Serialize};
 use state::Member;
@@ -25,9 +25,9 @@ use tonic::Status;
 use tracing::info;
 use urls::{Url, Urls, ids};
 
-use crate::exchange::{Contact, answer, json, request};
 use crate::lineage::recorded_timeline;
-use crate::machines::{is_valid, namesakes};
+use crate::machines::{is_valid, with_same_name};
+use crate::peer_http::{PeerHttpClient, json, json_response, read_request};
 use crate::pilot::Pilot;
 use crate::{conflicts, member_reports};
 
@@ -35,47 +35,54 @@ const PATH: &str = "/autopilot";
 const MEMBERS_PATH: &str = "/autopilot/members";
 
 /// Joins a URL and one of its addresses in the name of a contact.
-const AT: &str = " at ";
+const CONTACT_SEPARATOR: &str = " at ";
 
 /// A member without a leader asks once in this many election timeouts. An election takes fewer.
-const DOUBT_EVERY: u32 = 3;
+const LEADERLESS_TIMEOUTS: u32 = 3;
 
 /// The answer of a machine.
 #[derive(Deserialize, Serialize)]
-struct Shown {
+struct PresenceResponse {
     /// The hash of `--initial-cluster-token`. An address can pass to a machine of another cluster.
     cluster_name: String,
-    presence: Presence,
+    presence: MachinePresence,
 }
 
 /// The presence of this machine if it has no data.
 #[must_use]
-pub fn empty(config: &Config) -> Presence {
-    Presence::Empty { member: own_member(config), founders: founders(config) }
+pub fn empty_presence(config: &Config) -> MachinePresence {
+    MachinePresence::Empty { member: own_member(config), founders: bootstrap_urls(config) }
 }
 
 /// The page of a member that does not run yet.
-pub fn starting_page(config: &Config, presence: watch::Receiver<Presence>) -> Router {
+pub fn startup_routes(config: &Config, presence: watch::Receiver<MachinePresence>) -> Router {
     let cluster_name = cluster_name(config);
-    let show =
-        move || ready(answer(Ok(Shown { cluster_name, presence: presence.borrow().clone() })));
-    Router::new().route(PATH, get(show))
+    let presence_route = move || {
+        ready(json_response(Ok(PresenceResponse {
+            cluster_name,
+            presence: presence.borrow().clone(),
+        })))
+    };
+    Router::new().route(PATH, get(presence_route))
 }
 
 /// The pages of a running member, for its peers.
-pub fn pages(pilot: &Pilot) -> Router {
-    let show = async |State(pilot): State<Pilot>| answer(Ok(report(&pilot).await));
-    let add = async |State(pilot): State<Pilot>, body: Body| answer(admit(&pilot, body).await);
+pub fn routes(pilot: &Pilot) -> Router {
+    let presence_route =
+        async |State(pilot): State<Pilot>| json_response(Ok(running_presence(&pilot).await));
+    let add = async |State(pilot): State<Pilot>, body: Body| {
+        json_response(add_learner(&pilot, body).await)
+    };
     let timeline = async |State(pilot): State<Pilot>| json(&pilot.timeline_report());
     let announce = async |State(pilot): State<Pilot>, body: Body| {
-        answer(pilot.receive_announcement(body).await)
+        json_response(pilot.receive_announcement(body).await)
     };
     let describe = async |State(pilot): State<Pilot>, body: Body| {
-        answer(member_reports::respond(&pilot, body).await)
+        json_response(member_reports::handle_request(&pilot, body).await)
     };
     Router::new()
         .route(member_reports::PATH, put(describe))
-        .route(PATH, get(show))
+        .route(PATH, get(presence_route))
         .route(conflicts::PATH, get(timeline).put(announce))
         .route(MEMBERS_PATH, put(add))
         .with_state(pilot.clone())
@@ -83,7 +90,7 @@ pub fn pages(pilot: &Pilot) -> Router {
 
 /// Why the other machines cannot be looked up.
 #[derive(Debug, thiserror::Error)]
-pub enum DiscoveryError {
+pub enum PeerLookupError {
     /// The machine directory cannot be read.
     #[error(transparent)]
     MachineDir(#[from] pki::Error),
@@ -108,44 +115,45 @@ pub struct NotAdded {
 pub async fn discover(
     config: &Config,
     connector: &Connector,
-) -> Result<DiscoveryRound, DiscoveryError> {
-    let (settings, patience) =
+) -> Result<DiscoveryRound, PeerLookupError> {
+    let (settings, time_limit) =
         (&config.cluster.autopilot, 2 * config.election_timeout + config.connect_timeout());
-    let mut contacts = BTreeSet::from_iter(founders(config));
+    let mut contacts = BTreeSet::from_iter(bootstrap_urls(config));
     if let Some(path) = &settings.machine_dir {
         contacts.extend(MachineDir(path.clone()).peers()?.iter().map(Url::to_string));
     } else if config.initial_cluster.len() > 1 {
         contacts.extend(config.initial_cluster.values().flat_map(Urls::to_strings));
     }
-    contacts
-        .extend(join_all(settings.peers.iter().map(|url| expand(url, patience))).await.concat());
-    let ask = |contact: String| async move {
-        let answer = send::<Shown>(connector, &contact, (PATH, None), patience).await;
-        let presence = answer.map(|answer| match answer {
-            Ok(shown) if shown.cluster_name == cluster_name(config) => shown.presence,
-            Ok(_) => Presence::Occupied("has another --initial-cluster-token".into()),
-            Err(status) => Presence::Occupied(status.message().into()),
+    contacts.extend(
+        join_all(settings.peers.iter().map(|url| resolve_contacts(url, time_limit))).await.concat(),
+    );
+    let query = |contact: String| async move {
+        let result = send::<PresenceResponse>(connector, &contact, (PATH, None), time_limit).await;
+        let presence = result.map(|result| match result {
+            Ok(body) if body.cluster_name == cluster_name(config) => body.presence,
+            Ok(_) => MachinePresence::Occupied("has another --initial-cluster-token".into()),
+            Err(status) => MachinePresence::Occupied(status.message().into()),
         });
         (contact, presence)
     };
-    let answers = join_all(contacts.into_iter().map(ask)).await;
+    let responses = join_all(contacts.into_iter().map(query)).await;
     Ok(DiscoveryRound {
         timeline: recorded_timeline(&config.data_dir)?,
         urls: config.advertise_peer_urls.to_strings(),
-        founders: founders(config),
-        answers,
+        bootstrap_urls: bootstrap_urls(config),
+        responses,
     })
 }
 
 /// Returns when the cluster has removed this member while it was cut off. Only former peers would
 /// tell it that, and all of them may be gone.
-pub async fn until_excluded(pilot: &Pilot, connector: &Connector) {
+pub async fn wait_until_removed(pilot: &Pilot, connector: &Connector) {
     let excludes = |round: DiscoveryRound| {
         DiscoveryRound { timeline: pilot.timeline_report().timeline, ..round }
             .excludes(pilot.handle.identity())
     };
-    while pilot.is_led() || !discover(&pilot.config, connector).await.is_ok_and(excludes) {
-        sleep(DOUBT_EVERY * pilot.config.election_timeout).await;
+    while pilot.has_leader() || !discover(&pilot.config, connector).await.is_ok_and(excludes) {
+        sleep(LEADERLESS_TIMEOUTS * pilot.config.election_timeout).await;
     }
 }
 
@@ -155,14 +163,14 @@ pub async fn until_excluded(pilot: &Pilot, connector: &Connector) {
 ///
 /// When one has, or as [`discover`].
 pub async fn check_quorum_lost(config: &Config, connector: &Connector) -> Result<(), ForceHazard> {
-    for _ in 0..DOUBT_EVERY {
+    for _ in 0..LEADERLESS_TIMEOUTS {
         // The stop of this member may have caused an election.
         sleep(config.election_timeout).await;
         let round = discover(config, connector).await;
-        for (url, answer) in
-            round.map_err(|error| ForceHazard::CheckFailed(error.to_string()))?.answers
+        for (url, response) in
+            round.map_err(|error| ForceHazard::CheckFailed(error.to_string()))?.responses
         {
-            if matches!(answer, Ok(Presence::Running(report)) if report.has_quorum) {
+            if matches!(response, Ok(MachinePresence::Running(report)) if report.has_quorum) {
                 return Err(ForceHazard::QuorumExists(url));
             }
         }
@@ -175,22 +183,26 @@ pub async fn check_quorum_lost(config: &Config, connector: &Connector) -> Result
 /// # Errors
 ///
 /// What the member waits for, if it is not added.
-pub async fn enlist(config: &Config, connector: &Connector, contact: &str) -> Result<(), NotAdded> {
+pub async fn request_join(
+    config: &Config,
+    connector: &Connector,
+    contact: &str,
+) -> Result<(), NotAdded> {
     let request = (MEMBERS_PATH, Some(json(&own_member(config))));
-    let answer = send(connector, contact, request, 2 * config.request_timeout()).await;
-    let why = match answer {
+    let response = send(connector, contact, request, 2 * config.request_timeout()).await;
+    let why = match response {
         Ok(Ok(())) => return Ok(()),
         Ok(Err(status)) => status.message().to_owned(),
-        Err(NoResponse(why)) => why,
+        Err(UnusableResponse(why)) => why,
     };
     Err(NotAdded { contact: contact.to_owned(), why })
 }
 
 /// A contact for each address of the URL's host. Without any, the attempt reports the error.
-async fn expand(url: &Url, patience: Duration) -> Vec<String> {
-    match timeout(patience, lookup_host((url.host(), url.port()))).await {
-        Ok(Ok(found)) if url.host().parse::<IpAddr>().is_err() => {
-            found.map(|address| format!("{url}{AT}{}", address.ip())).collect()
+async fn resolve_contacts(url: &Url, time_limit: Duration) -> Vec<String> {
+    match timeout(time_limit, lookup_host((url.host(), url.port()))).await {
+        Ok(Ok(addresses)) if url.host().parse::<IpAddr>().is_err() => {
+            addresses.map(|address| format!("{url}{CONTACT_SEPARATOR}{}", address.ip())).collect()
         }
         _ => vec![url.to_string()],
     }
@@ -200,18 +212,18 @@ async fn send<T: serde::de::DeserializeOwned>(
     connector: &Connector,
     contact: &str,
     (path, body): (&str, Option<String>),
-    patience: Duration,
-) -> Result<Result<T, Status>, NoResponse> {
-    let (url, address) = contact.split_once(AT).unwrap_or((contact, ""));
-    let url = &url.parse::<Url>().map_err(|error| NoResponse(error.to_string()))?;
-    let contact = Contact { connector, url, address: address.parse().ok(), patience };
-    contact.send(path, body).await.map_err(|error| NoResponse(error.message))
+    time_limit: Duration,
+) -> Result<Result<T, Status>, UnusableResponse> {
+    let (url, address) = contact.split_once(CONTACT_SEPARATOR).unwrap_or((contact, ""));
+    let url = &url.parse::<Url>().map_err(|error| UnusableResponse(error.to_string()))?;
+    let contact = PeerHttpClient { connector, url, address: address.parse().ok(), time_limit };
+    contact.send(path, body).await.map_err(|error| UnusableResponse(error.message))
 }
 
-async fn report(pilot: &Pilot) -> Shown {
+async fn running_presence(pilot: &Pilot) -> PresenceResponse {
     let has_quorum = pilot.has_quorum().await;
     let (registry, members) = pilot.cluster();
-    let presence = Presence::Running(ClusterReport {
+    let presence = MachinePresence::Running(ClusterReport {
         cluster: pilot.handle.identity().cluster.0,
         has_quorum,
         admits: pilot.config.cluster.autopilot.is_on,
@@ -219,27 +231,29 @@ async fn report(pilot: &Pilot) -> Shown {
         replaced: registry.replaced.clone(),
         timeline: pilot.timeline_report().timeline,
     });
-    Shown { cluster_name: cluster_name(&pilot.config), presence }
+    PresenceResponse { cluster_name: cluster_name(&pilot.config), presence }
 }
 
-async fn admit(pilot: &Pilot, body: Body) -> Result<(), Status> {
-    let Member { name, peer_urls, .. } = request(body).await?;
+async fn add_learner(pilot: &Pilot, body: Body) -> Result<(), Status> {
+    let Member { name, peer_urls, .. } = read_request(body).await?;
     let urls = Urls::parse(&peer_urls).map_err(|it| Status::invalid_argument(it.to_string()))?;
     let (id, peer_urls) = (ids::founding_member(&urls, &pki::new_secret()), urls.to_strings());
-    let refuse = |why: &str| Err(Status::failed_precondition(why));
-    let checked = pilot.change(|registry, members| {
+    let reject = |why: &str| Err(Status::failed_precondition(why));
+    let checked = pilot.update_registry(|registry, members| {
         if !pilot.config.cluster.autopilot.is_on || registry.voters == 0 {
-            return refuse("the autopilot is not active yet; see `etcdctl autopilot status`");
+            return reject("the autopilot is not active yet; see `etcdctl autopilot status`");
         }
         if !registry.wants(&name) {
-            return refuse("this name is not among those of `etcdctl autopilot set --members`");
+            return reject("this name is not among those of `etcdctl autopilot set --members`");
         }
         if members.current.values().flat_map(|it| &it.peer_urls).any(|it| peer_urls.contains(it)) {
-            return refuse("a member has this peer URL");
+            return reject("a member has this peer URL");
         }
         let is_member = |id: u64| members.current.values().any(|it| it.id == id);
-        if namesakes(&name, &peer_urls.concat(), registry, members).any(|it| is_member(it.member)) {
-            return refuse(
+        if with_same_name(&name, &peer_urls.concat(), registry, members)
+            .any(|it| is_member(it.member))
+        {
+            return reject(
                 "another member has this name; join again with --name, or remove that one",
             );
         }
@@ -248,7 +262,7 @@ async fn admit(pilot: &Pilot, body: Body) -> Result<(), Status> {
             .position(|it| peer_urls == [&*it.peer_url] && is_valid(it, registry, members))
         {
             Some(at) => registry.machines[at].member = id.0,
-            None if pilot.machine_dir().is_ok() => return refuse("this machine needs a token"),
+            None if pilot.machine_dir().is_ok() => return reject("this machine needs a token"),
             None => {}
         }
         Ok(())
@@ -267,7 +281,7 @@ fn own_member(config: &Config) -> Member {
     Member { id: 0, peer_urls, is_learner: false, name, client_urls: Vec::new() }
 }
 
-fn founders(config: &Config) -> Vec<String> {
+fn bootstrap_urls(config: &Config) -> Vec<String> {
     config.cluster.autopilot.founders.iter().map(Url::to_string).collect()
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use futures_util::future::join_all;
-use pki::{Credential, MachineDir};
+use pki::{MachineCredential, MachineDir};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -17,18 +17,18 @@ use tokio::time::timeout;
 use tonic::{Code, Status};
 use urls::Url;
 
-use crate::exchange::{guest, guest_connector, json, request};
 use crate::machines;
+use crate::peer_http::{enrolment_client, enrolment_connector, json, read_request};
 use crate::pilot::Pilot;
 
 pub(crate) const PATH: &str = "/reachability";
 
 /// How long a connection may take. This allows for two lost packets.
-const PATIENCE: Duration = Duration::from_secs(4);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Why a peer does not reach each port of a machine; `None` if it does.
 #[derive(Deserialize, Serialize)]
-pub struct Reachability {
+pub struct PortProbeResults {
     /// The new port for peers.
     pub peer_port: Option<String>,
     /// The new port for clients.
@@ -39,7 +39,7 @@ pub struct Reachability {
 
 /// Why a peer has not tried the ports.
 #[derive(Debug, thiserror::Error)]
-pub enum NotTried {
+pub enum ReachabilityError {
     /// The peer lacks the request.
     #[error("it is starting, or runs an older release")]
     Unsupported,
@@ -57,58 +57,61 @@ pub enum NotTried {
 /// # Errors
 ///
 /// When a listener cannot be used.
-pub async fn ask_peers(
+pub async fn request_probes(
     directory: &MachineDir,
     peers: &[Url],
-    moved: &Credential,
+    moved: &MachineCredential,
     listeners: Vec<TcpListener>,
-) -> std::io::Result<Vec<Result<Reachability, NotTried>>> {
+) -> std::io::Result<Vec<Result<PortProbeResults, ReachabilityError>>> {
     let mut serving = JoinSet::new();
     for listener in listeners {
         listener.set_nonblocking(true)?;
-        let (listener, text) = (tokio::net::TcpListener::from_std(listener)?, greeting(moved));
+        let (listener, expected_banner) =
+            (tokio::net::TcpListener::from_std(listener)?, banner(moved));
         serving.spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 // The peer reports a failure, and other connections do not matter.
-                drop(stream.write_all(text.as_bytes()).await);
+                drop(stream.write_all(expected_banner.as_bytes()).await);
             }
         });
     }
-    let connector = &guest_connector(Some(&directory.file(MachineDir::PEER_AUTHORITY)));
-    let ask = |url| async move {
-        let response = guest(connector, url).send(PATH, Some(json(moved))).await;
+    let connector = &enrolment_connector(Some(&directory.file(MachineDir::PEER_CA)));
+    let query = |url| async move {
+        let response = enrolment_client(connector, url).send(PATH, Some(json(moved))).await;
         let response = response.unwrap_or_else(|error| Err(Status::unavailable(error.message)));
         response.map_err(|status| match status.code() {
-            Code::Unimplemented => NotTried::Unsupported,
-            Code::PermissionDenied => NotTried::Revoked,
-            _ => NotTried::Failed(status.message().to_owned()),
+            Code::Unimplemented => ReachabilityError::Unsupported,
+            Code::PermissionDenied => ReachabilityError::Revoked,
+            _ => ReachabilityError::Failed(status.message().to_owned()),
         })
     };
-    let results = join_all(peers.iter().map(ask)).await;
+    let results = join_all(peers.iter().map(query)).await;
     serving.shutdown().await;
     Ok(results)
 }
 
 /// Tries the ports of a known machine. This needs no quorum, so it also serves a forced move.
-pub(crate) async fn respond(pilot: &Pilot, body: Body) -> Result<Reachability, Status> {
-    let (moved, (registry, members)) = (request::<Credential>(body).await?, pilot.cluster());
-    let known =
+pub(crate) async fn handle_request(pilot: &Pilot, body: Body) -> Result<PortProbeResults, Status> {
+    let (moved, (registry, members)) =
+        (read_request::<MachineCredential>(body).await?, pilot.cluster());
+    let machine =
         machines::find(&moved, &registry, &members)?.ok_or_else(machines::unknown_machine)?;
     let parse =
         |url: &str| url.parse::<Url>().map_err(|it| Status::invalid_argument(it.to_string()));
-    let (new, former, text) = (parse(&moved.peer_url)?, parse(&known.peer_url)?, greeting(&moved));
+    let (new, former, expected_banner) =
+        (parse(&moved.peer_url)?, parse(&machine.peer_url)?, banner(&moved));
     let (peer_port, client_port, former_client_port) = tokio::join!(
-        obstacle(new.host(), new.port(), &text),
-        obstacle(new.host(), new.port().saturating_sub(1), &text),
-        obstacle(former.host(), former.port().saturating_sub(1), &text)
+        probe_port(new.host(), new.port(), &expected_banner),
+        probe_port(new.host(), new.port().saturating_sub(1), &expected_banner),
+        probe_port(former.host(), former.port().saturating_sub(1), &expected_banner)
     );
-    Ok(Reachability { peer_port, client_port, former_client_port })
+    Ok(PortProbeResults { peer_port, client_port, former_client_port })
 }
 
-async fn obstacle(host: &str, port: u16, expected: &str) -> Option<String> {
+async fn probe_port(host: &str, port: u16, expected: &str) -> Option<String> {
     let mut received = vec![0; expected.len()];
     let reading = async { TcpStream::connect((host, port)).await?.read_exact(&mut received).await };
-    match timeout(PATIENCE, reading).await {
+    match timeout(PROBE_TIMEOUT, reading).await {
         Ok(Ok(_)) if received == expected.as_bytes() => None,
         Ok(Ok(_)) => Some("another program responds".to_owned()),
         Ok(Err(error)) => Some(error.to_string()),
@@ -116,6 +119,6 @@ async fn obstacle(host: &str, port: u16, expected: &str) -> Option<String> {
     }
 }
 
-fn greeting(machine: &Credential) -> String {
+fn banner(machine: &MachineCredential) -> String {
     pki::hash(format!("etcdd move {}", machine.secret))
 }

@@ -10,19 +10,19 @@ use tonic::Status;
 use tracing::info;
 
 use crate::member_reports::{self, MemberReports, label};
-use crate::pilot::{Pilot, from_now};
+use crate::pilot::{Pilot, unix_time_after};
 
 /// The lengths of random serial numbers, by RFC 5280. A shorter text is taken for a user's name.
 const SERIAL_DIGITS: RangeInclusive<usize> = 14..=40;
 
 /// How many certificates a warning names. `cert list` shows the others.
-const NAMED_MAX: usize = 5;
+const WARNING_SERIALS_MAX: usize = 5;
 
 const BEFORE_UPGRADE: &str = "until `etcdctl upgrade finish`, only the certificates in `etcdctl \
     cert list` and those with an open connection can be revoked";
 
 /// What an operator has named. A short text can be either.
-struct Selector<'a> {
+struct RevocationSelector<'a> {
     user: &'a str,
     serial: String,
     /// Whether it cannot be meant as a user.
@@ -30,52 +30,53 @@ struct Selector<'a> {
 }
 
 pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport, Status> {
-    let reports = ask_members(pilot).await;
+    let reports = collect_reports(pilot).await;
     let (registry, can_revoke_unlisted) = (pilot.cluster().0, pilot.handle.can_revoke_unlisted());
-    let selector = Selector::new(pilot, &registry, name);
-    let is_of = |it: &Machine| selector.serial.starts_with(&pki::serial_prefix(&it.hash));
-    let machine = registry.machines.iter().find(|it| is_of(it));
+    let selector = RevocationSelector::new(pilot, &registry, name);
+    let is_owner = |it: &Machine| selector.serial.starts_with(&pki::serial_prefix(&it.hash));
+    let machine = registry.machines.iter().find(|it| is_owner(it));
     if !pilot.is_upgraded() && machine.is_some() {
         return Err(Status::failed_precondition(
             "until `etcdctl upgrade finish`, a machine cannot replace a revoked certificate; \
              finish the upgrade, or remove the machine",
         ));
     }
-    let mut unlisted = selector.in_use(&reports);
+    let mut unlisted = selector.find_in_use(&reports);
     let digits = selector.serial.trim_start_matches('0');
-    let is_part = |it: &Certificate| {
+    let contains_digits = |it: &Certificate| {
         !it.user.is_empty() && it.serial != selector.serial && it.serial.contains(digits)
     };
     if !selector.is_serial {
         pilot.handle.revoke_unlisted(name).await.map_err(api::status_of)?;
     } else if unlisted.is_empty() && selector.is_missing_from(&registry) {
         if SERIAL_DIGITS.contains(&selector.serial.len())
-            && registry.certificates.iter().any(is_part)
+            && registry.certificates.iter().any(contains_digits)
         {
             return Err(Status::invalid_argument("this is only a part of a listed serial number"));
         }
         // It may be from after a restored backup. A record without a user stands for it.
-        let (serial, expires) = (selector.serial.clone(), from_now(pki::LIFE_MAX));
+        let (serial, expires) = (selector.serial.clone(), unix_time_after(pki::LIFE_MAX));
         let unknown = message!(Certificate { serial: serial, expires: expires });
         unlisted.extend(can_revoke_unlisted.then_some(unknown));
     }
-    let revoked = pilot.change(|registry, _| Ok(selector.revoke_in(registry, &unlisted)));
+    let revoked = pilot.update_registry(|registry, _| Ok(selector.revoke_in(registry, &unlisted)));
     let certificates = revoked.await?;
     info!("name" = name, "known" = certificates.len(), "revoked certificates");
 
-    let mut warnings = remaining_access(&pilot.cluster().0, &selector, &certificates);
+    let mut warnings = remaining_access_warnings(&pilot.cluster().0, &selector, &certificates);
     if pilot.handle.peek(|state| state.auth.password(name).is_ok_and(|it| !it.is_empty())) {
         warnings.push("the user's password still works; see `etcdctl user passwd`".to_owned());
     }
     if !can_revoke_unlisted && !selector.is_serial && !certificates.is_empty() {
         warnings.push(format!("{BEFORE_UPGRADE}; repeat this command afterwards"));
     }
-    if machine.is_some() && !pilot.can_exclude_leaks() {
-        let why = "members still connect to a revoked peer.pem, and a 0.1.4 machine keeps its file";
-        warnings.push(format!("until `etcdctl upgrade finish`, {why}"));
+    if machine.is_some() && !pilot.has_key_proofs() {
+        let reason =
+            "members still connect to a revoked peer.pem, and a 0.1.4 machine keeps its file";
+        warnings.push(format!("until `etcdctl upgrade finish`, {reason}"));
     }
     // A member applies all revocations before it reports.
-    for (member, report) in ask_members(pilot).await {
+    for (member, report) in collect_reports(pilot).await {
         if !report.is_ok_and(|it| !it.is_behind) {
             let member = label(&member);
             warnings.push(format!(
@@ -95,15 +96,15 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
     }))
 }
 
-impl<'a> Selector<'a> {
+impl<'a> RevocationSelector<'a> {
     fn new(pilot: &Pilot, registry: &Registry, user: &'a str) -> Self {
         let lower = user.trim().to_ascii_lowercase();
         // OpenSSL prints these prefixes.
-        let marked = lower.strip_prefix("serial=").or(lower.strip_prefix("0x"));
-        let digits = marked.unwrap_or(&lower).replace([':', ' '], "");
+        let prefixed = lower.strip_prefix("serial=").or(lower.strip_prefix("0x"));
+        let digits = prefixed.unwrap_or(&lower).replace([':', ' '], "");
         let padding = if digits.len() % 2 == 1 { "0" } else { "" };
         let serial = format!("{padding}{digits}").trim_start_matches("00").to_owned();
-        let lengths = if marked.is_some() { 1..=*SERIAL_DIGITS.end() } else { SERIAL_DIGITS };
+        let lengths = if prefixed.is_some() { 1..=*SERIAL_DIGITS.end() } else { SERIAL_DIGITS };
         let is_serial = lengths.contains(&serial.len())
             && serial.chars().all(|it| it.is_ascii_hexdigit())
             && registry.certificates.iter().all(|it| it.user != user)
@@ -121,7 +122,7 @@ impl<'a> Selector<'a> {
 
     /// The matching certificates that the members know. A connection outlives its certificate, and
     /// also the record of it. A machine's own ones match only by their serial numbers.
-    fn in_use(&self, reports: &MemberReports) -> Vec<Certificate> {
+    fn find_in_use(&self, reports: &MemberReports) -> Vec<Certificate> {
         let mut found = Vec::new();
         for (member, report) in
             reports.iter().filter_map(|(it, report)| Some((it, report.as_ref().ok()?)))
@@ -141,7 +142,7 @@ impl<'a> Selector<'a> {
                     serial: it.serial.clone(),
                     is_anonymous: user.is_empty(),
                     user: user,
-                    expires: it.expires.max(from_now(Duration::ZERO))
+                    expires: it.expires.max(unix_time_after(Duration::ZERO))
                 }));
             }
         }
@@ -166,11 +167,11 @@ impl<'a> Selector<'a> {
     }
 
     fn explain_no_match(&self, pilot: &Pilot) -> String {
-        let see = "see `etcdctl cert list --all`";
+        let hint = "see `etcdctl cert list --all`";
         match (pilot.handle.can_revoke_unlisted(), self.is_serial) {
             (true, true) => format!(
                 "no known certificate has the serial number {}; it is revoked in case a restore \
-                 has lost its record; check for a typo, and {see}",
+                 has lost its record; check for a typo, and {hint}",
                 self.serial
             ),
             (true, false) => {
@@ -181,35 +182,39 @@ impl<'a> Selector<'a> {
             _ if pilot.machine_dir().is_ok() => {
                 format!("no certificate has this user or number; {BEFORE_UPGRADE}")
             }
-            _ => format!("no certificate has this user or number; {see}"),
+            _ => format!("no certificate has this user or number; {hint}"),
         }
     }
 }
 
-async fn ask_members(pilot: &Pilot) -> MemberReports {
-    if pilot.machine_dir().is_ok() { member_reports::all(pilot, None).await } else { Vec::new() }
+async fn collect_reports(pilot: &Pilot) -> MemberReports {
+    if pilot.machine_dir().is_ok() {
+        member_reports::collect(pilot, None).await
+    } else {
+        Vec::new()
+    }
 }
 
 /// The other certificates with which the same users still log in.
-fn remaining_access(
+fn remaining_access_warnings(
     registry: &Registry,
-    selector: &Selector<'_>,
+    selector: &RevocationSelector<'_>,
     revoked: &[Certificate],
 ) -> Vec<String> {
-    let (mut warnings, now) = (Vec::new(), from_now(Duration::ZERO));
+    let (mut warnings, now) = (Vec::new(), unix_time_after(Duration::ZERO));
     for user in BTreeSet::from_iter(revoked.iter().map(|it| &it.user)) {
         let valid = registry.certificates.iter().filter(|it| !it.is_revoked && it.expires > now);
         let serials = Vec::from_iter(valid.filter(|it| it.user == *user).map(|it| &*it.serial));
         if !serials.is_empty() {
-            let named = serials[..serials.len().min(NAMED_MAX)].join(", ");
+            let named = serials[..serials.len().min(WARNING_SERIALS_MAX)].join(", ");
             let count = serials.len();
             warnings
                 .push(format!("the user {user:?} has other valid certificates ({count}): {named}"));
         }
     }
     if selector.user == "root" && !registry.machines.is_empty() {
-        let how = "revoke its serial number, remove its machine, or rotate the CAs";
-        warnings.push(format!("each machine's root.pem stays valid; to end one, {how}"));
+        let remedy = "revoke its serial number, remove its machine, or rotate the CAs";
+        warnings.push(format!("each machine's root.pem stays valid; to end one, {remedy}"));
     }
     warnings
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use pki::{Authorities, Authority, CaState, Keyring, RotationPhase, bundle};
+use pki::{CaState, CertificateAuthority, Keyring, RotationPhase, SigningCas, bundle};
 use proto::autopilotpb::ca_rotate_request::Step;
 use proto::autopilotpb::{CaDependent, CaRotateRequest, CaStatusResponse, Machine, Registry};
 use proto::message;
@@ -15,20 +15,20 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tracing::info;
 
-use crate::exchange::json;
-use crate::leaks::{self, Leaks};
+use crate::leaks::{self, ReportedLeaks};
 use crate::machines::is_valid;
 use crate::member_reports::{self, MemberReport, MemberReports, label};
-use crate::pilot::{Pilot, from_now, profile, recorded_ca_state};
-use crate::users::{check_room_to_rotate, serials_in_use, signer_id};
+use crate::peer_http::json;
+use crate::pilot::{Pilot, profile, recorded_ca_state, unix_time_after};
+use crate::users::{check_space_to_rotate, serials_in_use, signing_ca_id};
 
 /// The pause between two probes. A member needs a few syncs to follow a step.
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn status(pilot: &Pilot) -> Result<CaStatusResponse, Status> {
     pilot.machine_dir()?;
-    let reports = member_reports::all(pilot, None).await;
-    described(pilot, &pilot.ca_state()?, &reports)
+    let reports = member_reports::collect(pilot, None).await;
+    status_response(pilot, &pilot.ca_state()?, &reports)
 }
 
 pub(crate) async fn rotate(
@@ -38,10 +38,10 @@ pub(crate) async fn rotate(
     pilot.keyring()?;
     pilot.require_upgrade().await?;
     let keyring = pilot.keyring()?;
-    let (state, refuse) = (&keyring.state, |why| Err(Status::invalid_argument(why)));
-    let given = bundle::parse(&request.certificate_pem);
-    let is_same_ca = given.is_empty()
-        || bundle::parse(&state.newest()[0]).first().is_some_and(|ca| given.contains(ca));
+    let (state, reject) = (&keyring.state, |why| Err(Status::invalid_argument(why)));
+    let provided = bundle::parse(&request.certificate_pem);
+    let is_same_ca = provided.is_empty()
+        || bundle::parse(&state.newest()[0]).first().is_some_and(|ca| provided.contains(ca));
     let mut notes = Vec::new();
     match (request.step(), state.phase) {
         (Step::Start, RotationPhase::Idle) => notes = start(pilot, &keyring, request).await?,
@@ -53,10 +53,10 @@ pub(crate) async fn rotate(
             notes.push("The old CAs stay, so a leaked key of theirs still grants access.".into());
         }
         (Step::Start, _) if !is_same_ca => {
-            return refuse("a rotation to another CA is in progress; finish or abort it first");
+            return reject("a rotation to another CA is in progress; finish or abort it first");
         }
         (Step::Start, _) if request.names_leaks() => {
-            return refuse(
+            return reject(
                 "a rotation is in progress, and its keys may have leaked too; unless this same \
                  command has started it, finish or abort it, and then repeat this command",
             );
@@ -64,7 +64,7 @@ pub(crate) async fn rotate(
         (Step::Start, _) | (Step::Reissue, RotationPhase::Reissuing) => {}
         (Step::Abort | Step::Finish, RotationPhase::Idle) if state.version > 0 => {}
         (Step::Finish, RotationPhase::Trusting) => {
-            return refuse("the members still use the old CAs; run `etcdctl ca reissue` first");
+            return reject("the members still use the old CAs; run `etcdctl ca reissue` first");
         }
         (Step::Abort, RotationPhase::Reissuing) => {
             // The tokens name the new peer CA.
@@ -72,31 +72,31 @@ pub(crate) async fn rotate(
                 registry.tokens.clear();
                 Ok(())
             };
-            commit(pilot, state, &state.reverted(), change).await?;
+            commit_step(pilot, state, &state.reverted(), change).await?;
             notes.push(
                 "The members return to the old CAs. Repeat this to drop the new ones.".to_owned(),
             );
         }
         (_, RotationPhase::Idle) => {
-            return refuse("no rotation is in progress; run `etcdctl ca start` first");
+            return reject("no rotation is in progress; run `etcdctl ca start` first");
         }
-        _ => return refuse("this step is unknown"),
+        _ => return reject("this step is unknown"),
     }
     let state = pilot.ca_state()?;
-    let mut response = described(pilot, &state, &await_members(pilot, &state).await)?;
+    let mut response = status_response(pilot, &state, &await_members(pilot, &state).await)?;
     response.notes = notes;
     if request.step() != Step::Abort {
-        response.warnings = remaining_access(pilot, &state);
+        response.warnings = remaining_access_warnings(pilot, &state);
     }
     Ok(response)
 }
 
-fn remaining_access(pilot: &Pilot, state: &CaState) -> Vec<String> {
+fn remaining_access_warnings(pilot: &Pilot, state: &CaState) -> Vec<String> {
     let old_members = "until `etcdctl upgrade finish`, a copy of a machine's files still gets the \
         new keys, unless you remove that machine";
     let removal = "a machine was removed during this rotation, and may have the new keys; unless \
         you trust it, rotate again";
-    let warnings = [(!pilot.can_exclude_leaks(), old_members), (state.has_lost_machine, removal)];
+    let warnings = [(!pilot.has_key_proofs(), old_members), (state.has_lost_machine, removal)];
     warnings.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()).collect()
 }
 
@@ -117,58 +117,65 @@ enum UnusableCa {
 /// Returns what it has done about the leaks.
 async fn start(
     pilot: &Pilot,
-    present: &Keyring,
+    current: &Keyring,
     request: &CaRotateRequest,
 ) -> Result<Vec<String>, Status> {
-    let leaks = Leaks::of(pilot, request).await?;
+    let leaks = ReportedLeaks::from_request(pilot, request).await?;
     let CaRotateRequest { certificate_pem, key_pem, .. } = request;
-    let (state, directory) = (&present.state, pilot.machine_dir()?);
+    let (state, directory) = (&current.state, pilot.machine_dir()?);
     let prepare = || -> Result<Keyring, UnusableCa> {
-        let is_given = !certificate_pem.is_empty() || !key_pem.is_empty();
-        if !is_given && pki::is_external_ca(&state.current[0]) && !request.force {
+        let is_provided = !certificate_pem.is_empty() || !key_pem.is_empty();
+        if !is_provided && pki::is_external_ca(&state.current[0]) && !request.force {
             return Err(UnusableCa::SuccessorRequired);
         }
-        let clients = is_given.then(|| Authority::adopt(certificate_pem, key_pem)).transpose()?;
-        let next = Keyring::from(Authorities::generate(clients)?);
+        let clients = is_provided
+            .then(|| CertificateAuthority::import(certificate_pem, key_pem))
+            .transpose()?;
+        let next = Keyring::from(SigningCas::generate(clients)?);
         let started = state.trusting(next.state.current.clone());
         started.reissuing().concluded(BTreeSet::new()).check_not_retired()?;
-        let (config, own) = (pilot.effective_config()?, directory.credential()?);
+        let (config, credential_template) = (pilot.effective_config()?, directory.credential()?);
         // Name constraints must allow the addresses of all machines.
-        let stays = |it: &&Machine| !it.is_revoked && !leaks.machines.contains(it);
-        for machine in pilot.cluster().0.machines.iter().filter(stays) {
-            let credential = pki::Credential { peer_url: machine.peer_url.clone(), ..own.clone() };
-            next.check(&credential, &profile(&config, &credential)?)?;
+        let is_staying = |it: &&Machine| !it.is_revoked && !leaks.machines.contains(it);
+        for machine in pilot.cluster().0.machines.iter().filter(is_staying) {
+            let credential = pki::MachineCredential {
+                peer_url: machine.peer_url.clone(),
+                ..credential_template.clone()
+            };
+            next.check_can_issue(&credential, &profile(&config, &credential)?)?;
         }
         Ok(next)
     };
     let next = prepare().map_err(|why| Status::invalid_argument(why.to_string()))?;
     let mut started = state.trusting(next.state.current.clone());
     // Release 0.1.4 drops this list when it stores a step, so the members would disagree.
-    if pilot.can_exclude_leaks() {
+    if pilot.has_key_proofs() {
         started.leaked_recipients.extend(leaks.recipients.clone());
     }
-    check_room_to_rotate(&pilot.cluster().0, &started)?;
-    let notes = leaks.shut_out(pilot).await?;
+    check_space_to_rotate(&pilot.cluster().0, &started)?;
+    let notes = leaks.lock_out(pilot).await?;
     directory.add_keys(&next).map_err(Status::internal)?;
     let change = |registry: &mut Registry| {
         // A lost machine may have a token.
         registry.tokens.retain(|_| leaks.machines.is_empty());
         Ok(())
     };
-    commit(pilot, state, &started, change).await.map(|()| notes)
+    commit_step(pilot, state, &started, change).await.map(|()| notes)
 }
 
 /// Waits for the members to follow the present step, and fails if too few voters have.
 async fn await_quorum(pilot: &Pilot, state: &CaState) -> Result<MemberReports, Status> {
     let reports = await_members(pilot, state).await;
-    let is_ready = |member: &Member, report: &MemberReport| delay(state, member, report).is_none();
+    let is_ready =
+        |member: &Member, report: &MemberReport| pending_work(state, member, report).is_none();
     let why = "too few voters are ready, so this would cost the quorum; see `etcdctl ca status`";
     member_reports::has_majority(&reports, is_ready).then_some(reports).ok_or(Status::aborted(why))
 }
 
 async fn advance(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Result<(), Status> {
     let reports = await_quorum(pilot, state).await?;
-    let blocking = described(pilot, state, &reports)?.dependents.into_iter().filter(|it| it.blocks);
+    let blocking =
+        status_response(pilot, state, &reports)?.dependents.into_iter().filter(|it| it.blocks);
     let lines = String::from_iter(
         blocking.take(10).map(|it| format!("\n  {} {:?}: {}", it.kind, it.name, it.reason)),
     );
@@ -178,15 +185,16 @@ async fn advance(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> R
              them out:{lines}"
         )));
     }
-    let (is_last, new_id) = (state.phase == RotationPhase::Reissuing, signer_id(state)?);
-    let next = if is_last { concluded(state, &reports) } else { state.reissuing() };
+    let (is_final_step, new_ca_id) =
+        (state.phase == RotationPhase::Reissuing, signing_ca_id(state)?);
+    let next = if is_final_step { final_state(state, &reports) } else { state.reissuing() };
     let change = |registry: &mut Registry| {
         // Tokens name the old peer CA, or the holder of an old key may have created them.
         registry.tokens.clear();
-        expire(registry, |ca| is_last && ca != new_id);
+        expire_user_certificates(registry, |ca| is_final_step && ca != new_ca_id);
         Ok(())
     };
-    commit(pilot, state, &next, change).await
+    commit_step(pilot, state, &next, change).await
 }
 
 async fn abort(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Result<(), Status> {
@@ -196,49 +204,50 @@ async fn abort(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Res
     }
     // After an undone reissue, a member may still have certificates from the new CAs.
     let reports = await_members(pilot, state).await;
-    let late = Vec::from_iter(
+    let not_reverted = Vec::from_iter(
         reports.iter().filter(|it| it.1.as_ref().is_ok_and(|it| it.uses_newest_cas)),
     );
-    if let Some((member, _)) = late.iter().find(|(it, _)| !it.is_learner || !request.force) {
+    if let Some((member, _)) = not_reverted.iter().find(|(it, _)| !it.is_learner || !request.force)
+    {
         let why = "still has certificates from the new CAs; see its log, and repeat this command";
         return Err(Status::aborted(format!("member {} {why}", label(member))));
     }
-    let silent = reports.iter().find(|(_, report)| report.is_err());
-    if let Some((member, _)) = silent.filter(|_| state.has_reissued && !request.force) {
+    let unresponsive = reports.iter().find(|(_, report)| report.is_err());
+    if let Some((member, _)) = unresponsive.filter(|_| state.has_reissued && !request.force) {
         let why = "does not respond, and may have certificates from the new CAs; start it, or \
                    --force locks it out until it joins with a new token";
         return Err(Status::aborted(format!("member {} {why}", label(member))));
     }
-    let (new_id, mut next) = (signer_id(state)?, concluded(state, &reports));
+    let (new_ca_id, mut next) = (signing_ca_id(state)?, final_state(state, &reports));
     next.spared_keys.extend(state.spared_keys.clone());
     let change = |registry: &mut Registry| {
         if let Some(moved) =
-            registry.certificates_in_use().find(|it| it.ca == new_id && !request.force)
+            registry.certificates_in_use().find(|it| it.ca == new_ca_id && !request.force)
         {
             let why = "has a certificate from the new CA; --force locks it out until you renew it";
             return Err(Status::aborted(format!("the user {:?} {why}", moved.user)));
         }
-        expire(registry, |ca| ca == new_id);
+        expire_user_certificates(registry, |ca| ca == new_ca_id);
         Ok(())
     };
-    commit(pilot, state, &next, change).await
+    commit_step(pilot, state, &next, change).await
 }
 
-async fn commit(
+async fn commit_step(
     pilot: &Pilot,
-    present: &CaState,
+    current: &CaState,
     next: &CaState,
     change: impl Fn(&mut Registry) -> Result<(), Status>,
 ) -> Result<(), Status> {
-    let committed = pilot.change(|registry, members| {
-        if recorded_ca_state(registry).is_some_and(|recorded| recorded.succeeds(present)) {
+    let committed = pilot.update_registry(|registry, members| {
+        if recorded_ca_state(registry).is_some_and(|recorded| recorded.is_successor_of(current)) {
             return Err(Status::aborted("another step came first; see `etcdctl ca status`"));
         }
         let mut next = next.clone();
         let removed = registry.machines.iter().filter(|it| !is_valid(it, registry, members));
         next.removed_machines.extend(removed.map(|it| pki::serial_prefix(&it.hash)));
-        next.has_lost_machine = present.next.is_some()
-            && (present.has_lost_machine || next.removed_machines != present.removed_machines);
+        next.has_lost_machine = current.next.is_some()
+            && (current.has_lost_machine || next.removed_machines != current.removed_machines);
         registry.ca_state = json(&next);
         change(registry)
     });
@@ -246,7 +255,7 @@ async fn commit(
 }
 
 /// Ends the user certificates of a retired CA. Unlike revoked ones, they can be renewed.
-fn expire(registry: &mut Registry, is_retired: impl Fn(&str) -> bool) {
+fn expire_user_certificates(registry: &mut Registry, is_retired: impl Fn(&str) -> bool) {
     // The replaced ones would take the room of later renewals.
     let in_use = serials_in_use(registry);
     registry.certificates.retain(|it| {
@@ -255,7 +264,7 @@ fn expire(registry: &mut Registry, is_retired: impl Fn(&str) -> bool) {
     for certificate in
         registry.certificates.iter_mut().filter(|it| !it.is_revoked && is_retired(&it.ca))
     {
-        certificate.expires = certificate.expires.min(from_now(Duration::ZERO));
+        certificate.expires = certificate.expires.min(unix_time_after(Duration::ZERO));
     }
 }
 
@@ -263,19 +272,19 @@ fn expire(registry: &mut Registry, is_retired: impl Fn(&str) -> bool) {
 async fn await_members(pilot: &Pilot, state: &CaState) -> MemberReports {
     let deadline = Instant::now() + pilot.config.request_timeout();
     loop {
-        let reports = member_reports::all(pilot, None).await;
+        let reports = member_reports::collect(pilot, None).await;
         let is_any_late = reports.iter().any(|(member, report)| {
-            report.as_ref().is_ok_and(|report| delay(state, member, report).is_some())
+            report.as_ref().is_ok_and(|report| pending_work(state, member, report).is_some())
         });
         if !is_any_late || Instant::now() >= deadline {
             return reports;
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// What a member still has to do in the present phase.
-fn delay(state: &CaState, member: &Member, report: &MemberReport) -> Option<&'static str> {
+fn pending_work(state: &CaState, member: &Member, report: &MemberReport) -> Option<&'static str> {
     if report.ca_version < state.version {
         Some("has not stored the last step")
     } else if !member.is_learner && !report.has_all_keys {
@@ -291,16 +300,16 @@ fn delay(state: &CaState, member: &Member, report: &MemberReport) -> Option<&'st
 
 /// The state after a rotation, which spares the open peer connections. A member that has not
 /// followed loses its connections, or it would look healthy and get data until a peer restarts.
-fn concluded(state: &CaState, reports: &MemberReports) -> CaState {
+fn final_state(state: &CaState, reports: &MemberReports) -> CaState {
     let responses = reports.iter().filter_map(|(it, report)| Some((it, report.as_ref().ok()?)));
-    let ready = responses.filter(|(member, report)| delay(state, member, report).is_none());
+    let ready = responses.filter(|(member, report)| pending_work(state, member, report).is_none());
     let ready = Vec::from_iter(ready.map(|(_, report)| report));
     let connected = reports.iter().flat_map(|(_, it)| it).flat_map(|report| &report.peer_keys);
     let spared = connected.filter(|key| ready.iter().any(|it| it.own_keys.contains(*key)));
     state.concluded(spared.cloned().collect())
 }
 
-fn described(
+fn status_response(
     pilot: &Pilot,
     state: &CaState,
     reports: &MemberReports,
@@ -317,12 +326,12 @@ fn described(
         }));
     };
     for (member, report) in reports.iter().filter(|_| state.version > 0) {
-        let obstacle = |report: &MemberReport| {
-            let is_skewed = state.phase == RotationPhase::Trusting && report.has_other_time();
+        let blocker = |report: &MemberReport| {
+            let is_skewed = state.phase == RotationPhase::Trusting && report.has_clock_skew();
             let skew = "has a clock that differs from this endpoint's; synchronize them";
-            delay(state, member, report).or(is_skewed.then_some(skew))
+            pending_work(state, member, report).or(is_skewed.then_some(skew))
         };
-        match report.as_ref().map(|it| (obstacle(it), it.uses_newest_cas)) {
+        match report.as_ref().map(|it| (blocker(it), it.uses_newest_cas)) {
             Err(why) => add("member", &label(member), &why.0, true),
             Ok((Some(why), _)) => add("member", &label(member), why, true),
             Ok((None, false)) => add("member", &label(member), "is ready to reissue", false),
@@ -334,13 +343,14 @@ fn described(
         for machine in valid.filter(|it| reports.iter().all(|(member, _)| member.id != it.member)) {
             add("member", &machine.name, "is absent; start or remove it", true);
         }
-        let (new_id, now) = (signer_id(state)?, from_now(Duration::ZERO));
-        for user in registry.certificates_in_use().filter(|it| it.ca != new_id && it.expires > now)
+        let (new_ca_id, now) = (signing_ca_id(state)?, unix_time_after(Duration::ZERO));
+        for user in
+            registry.certificates_in_use().filter(|it| it.ca != new_ca_id && it.expires > now)
         {
             add("user", &user.user, &format!("renew or revoke certificate {}", user.serial), true);
         }
     }
-    dependents.extend(connections(state, reports));
+    dependents.extend(dependent_connections(state, reports));
     Ok(message!(CaStatusResponse {
         phase: json(&state.phase).replace('"', ""),
         authority_pem: state.client_bundle(),
@@ -351,19 +361,19 @@ fn described(
 }
 
 /// The open connections that use an old certificate, or that have only seen one.
-fn connections(state: &CaState, reports: &MemberReports) -> Vec<CaDependent> {
-    let (is_last, mut found) = (state.phase == RotationPhase::Reissuing, Vec::new());
+fn dependent_connections(state: &CaState, reports: &MemberReports) -> Vec<CaDependent> {
+    let (is_final_step, mut dependents) = (state.phase == RotationPhase::Reissuing, Vec::new());
     for (member, report) in
         reports.iter().filter_map(|(it, report)| Some((it, report.as_ref().ok()?)))
     {
         // A machine's `root.pem` only changes when the machine reissues.
-        let old = report.clients.iter().filter(|it| it.is_old && (is_last || !it.is_machine));
+        let old = report.clients.iter().filter(|it| it.is_old && (is_final_step || !it.is_machine));
         let old = old.map(|it| (&it.user, format!("uses old certificate {}", it.serial), true));
         // A client checks the server's certificate only when it connects.
-        let earlier = report.earlier_clients.iter().filter(|_| is_last);
+        let earlier = report.earlier_clients.iter().filter(|_| is_final_step);
         let earlier = earlier.map(|user| (user, "has not tried the new CA".to_owned(), false));
         for (user, why, blocks) in old.chain(earlier) {
-            found.push(message!(CaDependent {
+            dependents.push(message!(CaDependent {
                 kind: if blocks { "connection" } else { "unverified" }.to_owned(),
                 name: if user.is_empty() { "(no common name)" } else { user }.to_owned(),
                 reason: format!("{why} at {}", label(member)),
@@ -371,5 +381,5 @@ fn connections(state: &CaState, reports: &MemberReports) -> Vec<CaDependent> {
             }));
         }
     }
-    found
+    dependents
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use config::{AutoCompaction, Config, RECIPIENTS_FLAG};
-use lifecycle::discovery::NoResponse;
+use lifecycle::discovery::UnusableResponse;
 use metrics::Page;
 use pki::{MachineDir, Variables};
 use proto::autopilotpb::{ConfigResponse, ConfigSetRequest, MemberSettings, Registry};
@@ -15,8 +15,8 @@ use proto::message;
 use tonic::Status;
 use tracing::info;
 
-use crate::exchange::json;
 use crate::member_reports::{self, MemberReports, label};
+use crate::peer_http::json;
 use crate::pilot::Pilot;
 
 /// A retention has no meaning without its mode, so both are stored together.
@@ -26,8 +26,8 @@ const COMPACTION: [&str; 2] = ["auto-compaction-mode", "auto-compaction-retentio
 const BYTES_MAX: usize = 5_000;
 
 /// A change of the shared settings that no member objects to.
-pub(crate) struct Proposal {
-    pub(crate) present: Variables,
+pub(crate) struct SettingsProposal {
+    pub(crate) current: Variables,
     pub(crate) next: Variables,
     pub(crate) reports: MemberReports,
 }
@@ -40,7 +40,7 @@ pub(crate) struct Proposal {
 pub fn store(registry: &mut Registry, base: &Config, settings: Variables) -> Result<(), Status> {
     let config = base
         .with_live_settings(&settings)
-        .map_err(|why| Status::invalid_argument(why.to_string()))?;
+        .map_err(|reason| Status::invalid_argument(reason.to_string()))?;
     let quota = config.quota_bytes.map_or(-1, u64::cast_signed);
     registry.quota_bytes = settings.contains_key("quota-backend-bytes").then_some(quota);
     (registry.retention_ns, registry.retention_revisions) = match config.auto_compaction {
@@ -48,14 +48,14 @@ pub fn store(registry: &mut Registry, base: &Config, settings: Variables) -> Res
         AutoCompaction::Periodic(period) => {
             (Some(period.as_nanos().try_into().unwrap_or(u64::MAX)), None)
         }
-        AutoCompaction::Revision(kept) => (None, Some(kept)),
+        AutoCompaction::Revision(revisions) => (None, Some(revisions)),
     };
     registry.settings = settings;
     Ok(())
 }
 
 /// Adds the effective live settings to the metrics.
-pub fn show(pilot: &Pilot, page: &mut Page) {
+pub fn write_metrics(pilot: &Pilot, page: &mut Page) {
     for (name, mut value) in pilot.effective_config().iter().flat_map(Config::live_settings) {
         // Metrics need no login, and a digest is enough to compare members.
         if !value.is_empty() && [RECIPIENTS_FLAG, "backup-target"].contains(&&*name) {
@@ -83,14 +83,16 @@ pub fn ignored_lines(directory: &MachineDir) -> Vec<String> {
 
 pub(crate) async fn get(pilot: &Pilot) -> ConfigResponse {
     let members =
-        member_reports::all(pilot, None).await.into_iter().map(|(member, report)| match report {
-            Ok(report) => {
-                message!(MemberSettings { name: label(&member), settings: report.settings })
-            }
-            Err(NoResponse(error)) => {
-                message!(MemberSettings { name: label(&member), error: error })
-            }
-        });
+        member_reports::collect(pilot, None).await.into_iter().map(
+            |(member, report)| match report {
+                Ok(report) => {
+                    message!(MemberSettings { name: label(&member), settings: report.settings })
+                }
+                Err(UnusableResponse(error)) => {
+                    message!(MemberSettings { name: label(&member), error: error })
+                }
+            },
+        );
     message!(ConfigResponse {
         members: members.collect(),
         settings: pilot.cluster().0.settings.clone()
@@ -98,36 +100,41 @@ pub(crate) async fn get(pilot: &Pilot) -> ConfigResponse {
 }
 
 /// Checks a change with all members that respond.
-pub(crate) async fn propose(pilot: &Pilot, request: &ConfigSetRequest) -> Result<Proposal, Status> {
+pub(crate) async fn propose(
+    pilot: &Pilot,
+    request: &ConfigSetRequest,
+) -> Result<SettingsProposal, Status> {
     // Any cluster can drop the settings that came with a snapshot.
     if pilot.machine_dir().is_err() && !request.set.is_empty() {
-        let why = "only a cluster from `etcdd init` stores settings; change each member's flags";
-        return Err(Status::failed_precondition(why));
+        let reason = "only a cluster from `etcdd init` stores settings; change each member's flags";
+        return Err(Status::failed_precondition(reason));
     }
     pilot.require_upgrade().await?;
-    let present = pilot.cluster().0.settings.clone();
-    let next = edited(&pilot.config, &present, request)
-        .map_err(|why| Status::invalid_argument(why.to_string()))?;
-    let drops_any = present.keys().any(|name| !next.contains_key(name));
-    let reports = member_reports::all(pilot, Some(&next)).await;
+    let current = pilot.cluster().0.settings.clone();
+    let next = apply_request(&pilot.config, &current, request)
+        .map_err(|reason| Status::invalid_argument(reason.to_string()))?;
+    let drops_any = current.keys().any(|name| !next.contains_key(name));
+    let reports = member_reports::collect(pilot, Some(&next)).await;
     for (member, report) in &reports {
-        let why = match report.as_ref().map(|report| report.objection.clone()) {
+        let reason = match report.as_ref().map(|report| report.objection.clone()) {
             Ok(Some(objection)) => objection,
-            Err(why) if drops_any => format!("{why}; its own flags are unknown, so set a value"),
+            Err(reason) if drops_any => {
+                format!("{reason}; its own flags are unknown, so set a value")
+            }
             _ => continue,
         };
         return Err(Status::invalid_argument(format!(
-            "nothing was changed: member {}: {why}",
+            "nothing was changed: member {}: {reason}",
             label(member)
         )));
     }
-    Ok(Proposal { present, next, reports })
+    Ok(SettingsProposal { current, next, reports })
 }
 
 pub(crate) async fn set(pilot: &Pilot, request: &ConfigSetRequest) -> Result<(), Status> {
-    let Proposal { present, next, .. } = propose(pilot, request).await?;
-    let stored = pilot.change(|registry, _| {
-        if registry.settings != present {
+    let SettingsProposal { current, next, .. } = propose(pilot, request).await?;
+    let stored = pilot.update_registry(|registry, _| {
+        if registry.settings != current {
             return Err(Status::aborted("the settings were changed meanwhile; try again"));
         }
         store(registry, &pilot.config, next.clone())
@@ -143,13 +150,13 @@ pub(crate) async fn record_flags(pilot: &Pilot) -> Result<(), Status> {
     if !pilot.is_upgraded() || pilot.cluster().0.flags == *own && pilot.is_registered() {
         return Ok(());
     }
-    let reports = member_reports::all(pilot, None).await;
+    let reports = member_reports::collect(pilot, None).await;
     if !member_reports::has_majority(&reports, |_, _| true) {
         return Err(Status::unavailable("too few voters report their flags"));
     }
     let in_use = Vec::from_iter(reports.into_iter().flat_map(|(_, it)| it).map(|it| it.flags));
-    let recorded = pilot.change(|registry, _| {
-        registry.flags = current_flags(&registry.flags, own, &in_use);
+    let recorded = pilot.update_registry(|registry, _| {
+        registry.flags = merge_flags(&registry.flags, own, &in_use);
         if !pilot.is_registered() && pilot.handle.leading().ready {
             registry.settings.remove("backup-target");
         }
@@ -159,13 +166,13 @@ pub(crate) async fn record_flags(pilot: &Pilot) -> Result<(), Status> {
 }
 
 /// A recorded value stays while any member runs with it, so an experiment does not spread.
-fn current_flags(recorded: &Variables, own: &Variables, in_use: &[Variables]) -> Variables {
+fn merge_flags(recorded: &Variables, own: &Variables, in_use: &[Variables]) -> Variables {
     let names = BTreeSet::from_iter(recorded.keys().chain(own.keys()));
-    let current = |name: &String| {
-        let stays = in_use.iter().any(|flags| flags.get(name) == recorded.get(name));
-        Some((name.clone(), if stays { recorded } else { own }.get(name)?.clone()))
+    let value_of = |name: &String| {
+        let is_in_use = in_use.iter().any(|flags| flags.get(name) == recorded.get(name));
+        Some((name.clone(), if is_in_use { recorded } else { own }.get(name)?.clone()))
     };
-    names.into_iter().filter_map(current).collect()
+    names.into_iter().filter_map(value_of).collect()
 }
 
 /// Why a request to change the shared settings is invalid.
@@ -186,15 +193,15 @@ enum SettingsEditError {
 }
 
 /// The settings after a request, in canonical form.
-fn edited(
+fn apply_request(
     base: &Config,
-    present: &Variables,
+    current: &Variables,
     request: &ConfigSetRequest,
 ) -> Result<Variables, SettingsEditError> {
     let ([mode, retention], mut changed) = (COMPACTION, request.set.clone());
     base.check_live_names(request.unset.iter())?;
     let unsets = |name: &str| request.unset.iter().any(|it| it == name);
-    let mut next = present.clone();
+    let mut next = current.clone();
     next.retain(|name, _| {
         !(unsets(name) || COMPACTION.contains(&&**name) && COMPACTION.into_iter().any(unsets))
     });
@@ -243,16 +250,16 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_is_recorded_when_no_member_has_the_former_value() {
+    fn a_flag_is_recorded_once_no_member_uses_the_old_value() {
         let in_use = ["raised=2 tried=2 new=1 own=1", "raised=3 tried=1 new=1"].map(pairs);
-        let flags = current_flags(&pairs("raised=1 tried=1 gone=1"), &in_use[0], &in_use);
+        let flags = merge_flags(&pairs("raised=1 tried=1 gone=1"), &in_use[0], &in_use);
         assert_eq!(flags, pairs("raised=2 tried=1 new=1"));
     }
 
     #[test]
-    fn values_are_checked_and_get_one_spelling() {
+    fn values_are_validated_and_normalized() {
         let base = Config::from_flags([]).unwrap();
-        for (present, set, expected) in [
+        for (current, set, expected) in [
             ("", "~retention=2", Ok("~mode=periodic ~retention=2h0m0s")),
             ("~mode=revision ~retention=5", "~retention=9", Ok("~mode=revision ~retention=9")),
             ("", "tls-san=B.example.,[::2]", Ok("tls-san=::2,b.example")),
@@ -264,11 +271,14 @@ mod tests {
             ("", "backup-target=here", Err("absolute path")),
             ("", "data-dir=/x", Err("not a shared setting")),
         ] {
-            let found =
-                edited(&base, &pairs(present), &message!(ConfigSetRequest { set: pairs(set) }));
+            let result = apply_request(
+                &base,
+                &pairs(current),
+                &message!(ConfigSetRequest { set: pairs(set) }),
+            );
             match expected {
-                Ok(settings) => assert_eq!(found.unwrap(), pairs(settings)),
-                Err(why) => assert!(found.unwrap_err().to_string().contains(why), "{set}"),
+                Ok(settings) => assert_eq!(result.unwrap(), pairs(settings)),
+                Err(reason) => assert!(result.unwrap_err().to_string().contains(reason), "{set}"),
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pki::{Authority, CaState, Purpose, Subject, bundle};
+use pki::{CaState, CertificateAuthority, CertificateSpec, CertificateUsage, bundle};
 use prost::Message;
 use proto::autopilotpb::{CertIssueRequest, CertIssueResponse, Certificate, Registry};
 use proto::message;
@@ -10,9 +10,9 @@ use tls::ParsedCertificate;
 use tonic::Status;
 use tracing::info;
 
-use crate::exchange::json;
 use crate::expiry::unix_seconds;
-use crate::pilot::{Pilot, check_room, from_now, life};
+use crate::peer_http::json;
+use crate::pilot::{Pilot, check_registry_size, parse_lifetime, unix_time_after};
 
 /// The longest common name that X.509 allows.
 const USER_BYTES_MAX: usize = 64;
@@ -27,7 +27,7 @@ pub(crate) async fn issue(
     if !request.confirms.is_empty() {
         return confirm(pilot, &request.confirms).await;
     }
-    let (name, life) = (&request.user, life(request.life_seconds)?);
+    let (name, life) = (&request.user, parse_lifetime(request.life_seconds)?);
     if !(1..=USER_BYTES_MAX).contains(&name.len()) {
         return Err(Status::invalid_argument(format!("a user needs 1 to {USER_BYTES_MAX} bytes")));
     }
@@ -36,25 +36,26 @@ pub(crate) async fn issue(
         pilot.require_upgrade().await?;
     }
     let serial = &pki::new_user_serial();
-    let purpose = if request.is_anonymous { Purpose::Anonymous } else { Purpose::Client };
-    let subject = Subject { name, hosts: &[], purpose, serial, life };
-    let former = bundle::parse(&request.former_pem).into_iter().next();
-    let issued = pilot.change(|registry, _| {
+    let purpose =
+        if request.is_anonymous { CertificateUsage::Anonymous } else { CertificateUsage::Client };
+    let subject = CertificateSpec { name, hosts: &[], purpose, serial, life };
+    let previous = bundle::parse(&request.former_pem).into_iter().next();
+    let issued = pilot.update_registry(|registry, _| {
         let keyring = pilot.complete_keyring()?;
-        let (state, ca) = (&keyring.state, signer_id(&keyring.state)?);
+        let (state, ca) = (&keyring.state, signing_ca_id(&keyring.state)?);
         let mut response = message!(CertIssueResponse {
             authority_pem: state.client_bundle(),
             retired_pem: state.retired_bundle()
         });
         if request.is_renewal {
-            let former = former
+            let previous = previous
                 .as_ref()
                 .ok_or_else(|| Status::invalid_argument("there is nothing to renew"))?;
-            let listed = renewable(registry, state, former, name)?;
-            let is_valid = former.verify(&bundle::parse(&state.newest()[0]), None).is_ok()
+            let record = renewable_record(registry, state, previous, name)?;
+            let is_valid = previous.verify(&bundle::parse(&state.newest()[0]), None).is_ok()
                 && bundle::has_issuers_from(&request.former_pem, &state.newest()[0]);
-            if is_valid && listed.expires > from_now(life / 2) {
-                response.certificate = Some(listed);
+            if is_valid && record.expires > unix_time_after(life / 2) {
+                response.certificate = Some(record);
                 return Ok(response);
             }
         }
@@ -65,15 +66,15 @@ pub(crate) async fn issue(
         response.certificate = Some(message!(Certificate {
             serial: serial.clone(),
             user: name.clone(),
-            expires: from_now(life),
+            expires: unix_time_after(life),
             life_seconds: request.life_seconds,
             ca: ca.clone(),
-            replaces: former.as_ref().map(ParsedCertificate::serial).unwrap_or_default(),
+            replaces: previous.as_ref().map(ParsedCertificate::serial).unwrap_or_default(),
             is_anonymous: request.is_anonymous,
             is_unconfirmed: request.is_renewal
         }));
         registry.certificates.extend(response.certificate.clone());
-        make_room(registry, &ca).map(|()| response)
+        enforce_size_limit(registry, &ca).map(|()| response)
     });
     let mut response = issued.await?;
     let ca_expires = chain_expiry(pilot.ca_state()?.newest());
@@ -88,9 +89,9 @@ pub(crate) async fn issue(
 
 /// Until this call, a CA rotation and the expiry warnings assume that the former file is in use.
 async fn confirm(pilot: &Pilot, serial: &str) -> Result<CertIssueResponse, Status> {
-    let confirmed = pilot.change(|registry, _| {
-        let listed = registry.certificates.iter_mut().find(|it| it.serial == serial);
-        listed
+    let confirmed = pilot.update_registry(|registry, _| {
+        let record = registry.certificates.iter_mut().find(|it| it.serial == serial);
+        record
             .ok_or_else(|| Status::not_found("no certificate has this serial number"))?
             .is_unconfirmed = false;
         Ok(CertIssueResponse::default())
@@ -101,17 +102,17 @@ async fn confirm(pilot: &Pilot, serial: &str) -> Result<CertIssueResponse, Statu
 /// When the CAs of the listed certificates expire, for those that would last longer themselves.
 pub(crate) fn ca_expiries(registry: &Registry, state: &CaState) -> BTreeMap<String, i64> {
     let [current, newest] = [&state.current, state.newest()].map(chain_expiry);
-    let new_id = signer_id(state).ok();
+    let new_ca_id = signing_ca_id(state).ok();
     let expiry = |it: &Certificate| {
-        let end = if new_id.as_ref() == Some(&it.ca) { newest } else { current };
+        let end = if new_ca_id.as_ref() == Some(&it.ca) { newest } else { current };
         (end < it.expires && !it.is_revoked).then(|| (it.serial.clone(), end))
     };
     registry.certificates.iter().filter_map(expiry).collect()
 }
 
 /// Fails unless each certificate in use can be renewed during the rotation that has this state.
-pub(crate) fn check_room_to_rotate(registry: &Registry, state: &CaState) -> Result<(), Status> {
-    let (ca, in_use) = (signer_id(state)?, serials_in_use(registry));
+pub(crate) fn check_space_to_rotate(registry: &Registry, state: &CaState) -> Result<(), Status> {
+    let (ca, in_use) = (signing_ca_id(state)?, serials_in_use(registry));
     let mut renewed = registry.clone();
     renewed.ca_state = json(state);
     for old in registry.certificates.iter().filter(|it| in_use.contains(&it.serial)) {
@@ -120,7 +121,7 @@ pub(crate) fn check_room_to_rotate(registry: &Registry, state: &CaState) -> Resu
         (new.serial, new.replaces, new.ca) = (serial, replaces, ca.clone());
         renewed.certificates.push(new);
     }
-    make_room(&mut renewed, &ca).map_err(|_| {
+    enforce_size_limit(&mut renewed, &ca).map_err(|_| {
         Status::aborted(format!(
             "the registry has no room to renew {} certificates; delete unused tokens or names, or \
              wait until certificates expire",
@@ -131,22 +132,26 @@ pub(crate) fn check_room_to_rotate(registry: &Registry, state: &CaState) -> Resu
 
 /// Checks the size after a certificate was added. A rotation renews all of them at once, so it
 /// may use a part of the reserve, and drops the records that it has replaced.
-fn make_room(registry: &mut Registry, new_id: &str) -> Result<(), Status> {
-    if new_id.is_empty() || check_room(registry).is_ok() {
-        return check_room(registry);
+fn enforce_size_limit(registry: &mut Registry, new_ca_id: &str) -> Result<(), Status> {
+    if new_ca_id.is_empty() || check_registry_size(registry).is_ok() {
+        return check_registry_size(registry);
     }
     let in_use = serials_in_use(registry);
     // Without its record, a certificate is still revoked with its user, if it names one.
     let is_needed = |it: &Certificate| {
         it.is_revoked || it.is_unconfirmed || it.is_anonymous || in_use.contains(&it.serial)
     };
-    registry.certificates.retain(|it| it.ca == new_id || is_needed(it));
-    let listed = BTreeSet::from_iter(registry.certificates.iter().map(|it| it.serial.clone()));
-    for certificate in registry.certificates.iter_mut().filter(|it| !listed.contains(&it.replaces))
+    registry.certificates.retain(|it| it.ca == new_ca_id || is_needed(it));
+    let serials = BTreeSet::from_iter(registry.certificates.iter().map(|it| it.serial.clone()));
+    for certificate in registry.certificates.iter_mut().filter(|it| !serials.contains(&it.replaces))
     {
         certificate.replaces.clear();
     }
-    if registry.encoded_len() <= ROTATING_BYTES_MAX { Ok(()) } else { check_room(registry) }
+    if registry.encoded_len() <= ROTATING_BYTES_MAX {
+        Ok(())
+    } else {
+        check_registry_size(registry)
+    }
 }
 
 pub(crate) fn serials_in_use(registry: &Registry) -> BTreeSet<String> {
@@ -159,60 +164,67 @@ fn chain_expiry([chain, _]: &pki::CaPair) -> i64 {
 }
 
 /// The value of [`Certificate::ca`] for the certificates that are issued at present.
-pub(crate) fn signer_id(state: &CaState) -> Result<String, Status> {
+pub(crate) fn signing_ca_id(state: &CaState) -> Result<String, Status> {
     let Some([next, _]) = &state.next else { return Ok(String::new()) };
-    let fingerprint = Authority::fingerprint(&bundle::first(next)).map_err(Status::internal)?;
+    let fingerprint =
+        CertificateAuthority::fingerprint(&bundle::first(next)).map_err(Status::internal)?;
     Ok(format!("{fingerprint:.16}"))
 }
 
 /// The record of a certificate, unless it is revoked: a timer must not bring that back. One that
 /// still works is listed again if a restore has lost its record.
-fn renewable(
+fn renewable_record(
     registry: &mut Registry,
     state: &CaState,
-    former: &ParsedCertificate,
+    previous: &ParsedCertificate,
     user: &str,
 ) -> Result<Certificate, Status> {
-    let (serial, name) = (former.serial(), former.names().common_name);
-    let is_from = |[chain, _]: &pki::CaPair| former.verify(&bundle::parse(chain), None).is_ok();
-    let why = match registry.certificates.iter().find(|it| it.serial == serial) {
-        Some(listed) if listed.is_revoked => "is revoked",
-        Some(listed) if listed.user != user => "belongs to another user",
-        Some(listed) => return Ok(listed.clone()),
-        None if registry.revoked_users.get(user) >= Some(&unix_seconds(pki::issued_at(former))) => {
+    let (serial, name) = (previous.serial(), previous.names().common_name);
+    let is_issued_by =
+        |[chain, _]: &pki::CaPair| previous.verify(&bundle::parse(chain), None).is_ok();
+    let reason = match registry.certificates.iter().find(|it| it.serial == serial) {
+        Some(record) if record.is_revoked => "is revoked",
+        Some(record) if record.user != user => "belongs to another user",
+        Some(record) => return Ok(record.clone()),
+        None if registry.revoked_users.get(user)
+            >= Some(&unix_seconds(pki::issued_at(previous))) =>
+        {
             "is revoked"
         }
-        None if !["", user].contains(&&*name) || !state.trusted().any(is_from) => {
+        None if !["", user].contains(&&*name) || !state.trusted().any(is_issued_by) => {
             "is unknown to this cluster"
         }
         None => {
-            let listed = message!(Certificate {
+            let record = message!(Certificate {
                 serial: serial,
                 user: user.to_owned(),
-                expires: unix_seconds(former.validity()[1]),
-                life_seconds: pki::life_of(former).as_secs().cast_signed(),
-                ca: if is_from(state.newest()) { signer_id(state)? } else { String::new() },
+                expires: unix_seconds(previous.validity()[1]),
+                life_seconds: pki::lifetime_of(previous).as_secs().cast_signed(),
+                ca: if is_issued_by(state.newest()) {
+                    signing_ca_id(state)?
+                } else {
+                    String::new()
+                },
                 is_anonymous: name.is_empty()
             });
-            registry.certificates.push(listed.clone());
-            return Ok(listed);
+            registry.certificates.push(record.clone());
+            return Ok(record);
         }
     };
     Err(Status::invalid_argument(format!(
-        "certificate {serial} {why}; to replace it, omit --renew"
+        "certificate {serial} {reason}; to replace it, omit --renew"
     )))
 }
 
 #[cfg(test)]
 mod tests {
-    use pki::{Authorities, Keyring};
+    use pki::{Keyring, SigningCas};
 
     use super::*;
 
     #[test]
     fn a_rotation_starts_only_if_each_certificate_can_be_renewed() {
-        let [old, new] =
-            [(); 2].map(|()| Keyring::from(Authorities::generate(None).unwrap()).state);
+        let [old, new] = [(); 2].map(|()| Keyring::from(SigningCas::generate(None).unwrap()).state);
         let (started, mut registry) = (old.trusting(new.current), Registry::default());
         // These have no name, so a record is needed to revoke each one.
         let certificate = |number: usize| {
@@ -220,12 +232,12 @@ mod tests {
             message!(Certificate { serial: serial, user: user, is_anonymous: true })
         };
         registry.certificates.extend((0..500).map(certificate));
-        check_room_to_rotate(&registry, &started).unwrap();
+        check_space_to_rotate(&registry, &started).unwrap();
         registry.certificates.extend((500..1_500).map(certificate));
-        check_room(&registry).unwrap();
-        let refusal = check_room_to_rotate(&registry, &started).unwrap_err();
+        check_registry_size(&registry).unwrap();
+        let refusal = check_space_to_rotate(&registry, &started).unwrap_err();
         assert!(refusal.message().contains("no room to renew 1500"), "{refusal}");
         registry.certificates.iter_mut().for_each(|it| it.is_anonymous = false);
-        check_room_to_rotate(&registry, &started).unwrap();
+        check_space_to_rotate(&registry, &started).unwrap();
     }
 }

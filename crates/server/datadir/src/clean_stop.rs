@@ -18,16 +18,16 @@ use crate::Error;
 pub(crate) const STOPPED: &str = "stopped";
 
 /// The last line. A note without it was cut off, and may lack names.
-const END: &str = "end\n";
+const END_LINE: &str = "end\n";
 
 /// Writes the note into the directory `member`. It is not synced, because it is safe to lose.
-pub(crate) fn note(member: &Path, log: &Path, applied: Index) -> io::Result<()> {
+pub(crate) fn write(member: &Path, log: &Path, applied: Index) -> io::Result<()> {
     let mut text = format!("{applied}\n");
     // The witness of a journal's member is a file.
     for entry in log.is_dir().then(|| fs::read_dir(log)).transpose()?.into_iter().flatten() {
         text += &format!("{}\n", entry?.file_name().display());
     }
-    fs::write(member.join(STOPPED), text + END)
+    fs::write(member.join(STOPPED), text + END_LINE)
 }
 
 /// Durably empties the note.
@@ -35,7 +35,7 @@ pub(crate) fn clear(member: &Path) -> io::Result<()> {
     let path = member.join(STOPPED);
     match fs::File::create(&path).and_then(|file| file.sync_all()) {
         // A full disk may have no room for a new file, and must not prevent a start.
-        Err(error) if is_full(&error) && !path.exists() => Ok(()),
+        Err(error) if is_disk_full(&error) && !path.exists() => Ok(()),
         cleared => cleared,
     }
 }
@@ -47,9 +47,9 @@ pub(crate) fn engine_progress(
 ) -> Result<EngineProgress, Error> {
     let applied = state::applied_position(&*engine.view()).map_err(Error::Engine)?;
     // Without a valid note, the log only refuses more. One with another index is left over itself.
-    let note = fs::read_to_string(member.join(STOPPED)).unwrap_or_default();
+    let text = fs::read_to_string(member.join(STOPPED)).unwrap_or_default();
     let names =
-        note.strip_prefix(&format!("{}\n", applied.index)).and_then(|it| it.strip_suffix(END));
+        text.strip_prefix(&format!("{}\n", applied.index)).and_then(|it| it.strip_suffix(END_LINE));
     Ok(EngineProgress {
         applied: applied.index.0,
         term: applied.term.0,
@@ -57,6 +57,6 @@ pub(crate) fn engine_progress(
     })
 }
 
-fn is_full(error: &io::Error) -> bool {
+fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -23,14 +23,14 @@ use raftlog::{Identity, Opened};
 use state::{Machine, Published};
 use units::{Index, Time};
 
-use self::keyspace::Keyspace;
+use self::keyspace::KeyspaceSummary;
 use crate::clean_stop::engine_progress;
-use crate::directory::{PartNames, log_folder};
-use crate::etcd::separate;
-use crate::log::{Log, each_chunk};
-use crate::progress::Tell;
-use crate::source::Source;
-use crate::target::Target;
+use crate::directory::{StoreNames, log_dir_name};
+use crate::etcd::separate_dir;
+use crate::log::{LogDigest, for_each_chunk};
+use crate::progress::ProgressFn;
+use crate::source::LockedSource;
+use crate::target::TargetDir;
 use crate::{ChosenStores, Error, LogSite, Parts, Progress, Step, machine};
 
 /// A data directory to convert, its destination, and the new parts.
@@ -73,7 +73,7 @@ pub struct Converted {
 }
 
 impl Conversion {
-    /// Runs the conversion and reports its progress to `tell`. If it fails, its unfinished output
+    /// Runs the conversion and reports its progress to `on_progress`. If it fails, its unfinished output
     /// stays on disk. No server opens that output, and the next attempt replaces it.
     ///
     /// # Errors
@@ -85,37 +85,51 @@ impl Conversion {
     pub fn run(
         &self,
         parts: impl Into<Parts>,
-        tell: &mut dyn FnMut(Progress),
+        on_progress: &mut dyn FnMut(Progress),
     ) -> Result<Converted, Error> {
         let parts = parts.into();
-        let stopped = Stopped::find_convertible(&parts, &self.data_dir, self.wal_dir.as_deref())?;
+        let stopped =
+            StoppedMember::find_convertible(&parts, &self.data_dir, self.wal_dir.as_deref())?;
         let from = stopped.chosen.names.clone();
-        let to = PartNames {
+        let to = StoreNames {
             log: self.raft_log.clone().unwrap_or_else(|| from.log.clone()),
             engine: self.backend.clone().unwrap_or_else(|| from.engine.clone()),
         };
-        if to.is_of_journal() {
+        if to.uses_journal() {
             return Err(Error::DataDir(format!("--raft-log={}: there is no such log", to.log)));
         }
-        let next = choose(&parts, &to)?;
-        check_keeps(&next)?;
+        let new_stores = choose(&parts, &to)?;
+        check_durable(&new_stores)?;
         // The source is locked before anything is created, so that a refusal leaves no output.
-        let source = stopped.hold()?;
+        let source = stopped.lock()?;
         let target =
-            Target::begin(&self.output_dir, &[&self.data_dir, &stopped.root, source.log()])?;
-        let log = target.member.join(log_folder(&to.log));
+            TargetDir::create(&self.output_dir, &[&self.data_dir, &stopped.root, source.log()])?;
+        let log = target.member.join(log_dir_name(&to.log));
         let engine = target.member.join(&to.engine);
         let (before, repaired) = {
-            let (opened, backend) = stopped.open_copy(&source, &target, tell)?;
-            let contents = Contents::read((&opened, &backend), (Step::Hash, None), tell)?;
-            contents.keyspace.pour(&backend, &*next.engine.open(&engine)?, tell)?;
-            contents.log.pour(&opened, next.log.create(&site(&log), opened.identity)?, tell)?;
-            (contents, opened.repaired)
+            let (opened, backend) = stopped.open_copy(&source, &target, on_progress)?;
+            let summary =
+                DataDirSummary::read((&opened, &backend), (Step::Hash, None), on_progress)?;
+            summary.keyspace.copy_records(
+                &backend,
+                &*new_stores.engine.open(&engine)?,
+                on_progress,
+            )?;
+            summary.log.copy_entries(
+                &opened,
+                new_stores.log.create(&log_site(&log), opened.identity)?,
+                on_progress,
+            )?;
+            (summary, opened.repaired)
         };
         // The new directory is opened again, because only this shows what is on the disk.
         let after = {
-            let (opened, backend) = open(&next, &log, &engine)?;
-            Contents::read((&opened, &backend), (Step::Check, Some(before.keyspace.records)), tell)?
+            let (opened, backend) = open_stores(&new_stores, &log, &engine)?;
+            DataDirSummary::read(
+                (&opened, &backend),
+                (Step::Check, Some(before.keyspace.records)),
+                on_progress,
+            )?
         };
         before.compare(&after)?;
         target.finish(&to)?;
@@ -135,7 +149,7 @@ impl Conversion {
 }
 
 /// The data of a member of etcdd that does not run.
-pub(crate) struct Stopped {
+pub(crate) struct StoppedMember {
     /// The data directory.
     pub(crate) root: PathBuf,
     /// The parts that wrote it.
@@ -145,7 +159,7 @@ pub(crate) struct Stopped {
 }
 
 /// The state of a stopped member after all entries of its log.
-pub(crate) struct LastState {
+pub(crate) struct ReplayedState {
     pub(crate) machine: Machine,
     /// The ids of the member and its cluster.
     pub(crate) identity: Identity,
@@ -157,16 +171,16 @@ pub(crate) struct LastState {
     pub(crate) is_log_stale: bool,
 }
 
-impl Stopped {
+impl StoppedMember {
     /// Finds the data that a member with this `--data-dir` and `--wal-dir` uses.
     pub(crate) fn find(parts: &Parts, root: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
-        let (root, wal_dir) = match separate::find(root)? {
+        let (root, wal_dir) = match separate_dir::find(root)? {
             Some(separate) => (separate, None),
             None => (root.to_owned(), wal_dir),
         };
-        let (member, names) = (root.join("member"), PartNames::of(&root)?);
-        let log = wal_dir.map_or_else(|| member.join(log_folder(&names.log)), Path::to_owned);
-        separate::check_log(&member, &member.join(log_folder(&names.log)), &log)?;
+        let (member, names) = (root.join("member"), StoreNames::of(&root)?);
+        let log = wal_dir.map_or_else(|| member.join(log_dir_name(&names.log)), Path::to_owned);
+        separate_dir::check_log(&member, &member.join(log_dir_name(&names.log)), &log)?;
         Ok(Self { chosen: choose(parts, &names)?, log, engine: member.join(&names.engine), root })
     }
 
@@ -177,7 +191,7 @@ impl Stopped {
         wal_dir: Option<&Path>,
     ) -> Result<Self, Error> {
         let stopped = Self::find(parts, root, wal_dir)?;
-        if stopped.chosen.names.is_of_journal() {
+        if stopped.chosen.names.uses_journal() {
             return Err(Error::DataDir(format!(
                 "{} belongs to a journal's member, and cannot be converted: to change the engine, \
                  start the member with an empty directory; to leave the journal, run etcdutl \
@@ -189,24 +203,24 @@ impl Stopped {
     }
 
     /// Locks the log and the engine.
-    pub(crate) fn hold(&self) -> Result<Source, Error> {
-        check_there(&self.chosen, &self.log, &self.engine)?;
-        Source::hold([self.log.clone(), self.engine.clone()])
+    pub(crate) fn lock(&self) -> Result<LockedSource, Error> {
+        check_stores_exist(&self.chosen, &self.log, &self.engine)?;
+        LockedSource::lock([self.log.clone(), self.engine.clone()])
     }
 
     pub(crate) fn high_water_mark(&self) -> Result<Index, Error> {
         Ok(Index(HighWaterMark::at(&self.root.join("member")).read()?))
     }
 
-    /// Like [`open_any_copy`](Self::open_any_copy), but refuses a stale log. The new directory
+    /// Like [`open_copy_unchecked`](Self::open_copy_unchecked), but refuses a stale log. The new directory
     /// has no mark, so its member would not notice.
     pub(crate) fn open_copy(
         &self,
-        source: &Source,
-        target: &Target,
-        tell: Tell<'_>,
+        source: &LockedSource,
+        target: &TargetDir,
+        on_progress: ProgressFn<'_>,
     ) -> Result<(Opened, Arc<dyn Backend>), Error> {
-        let (opened, backend) = self.open_any_copy(source, target, tell)?;
+        let (opened, backend) = self.open_copy_unchecked(source, target, on_progress)?;
         let (synced, last) = (self.high_water_mark()?, opened.last.index);
         if last < synced {
             return Err(Error::DataDir(StopReason::StaleLog { synced, last }.to_string()));
@@ -215,17 +229,17 @@ impl Stopped {
     }
 
     /// Copies the log and the engine to the target's temporary folder, and opens them there.
-    fn open_any_copy(
+    fn open_copy_unchecked(
         &self,
-        source: &Source,
-        target: &Target,
-        tell: Tell<'_>,
+        source: &LockedSource,
+        target: &TargetDir,
+        on_progress: ProgressFn<'_>,
     ) -> Result<(Opened, Arc<dyn Backend>), Error> {
         let copies = ["log", "engine"].map(|name| target.scratch.join(name));
-        source.copy(&copies, tell)?;
+        source.copy(&copies, on_progress)?;
         let backend = self.chosen.engine.open_for_tools(&copies[1]).map_err(Error::Engine)?;
         let progress = engine_progress(&self.root.join("member"), &*backend)?;
-        let opened = self.chosen.log.open_for_engine(&site(&copies[0]), &progress);
+        let opened = self.chosen.log.open_for_engine(&log_site(&copies[0]), &progress);
         Ok((opened.map_err(Error::Raftlog)?, backend))
     }
 
@@ -233,7 +247,7 @@ impl Stopped {
     pub(crate) fn check_log_owner(&self, owner: Identity, machine: &Machine) -> Result<(), Error> {
         let (members, id) = (&machine.published().members, owner.node);
         let is_known = members.current.contains_key(&id) || members.removed.contains(&id);
-        if is_known || members.current.is_empty() || self.chosen.names.is_of_journal() {
+        if is_known || members.current.is_empty() || self.chosen.names.uses_journal() {
             return Ok(());
         }
         Err(Error::DataDir(format!(
@@ -245,19 +259,19 @@ impl Stopped {
     }
 
     /// Opens a copy, and applies all entries of its log.
-    pub(crate) fn last_state(
+    pub(crate) fn replay_log(
         &self,
-        source: &Source,
+        source: &LockedSource,
         learners_max: usize,
-        target: &Target,
-        tell: Tell<'_>,
-    ) -> Result<LastState, Error> {
-        let (opened, backend) = self.open_any_copy(source, target, tell)?;
+        target: &TargetDir,
+        on_progress: ProgressFn<'_>,
+    ) -> Result<ReplayedState, Error> {
+        let (opened, backend) = self.open_copy_unchecked(source, target, on_progress)?;
         let mut machine = machine::open(&backend, learners_max)?;
         let applied = machine::marker(machine.published());
         let is_log_stale = match Start::of(&opened, &applied) {
             Ok(_) => {
-                each_chunk(&opened, applied.position.index, &mut |chunk| {
+                for_each_chunk(&opened, applied.position.index, &mut |chunk| {
                     machine.apply(Time::default(), &chunk)?;
                     Ok(())
                 })?;
@@ -265,7 +279,7 @@ impl Stopped {
                 opened.last.index < self.high_water_mark()?
             }
             // The engine of a journal's member is all of its state.
-            Err(StartMismatch::EngineAhead) => !self.chosen.names.is_of_journal(),
+            Err(StartMismatch::EngineAhead) => !self.chosen.names.uses_journal(),
             Err(StartMismatch::LogAhead) => {
                 return Err(Error::DataDir(format!(
                     "the raft log in {} begins after the engine's last entry: use a copy that \
@@ -274,44 +288,44 @@ impl Stopped {
                 )));
             }
         };
-        Ok(LastState { machine, identity: opened.identity, is_log_stale })
+        Ok(ReplayedState { machine, identity: opened.identity, is_log_stale })
     }
 }
 
 /// The name of etcdd's in-memory parts.
 const IN_MEMORY: &str = "memory";
 
-fn keeps_nothing(part: &str) -> Error {
+fn not_durable_error(part: &str) -> Error {
     Error::DataDir(format!("{part} stores nothing on disk, and cannot be converted from or to"))
 }
 
-fn choose(parts: &Parts, names: &PartNames) -> Result<ChosenStores, Error> {
+fn choose(parts: &Parts, names: &StoreNames) -> Result<ChosenStores, Error> {
     // The in-memory parts may not be compiled in. Then `Parts::choose` would recommend their
     // feature, but this would not help.
     if names.log == IN_MEMORY && parts.logs.get(IN_MEMORY).is_none() {
-        return Err(keeps_nothing("--raft-log=memory"));
+        return Err(not_durable_error("--raft-log=memory"));
     }
     if names.engine == IN_MEMORY && parts.engines.get(IN_MEMORY).is_none() {
-        return Err(keeps_nothing("--backend=memory"));
+        return Err(not_durable_error("--backend=memory"));
     }
-    if names.is_of_journal() {
+    if names.uses_journal() {
         return Ok(parts.choose_for_journal(Some(&names.engine))?);
     }
     Ok(parts.choose(Some(&names.log), Some(&names.engine))?)
 }
 
-pub(crate) fn check_keeps(chosen: &ChosenStores) -> Result<(), Error> {
-    let PartNames { log, engine } = &chosen.names;
+pub(crate) fn check_durable(chosen: &ChosenStores) -> Result<(), Error> {
+    let StoreNames { log, engine } = &chosen.names;
     let forgets = match (chosen.log.is_durable(), chosen.engine.is_durable()) {
         (false, _) => format!("--raft-log={log}"),
         (_, false) => format!("--backend={engine}"),
         _ => return Ok(()),
     };
-    Err(keeps_nothing(&forgets))
+    Err(not_durable_error(&forgets))
 }
 
-fn check_there(chosen: &ChosenStores, log: &Path, engine: &Path) -> Result<(), Error> {
-    let missing = if !chosen.log.is_there(&site(log)).map_err(Error::Raftlog)? {
+fn check_stores_exist(chosen: &ChosenStores, log: &Path, engine: &Path) -> Result<(), Error> {
+    let missing = if !chosen.log.is_there(&log_site(log)).map_err(Error::Raftlog)? {
         format!(
             "the raft log in {} is missing: if it is in another directory, set --wal-dir to that",
             log.display()
@@ -325,34 +339,34 @@ fn check_there(chosen: &ChosenStores, log: &Path, engine: &Path) -> Result<(), E
 }
 
 /// Opens the raft log and the engine. This locks both.
-fn open(
+fn open_stores(
     chosen: &ChosenStores,
     log: &Path,
     engine: &Path,
 ) -> Result<(Opened, Arc<dyn Backend>), Error> {
-    let opened = chosen.log.open(&site(log)).map_err(Error::Raftlog)?;
+    let opened = chosen.log.open(&log_site(log)).map_err(Error::Raftlog)?;
     let backend = chosen.engine.open_for_tools(engine).map_err(Error::Engine)?;
     Ok((opened, backend))
 }
 
 /// The content of a data directory, for comparison.
 #[derive(Debug, PartialEq, Eq)]
-struct Contents {
-    keyspace: Keyspace,
-    log: Log,
+struct DataDirSummary {
+    keyspace: KeyspaceSummary,
+    log: LogDigest,
 }
 
-impl Contents {
+impl DataDirSummary {
     /// Reads all data, and checks that a member could start from it.
     fn read(
         (opened, backend): (&Opened, &Arc<dyn Backend>),
         (step, total): (Step, Option<u64>),
-        tell: Tell<'_>,
+        on_progress: ProgressFn<'_>,
     ) -> Result<Self, Error> {
         let published = machine::published(backend)?;
-        check_fit(opened, &published)?;
-        let keyspace = Keyspace::read(&published, (step, total), tell)?;
-        Ok(Self { keyspace, log: Log::read(opened)? })
+        check_log_matches_engine(opened, &published)?;
+        let keyspace = KeyspaceSummary::read(&published, (step, total), on_progress)?;
+        Ok(Self { keyspace, log: LogDigest::read(opened)? })
     }
 
     /// Checks that the converted data equals the source.
@@ -367,14 +381,17 @@ impl Contents {
     }
 }
 
-pub(crate) fn site(directory: &Path) -> LogSite<'_> {
+pub(crate) fn log_site(directory: &Path) -> LogSite<'_> {
     LogSite { directory, skips_syncs: false }
 }
 
 /// Checks that a member could start from this log and this state.
-pub(crate) fn check_fit(opened: &Opened, published: &Published) -> Result<(), Error> {
-    Start::of(opened, &machine::marker(published)).map_err(|misfit| {
-        let how = match misfit {
+pub(crate) fn check_log_matches_engine(
+    opened: &Opened,
+    published: &Published,
+) -> Result<(), Error> {
+    Start::of(opened, &machine::marker(published)).map_err(|mismatch| {
+        let how = match mismatch {
             StartMismatch::EngineAhead => "ends before",
             StartMismatch::LogAhead => "begins after",
         };

@@ -7,7 +7,7 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 
 use bolt::digest;
-use home::Lockable;
+use home::LockableFile;
 use raftlog::Identity;
 use state::database::{CONSISTENT_INDEX, META, MixedClusterState, TERM, set_members};
 use state::open::V2Content;
@@ -15,11 +15,13 @@ use state::read::{hash_kv, legacy_hash_kv};
 use state::{Machine, Members, Version};
 use units::{Index, Position, Revision, Term};
 
-use crate::convert::{LastState, Stopped, check_keeps};
-use crate::directory::refused;
-use crate::etcd::{Database, Import, check_digest, hold, is_used_by_etcd, wal_folder};
-use crate::source::Source;
-use crate::target::Target;
+use crate::convert::{ReplayedState, StoppedMember, check_durable};
+use crate::directory::io_error;
+use crate::etcd::{
+    BoltDatabase, EtcdImport, check_digest, default_wal_dir, is_used_by_etcd, lock_etcd_files,
+};
+use crate::source::LockedSource;
+use crate::target::TargetDir;
 use crate::{ChosenStores, Error, Parts, machine};
 
 /// The limit of learners has no effect on keys, and the member's own limit is not known.
@@ -45,13 +47,13 @@ impl StateCopy {
     /// [`Error::InUse`] if etcd uses the file. Otherwise it is damaged or is not a database of
     /// etcd, or the disk fails.
     pub fn of_snapshot(parts: &Parts, file: &Path, scratch: &Path) -> Result<Self, Error> {
-        // Opening a named pipe would block. `Database::open` refuses it.
+        // Opening a named pipe would block. `BoltDatabase::open` refuses it.
         let _lock = file.is_file().then(|| lock_shared(file)).transpose()?;
         Self::load(parts, file, scratch)
     }
 
     fn load(parts: &Parts, file: &Path, scratch: &Path) -> Result<Self, Error> {
-        let database = Database::open(file)?;
+        let database = BoltDatabase::open(file)?;
         if !check_digest(file)? {
             check_length(file)?;
             database.reader.check()?;
@@ -64,8 +66,11 @@ impl StateCopy {
         let applied =
             Position { term: Term(number(TERM)?), index: Index(number(CONSISTENT_INDEX)?) };
         let members = buckets.members()?;
-        let backend =
-            database.load(&on_disk(parts)?, &Target::begin(scratch, &[])?, &mut |_| {})?;
+        let backend = database.load(
+            &default_durable_stores(parts)?,
+            &TargetDir::create(scratch, &[])?,
+            &mut |_| {},
+        )?;
         set_members(&*backend, &members, applied)?;
         Ok(Self { machine: machine::open(&backend, LEARNERS_MAX)?, identity: None })
     }
@@ -83,7 +88,7 @@ impl StateCopy {
         }
         // Releases up to 0.1.2 have recorded hashes by other rules.
         let mut machine = Self::load(parts, file, scratch)?.machine;
-        machine::compact(&mut machine)?;
+        machine::finish_compaction(&mut machine)?;
         let state = machine.published();
         let hashes = [hash_kv(state, Revision(0))?, legacy_hash_kv(state, Revision(0))?];
         Ok(hashes.into_iter().flatten().any(|response| response.hash == hash))
@@ -94,8 +99,8 @@ impl StateCopy {
     /// # Errors
     ///
     /// As [`of_snapshot`](Self::of_snapshot), and if such a member would refuse the data.
-    pub fn beside_etcd(parts: &Parts, file: &Path, scratch: &Path) -> Result<Self, Error> {
-        let database = Database::open(file)?;
+    pub fn for_mixed_cluster(parts: &Parts, file: &Path, scratch: &Path) -> Result<Self, Error> {
+        let database = BoltDatabase::open(file)?;
         let version = database.file().cluster_version()?;
         let state = MixedClusterState {
             members: Members::default(),
@@ -104,8 +109,9 @@ impl StateCopy {
             open_version: version.unwrap_or(Version { major: 3, minor: 7, patch: 0 }),
             v2: V2Content::default(),
         };
-        let target = Target::begin(scratch, &[])?;
-        let backend = database.load_open(&state, &on_disk(parts)?, &target, &mut |_| {})?;
+        let target = TargetDir::create(scratch, &[])?;
+        let backend =
+            database.load_mixed(&state, &default_durable_stores(parts)?, &target, &mut |_| {})?;
         Ok(Self { machine: machine::open(&backend, LEARNERS_MAX)?, identity: None })
     }
 
@@ -122,21 +128,24 @@ impl StateCopy {
         wal_dir: Option<&Path>,
         scratch: &Path,
     ) -> Result<Self, Error> {
-        let about = root.metadata().map_err(|error| refused("stat", root, &error))?;
-        if !about.is_dir() {
+        let metadata = root.metadata().map_err(|error| io_error("stat", root, &error))?;
+        if !metadata.is_dir() {
             return Err(Error::DataDir(format!("{} is not a directory", root.display())));
         }
         let (machine, identity) = if is_used_by_etcd(root)? {
-            let chosen = on_disk(parts)?;
-            let source = hold(root, wal_dir.map_or_else(|| wal_folder(root), Path::to_owned))?;
-            let target = Target::begin(scratch, &[&root.join("member"), source.log()])?;
-            Import::load(root, &source, (&chosen, LEARNERS_MAX), &target, &mut |_| {})?
-                .into_last_state()?
+            let chosen = default_durable_stores(parts)?;
+            let source = lock_etcd_files(
+                root,
+                wal_dir.map_or_else(|| default_wal_dir(root), Path::to_owned),
+            )?;
+            let target = TargetDir::create(scratch, &[&root.join("member"), source.log()])?;
+            EtcdImport::load(root, &source, (&chosen, LEARNERS_MAX), &target, &mut |_| {})?
+                .replay_log()?
         } else {
-            let stopped = Stopped::find(parts, root, wal_dir)?;
-            let source = stopped.hold()?;
-            let target = Target::begin(scratch, &[&stopped.root.join("member"), source.log()])?;
-            last_state(&stopped, &source, &target)?
+            let stopped = StoppedMember::find(parts, root, wal_dir)?;
+            let source = stopped.lock()?;
+            let target = TargetDir::create(scratch, &[&stopped.root.join("member"), source.log()])?;
+            replay_complete_log(&stopped, &source, &target)?
         };
         if machine.published().applied.index == Index(0) {
             return Err(Error::DataDir(format!("{} holds no data", root.display())));
@@ -145,15 +154,15 @@ impl StateCopy {
     }
 }
 
-/// Like [`Stopped::last_state`], but refuses an engine that is newer than the log, because a reader
+/// Like [`StoppedMember::replay_log`], but refuses an engine that is newer than the log, because a reader
 /// of the state would not notice that the last writes are missing.
-fn last_state(
-    stopped: &Stopped,
-    source: &Source,
-    target: &Target,
+fn replay_complete_log(
+    stopped: &StoppedMember,
+    source: &LockedSource,
+    target: &TargetDir,
 ) -> Result<(Machine, Identity), Error> {
-    let LastState { machine, identity, is_log_stale } =
-        stopped.last_state(source, LEARNERS_MAX, target, &mut |_| {})?;
+    let ReplayedState { machine, identity, is_log_stale } =
+        stopped.replay_log(source, LEARNERS_MAX, target, &mut |_| {})?;
     if is_log_stale {
         return Err(Error::DataDir(format!(
             "the raft log in {} does not contain entry {}, the last one that the engine has \
@@ -167,15 +176,16 @@ fn last_state(
 }
 
 /// The default parts. They must store data on disk, because the state may not fit into memory.
-fn on_disk(parts: &Parts) -> Result<ChosenStores, Error> {
+fn default_durable_stores(parts: &Parts) -> Result<ChosenStores, Error> {
     let chosen = parts.choose(None, None)?;
-    check_keeps(&chosen)?;
+    check_durable(&chosen)?;
     Ok(chosen)
 }
 
 /// Detects an etcd that has the database open, and keeps etcd from opening it.
-fn lock_shared(path: &Path) -> Result<Lockable, Error> {
-    let file = Lockable::from(File::open(path).map_err(|error| refused("opening", path, &error))?);
+fn lock_shared(path: &Path) -> Result<LockableFile, Error> {
+    let file =
+        LockableFile::from(File::open(path).map_err(|error| io_error("opening", path, &error))?);
     // Other errors mean that the file system has no locks. etcd cannot use the file there.
     if matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
         return Err(Error::InUse(path.to_owned()));
@@ -185,7 +195,7 @@ fn lock_shared(path: &Path) -> Result<Lockable, Error> {
 
 /// Checks that a file without a SHA-256 does not end with a part of one.
 fn check_length(path: &Path) -> Result<(), Error> {
-    let length = path.metadata().map_err(|error| refused("stat", path, &error))?.len();
+    let length = path.metadata().map_err(|error| io_error("stat", path, &error))?.len();
     // A whole database is what a SHA-256 can follow.
     if digest::is_present(length + digest::BYTES as u64) {
         return Ok(());

@@ -17,8 +17,8 @@
 //!   DIR/member/leaving       a conversion for etcd that is in progress
 //! ```
 
-mod note;
 mod owner;
+mod parts_file;
 
 use std::fs::DirBuilder;
 use std::io;
@@ -27,22 +27,22 @@ use std::path::{Path, PathBuf};
 
 use backend::Backend;
 use home::HighWaterMark;
-use lifecycle::Contents;
+use lifecycle::DataDirContents;
 use raftlog::Opened;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use units::Index;
 
-use self::note::into_journal;
-use self::owner::check_ours;
+use self::owner::check_owned_by_etcdd;
+use self::parts_file::not_a_journal_member_error;
 use crate::clean_stop::{self, STOPPED};
-use crate::etcd::separate;
+use crate::etcd::separate_dir;
 use crate::{ChosenStores, Error, LogSite};
 
-pub use self::note::PartNames;
-pub(crate) use self::note::{FILE as NOTE, IN_JOURNAL};
 pub use self::owner::shell_word;
-pub(crate) use self::owner::{COMMITTED, CONVERTING, LEAVING, Owner, write_placeholder};
-pub(crate) use home::sync_names as sync_directory;
+pub(crate) use self::owner::{COMMITTED, CONVERTING, DirOwner, LEAVING, write_placeholder};
+pub use self::parts_file::StoreNames;
+pub(crate) use self::parts_file::{FILE as NOTE, IN_JOURNAL};
+pub(crate) use home::fsync_dir as sync_directory;
 
 /// The files of `recovery_files.rs` in `member`.
 pub(crate) const TIMELINE: &str = "timeline.json";
@@ -53,7 +53,7 @@ pub(crate) const FORCE_IDS: &str = "forced-ids";
 pub(crate) const TIMES: &str = "times";
 
 /// Only the owner has access, as with etcd.
-pub(crate) const MODE: u32 = 0o700;
+pub(crate) const DIR_MODE: u32 = 0o700;
 
 /// The location of a member's data, from its flags.
 #[derive(Clone, Copy, Debug)]
@@ -84,12 +84,19 @@ pub struct DataDir {
 impl DataDir {
     /// The paths that these parts use.
     #[must_use]
-    pub fn at(site: &DataLocation<'_>, chosen: &ChosenStores) -> Self {
-        let member = site.root.join("member");
-        let in_member = || member.join(log_folder(&chosen.names.log));
-        let log = site.wal_dir.map_or_else(in_member, Path::to_path_buf);
+    pub fn at(location: &DataLocation<'_>, chosen: &ChosenStores) -> Self {
+        let member = location.root.join("member");
+        let default_log_dir = || member.join(log_dir_name(&chosen.names.log));
+        let log = location.wal_dir.map_or_else(default_log_dir, Path::to_path_buf);
         let (engine, spool) = (member.join(&chosen.names.engine), member.join("spool"));
-        Self { member, log, engine, spool, root: site.root.into(), skips_syncs: site.skips_syncs }
+        Self {
+            member,
+            log,
+            engine,
+            spool,
+            root: location.root.into(),
+            skips_syncs: location.skips_syncs,
+        }
     }
 
     /// Inspects the data directory without changing it.
@@ -97,19 +104,19 @@ impl DataDir {
     /// # Errors
     ///
     /// When other parts or etcd wrote the directory.
-    pub fn inspect(&self, chosen: &ChosenStores) -> Result<Contents, Error> {
-        if chosen.names.log == IN_JOURNAL && Owner::of(&self.root)? == Owner::Etcd {
-            return Err(into_journal(&self.root));
+    pub fn inspect(&self, chosen: &ChosenStores) -> Result<DataDirContents, Error> {
+        if chosen.names.log == IN_JOURNAL && DirOwner::of(&self.root)? == DirOwner::Etcd {
+            return Err(not_a_journal_member_error(&self.root));
         }
-        check_ours(&self.root)?;
+        check_owned_by_etcdd(&self.root)?;
         chosen.names.check(&self.member)?;
         let has_log = chosen.log.is_there(&self.log_site()).map_err(Error::Raftlog)?;
-        let in_member = self.member.join(log_folder(&chosen.names.log));
-        separate::check_log(&self.member, &in_member, &self.log)?;
-        Ok(Contents {
+        let default_log_dir = self.member.join(log_dir_name(&chosen.names.log));
+        separate_dir::check_log(&self.member, &default_log_dir, &self.log)?;
+        Ok(DataDirContents {
             has_engine: chosen.engine.is_there(&self.engine),
             has_log,
-            note: self.note()?,
+            note: self.most_severe_note()?,
         })
     }
 
@@ -117,7 +124,7 @@ impl DataDir {
     #[doc(hidden)]
     #[must_use]
     pub fn log_bytes(&self) -> u64 {
-        home::bytes_below(&self.log)
+        home::disk_usage(&self.log)
     }
 
     /// The mark that shows whether the log is stale or missing.
@@ -139,14 +146,14 @@ impl DataDir {
     ///
     /// When the file system reports an error, or when another process has noted other parts
     /// meanwhile.
-    pub fn make(&self, chosen: &ChosenStores) -> Result<(), Error> {
+    pub fn create(&self, chosen: &ChosenStores) -> Result<(), Error> {
         make(&self.root, "cannot access data directory")?;
         make(&self.member, "cannot access member directory")?;
         // An existing directory waits for the cluster's level, so that older versions can return.
-        if PartNames::read(&self.member)?.is_none() {
+        if StoreNames::read(&self.member)?.is_none() {
             // This folder comes first, because a lone placeholder counts as a failed restore.
             make(&self.spool, "cannot access the directory for snapshots")?;
-            sync_path(&self.spool)?;
+            sync_ancestors(&self.spool)?;
             self.write_placeholder()?;
         }
         // The note comes before any data, because data without a note counts as that of `wal` and
@@ -157,17 +164,17 @@ impl DataDir {
             return Ok(());
         };
         make(parent, "cannot access the directory of the log")?;
-        sync_path(parent)
+        sync_ancestors(parent)
     }
 
     /// Writes the file `member/snap/db`, unless it exists. Afterwards etcd refuses the directory,
-    /// and so do the versions of etcdd that do not know [`state::Level::PLACEHOLDER`].
+    /// and so do the versions of etcdd that do not know [`initial_state::Level::PLACEHOLDER`].
     ///
     /// # Errors
     ///
     /// When the file system reports an error, or when etcd has created its database meanwhile.
     pub fn write_placeholder(&self) -> Result<(), Error> {
-        check_ours(&self.root)?;
+        check_owned_by_etcdd(&self.root)?;
         write_placeholder(&self.member)
     }
 
@@ -176,9 +183,9 @@ impl DataDir {
     /// # Errors
     ///
     /// When the file system reports an error.
-    pub fn note_clean_stop(&self, applied: Index) -> Result<(), Error> {
-        let noted = clean_stop::note(&self.member, &self.log, applied);
-        noted.map_err(|error| refused("cannot write", &self.member.join(STOPPED), &error))
+    pub fn record_clean_stop(&self, applied: Index) -> Result<(), Error> {
+        let written = clean_stop::write(&self.member, &self.log, applied);
+        written.map_err(|error| io_error("cannot write", &self.member.join(STOPPED), &error))
     }
 
     /// Durably empties that note. This precedes the first write to the log.
@@ -188,7 +195,7 @@ impl DataDir {
     /// When the file system reports an error.
     pub fn clear_clean_stop(&self) -> Result<(), Error> {
         let cleared = clean_stop::clear(&self.member);
-        cleared.map_err(|error| refused("cannot write", &self.member.join(STOPPED), &error))
+        cleared.map_err(|error| io_error("cannot write", &self.member.join(STOPPED), &error))
     }
 
     /// Opens the log that continues this engine.
@@ -213,7 +220,7 @@ pub fn salvage_hint(data_dir: &Path, wal_dir: Option<&Path>) -> String {
 
 /// The name of the log's directory. It contains the part's name, so that no part opens the log of
 /// another one.
-pub(crate) fn log_folder(part: &str) -> String {
+pub(crate) fn log_dir_name(part: &str) -> String {
     match part {
         "wal" => part.to_owned(),
         IN_JOURNAL => "witness".to_owned(),
@@ -228,23 +235,23 @@ fn make(dir: &Path, failure: &str) -> Result<(), Error> {
     }
     DirBuilder::new()
         .recursive(true)
-        .mode(MODE)
+        .mode(DIR_MODE)
         .create(dir)
-        .map_err(|error| refused(&format!("{failure}: mkdir"), dir, &error))
+        .map_err(|error| io_error(&format!("{failure}: mkdir"), dir, &error))
 }
 
 /// Makes the names in a directory durable.
-pub(crate) fn sync(directory: &Path) -> Result<(), Error> {
-    sync_directory(directory).map_err(|error| refused("syncing", directory, &error))
+pub(crate) fn sync_dir(directory: &Path) -> Result<(), Error> {
+    sync_directory(directory).map_err(|error| io_error("syncing", directory, &error))
 }
 
 /// Makes the name of a directory durable, and those of the directories above it.
-pub(crate) fn sync_path(directory: &Path) -> Result<(), Error> {
+pub(crate) fn sync_ancestors(directory: &Path) -> Result<(), Error> {
     home::sync_ancestors(directory)
-        .map_err(|error| refused("syncing the path of", directory, &error))
+        .map_err(|error| io_error("syncing the path of", directory, &error))
 }
 
-pub(crate) fn refused(doing: &str, dir: &Path, error: &io::Error) -> Error {
+pub(crate) fn io_error(doing: &str, dir: &Path, error: &io::Error) -> Error {
     Error::DataDir(format!("{doing} {}: {}", dir.display(), go::system_words(error)))
 }
 

@@ -12,7 +12,7 @@
 //! SHA-256.
 //!
 //! If the whole cluster stops, each conversion translates the entries of the log. In an open
-//! cluster the other members keep running, so no entry may change: [`adopt_beside`] and
+//! cluster the other members keep running, so no entry may change: [`adopt_rolling`] and
 //! [`Conversion::to_etcd_in_place`](crate::Conversion::to_etcd_in_place) convert one member of it.
 //!
 //! A member reads its state twice for a snapshot file, because the file begins with its size and
@@ -27,48 +27,48 @@
 //! former files, because an etcd on them would have forgotten its votes.
 
 mod adopt;
-mod beside;
 mod database;
 mod entries;
-mod exchange;
-mod handover;
+mod from_etcd_swap;
 mod import;
 mod inspect;
 mod into_journal;
 mod layout;
-mod leave;
+mod maintenance;
+mod mixed_import;
 mod parallel;
 mod restore;
 mod salvage;
 mod save;
-pub(crate) mod separate;
+pub(crate) mod separate_dir;
 mod snap;
-mod upkeep;
+mod to_etcd;
+mod to_etcd_swap;
 mod v2;
 
 use std::path::Path;
 
-pub use lifecycle::peer_versions::Others;
+pub use lifecycle::peer_versions::ConversionPeers;
 
-pub use self::adopt::{Adoption, adopt, adopt_beside};
-pub(crate) use self::database::Database;
-pub use self::exchange::{former_files, remove_former_files};
-pub(crate) use self::import::{Import, hold};
+pub use self::adopt::{Adoption, adopt, adopt_rolling};
+pub(crate) use self::database::BoltDatabase;
+pub use self::from_etcd_swap::{former_files, remove_former_files};
+pub(crate) use self::import::{EtcdImport, lock_etcd_files};
 pub(crate) use self::inspect::check_digest;
-pub use self::inspect::{HashKv, Status, cluster_version, hash_kv, status};
-pub use self::into_journal::{JournalRestore, Restored};
-pub(crate) use self::layout::wal_folder;
-use self::layout::{DB, WAL, snap_folder};
-pub use self::restore::{Restore, founders};
-pub use self::salvage::Salvaged;
-pub use self::save::{Save, Saved};
-pub use self::upkeep::{Migrated, Migration, defragment};
+pub use self::inspect::{FileHashKv, SnapshotStatus, cluster_version, hash_kv, status};
+pub use self::into_journal::{JournalRestore, RestoredCluster};
+pub(crate) use self::layout::default_wal_dir;
+use self::layout::{DB, WAL, snap_dir};
+pub use self::maintenance::{MigrationOutcome, StorageMigration, defragment};
+pub use self::restore::{Restore, bootstrap_members};
+pub use self::salvage::SalvageReport;
+pub use self::save::{Save, SavedSnapshot};
 use crate::Error;
-use crate::directory::Owner;
+use crate::directory::DirOwner;
 
 /// Whether the directory is etcd's, and was not converted for etcdd.
 pub(crate) fn is_used_by_etcd(root: &Path) -> Result<bool, Error> {
-    Ok(Owner::of(root)? == Owner::Etcd && separate::find(root)?.is_none())
+    Ok(DirOwner::of(root)? == DirOwner::Etcd && separate_dir::find(root)?.is_none())
 }
 
 #[cfg(test)]

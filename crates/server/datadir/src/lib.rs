@@ -24,7 +24,7 @@
 //! # Where to start
 //!
 //! [`Parts`], then [`DataDir`] and [`Conversion`]. [`etcd`] reads and writes snapshot files and
-//! the data directories of etcd. A member with a [journal](Journals) keeps only a [`LocalCopy`].
+//! the data directories of etcd. A member with a [journal](Journals) keeps only a [`JournalMemberData`].
 
 mod clean_stop;
 mod convert;
@@ -47,11 +47,11 @@ mod times_file;
 pub use convert::{Conversion, Converted};
 pub use copy::StateCopy;
 pub use directory::{
-    DataDir, DataLocation, PartNames, raise_descriptors_max, salvage_hint, shell_word,
+    DataDir, DataLocation, StoreNames, raise_descriptors_max, salvage_hint, shell_word,
 };
 pub use error::{Error, Unavailable};
-pub use local_copy::LocalCopy;
-pub use ownership::return_to_owner;
+pub use local_copy::JournalMemberData;
+pub use ownership::restore_ownership;
 pub use parts::{
     Choices, ChosenStores, EnginePart, JournalConnector, JournalLocation, JournalPart, Journals,
     LogPart, LogSite, PartKind, Parts, random_id,

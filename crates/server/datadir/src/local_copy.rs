@@ -8,21 +8,21 @@ use raftlog::{Identity, Marker, Opened};
 use tracing::warn;
 use units::{ClusterId, Index, NodeId};
 
-use crate::parts::{WitnessFile, random_id};
+use crate::parts::{LeaderRecordFile, random_id};
 use crate::{DataDir, Error, machine};
 
 /// The locked engine and witness of a journal's member.
-pub struct LocalCopy {
+pub struct JournalMemberData {
     backend: Arc<dyn Backend>,
     /// Where the engine's state ends.
     marker: Marker,
-    witness: WitnessFile,
-    is_replaced: bool,
+    leader_record: LeaderRecordFile,
+    was_replaced: bool,
 }
 
-impl LocalCopy {
-    /// Opens the copy in a directory that was [made](DataDir::make). An engine that is damaged, or
-    /// [noted](DataDir::leave_note) as damaged, is set aside and replaced by an empty one. So is
+impl JournalMemberData {
+    /// Opens the copy in a directory that was [made](DataDir::create). An engine that is damaged, or
+    /// [noted](DataDir::write_repair_note) as damaged, is set aside and replaced by an empty one. So is
     /// one that the alarm CORRUPT names, because the alarm would not name the member's new ID.
     ///
     /// # Errors
@@ -33,12 +33,12 @@ impl LocalCopy {
         data: &DataDir,
         open_engine: impl Fn() -> Result<Arc<dyn Backend>, Fault>,
     ) -> Result<Self, Error> {
-        let witness = WitnessFile::lock(&data.log)?;
+        let leader_record = LeaderRecordFile::lock(&data.log)?;
         let open = || -> Result<_, Error> {
             let backend = open_engine()?;
             let published = machine::published(&backend)?;
             let alarms = published.alarms.of(AlarmType::Corrupt);
-            if alarms.iter().any(|alarm| Some(NodeId(alarm.member_id)) == witness.member()) {
+            if alarms.iter().any(|alarm| Some(NodeId(alarm.member_id)) == leader_record.member()) {
                 let file = data.engine.display().to_string();
                 let what = "the alarm CORRUPT names this member".to_owned();
                 return Err(Error::Engine(Fault::Corrupt { file, what }));
@@ -54,7 +54,7 @@ impl LocalCopy {
             );
             open()
         };
-        let ((backend, marker), is_replaced) = match data.note()? {
+        let ((backend, marker), was_replaced) = match data.most_severe_note()? {
             Some((_, why)) => (replace(&why)?, true),
             None => match open() {
                 Err(Error::Engine(fault @ Fault::Corrupt { .. })) => {
@@ -63,9 +63,9 @@ impl LocalCopy {
                 opened => (opened?, false),
             },
         };
-        data.end_repair()?;
-        let copy = Self { backend, marker, witness, is_replaced };
-        if copy.has_state() && copy.witness.cluster().is_none() {
+        data.clean_up_repair()?;
+        let copy = Self { backend, marker, leader_record, was_replaced };
+        if copy.has_state() && copy.leader_record.cluster().is_none() {
             return Err(Error::DataDir(format!(
                 "the witness in {} is missing, so the member cannot verify the journal: remove the \
                  data directory, and the member loads its state from the journal again",
@@ -77,8 +77,8 @@ impl LocalCopy {
 
     /// Whether [`open`](Self::open) has set an engine aside.
     #[must_use]
-    pub fn is_replaced(&self) -> bool {
-        self.is_replaced
+    pub fn was_replaced(&self) -> bool {
+        self.was_replaced
     }
 
     /// Whether the engine has applied entries.
@@ -90,7 +90,9 @@ impl LocalCopy {
     /// The cluster from which the copy has data; `None` if the member has received none.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
-        self.witness.cluster().filter(|_| self.has_state() || self.witness.has_reign())
+        self.leader_record
+            .cluster()
+            .filter(|_| self.has_state() || self.leader_record.has_seen_leader())
     }
 
     /// Draws a new member ID. Returns the engine, and an empty log that continues after its state.
@@ -99,7 +101,7 @@ impl LocalCopy {
     /// # Errors
     ///
     /// When the copy has data of another cluster, or when the disk fails.
-    pub fn begin(self, cluster: ClusterId) -> Result<(Arc<dyn Backend>, Opened), Error> {
+    pub fn into_stores(self, cluster: ClusterId) -> Result<(Arc<dyn Backend>, Opened), Error> {
         if let Some(known) = self.cluster().filter(|known| *known != cluster) {
             return Err(Error::DataDir(format!(
                 "the data directory belongs to cluster {known}, but the cluster in the journal has \
@@ -109,7 +111,7 @@ impl LocalCopy {
             )));
         }
         let identity = Identity { node: NodeId(random_id()), cluster };
-        Ok((self.backend, self.witness.into_log(identity, &self.marker)?))
+        Ok((self.backend, self.leader_record.into_log(identity, &self.marker)?))
     }
 }
 

@@ -4,7 +4,7 @@ use raftlog::{Identity, LogReader, Marker, Opened, RaftLog, ReadError};
 use units::{Entry, HardState, Index, Position};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::progress::Tell;
+use crate::progress::ProgressFn;
 use crate::{Error, Progress, Step};
 
 /// Limit of the entries in memory, in bytes.
@@ -14,7 +14,7 @@ const CHUNK_BYTES: usize = 8 << 20;
 /// even if they can still be read: they only serve peers that lag, and these can receive a snapshot
 /// instead.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Log {
+pub(crate) struct LogDigest {
     identity: Identity,
     hard_state: HardState,
     marker: Marker,
@@ -23,11 +23,11 @@ pub(crate) struct Log {
     digest: u128,
 }
 
-impl Log {
+impl LogDigest {
     pub(crate) fn read(opened: &Opened) -> Result<Self, Error> {
         let mut digest = Xxh3::new();
         let mut entries = 0;
-        each_chunk(opened, opened.marker.position.index, &mut |chunk| {
+        for_each_chunk(opened, opened.marker.position.index, &mut |chunk| {
             for entry in &chunk {
                 digest_entry(&mut digest, entry);
                 entries += 1;
@@ -46,38 +46,47 @@ impl Log {
 
     /// Writes the content of one log to another one, and makes it durable. The other log must be
     /// empty and belong to the same member.
-    pub(crate) fn pour(&self, from: &Opened, into: Opened, tell: Tell<'_>) -> Result<(), Error> {
+    pub(crate) fn copy_entries(
+        &self,
+        from: &Opened,
+        into: Opened,
+        on_progress: ProgressFn<'_>,
+    ) -> Result<(), Error> {
         let mut done = 0;
         copy(from, into, &self.marker, &mut |entry| {
             done += 1;
-            tell(Progress { step: Step::MoveLog, done, total: Some(self.entries) });
+            on_progress(Progress { step: Step::MoveLog, done, total: Some(self.entries) });
             Ok(entry)
         })
     }
 }
 
 /// Writes the hard state and the entries after a marker to an empty log, durably. Each entry passes
-/// through `change`.
+/// through `translate`.
 pub(crate) fn copy(
     from: &Opened,
     into: Opened,
     marker: &Marker,
-    change: &mut dyn FnMut(Entry) -> Result<Entry, Error>,
+    translate: &mut dyn FnMut(Entry) -> Result<Entry, Error>,
 ) -> Result<(), Error> {
     let mut log = into.log;
-    begin(&mut *log, from.hard_state, marker)?;
-    each_chunk(from, marker.position.index, &mut |chunk| {
-        let chunk: Result<Vec<_>, _> = chunk.into_iter().map(&mut *change).collect();
-        append(&mut *log, &chunk?, None)
+    initialize(&mut *log, from.hard_state, marker)?;
+    for_each_chunk(from, marker.position.index, &mut |chunk| {
+        let chunk: Result<Vec<_>, _> = chunk.into_iter().map(&mut *translate).collect();
+        append_and_sync(&mut *log, &chunk?, None)
     })?;
     // The commit index is set last, because it must not exceed the log's last index.
     let commit = from.hard_state.commit.max(marker.position.index);
-    append(&mut *log, &[], Some(HardState { commit, ..from.hard_state }))
+    append_and_sync(&mut *log, &[], Some(HardState { commit, ..from.hard_state }))
 }
 
 /// Gives an empty log a term and a vote, and lets it begin after a marker.
-pub(crate) fn begin(log: &mut dyn RaftLog, state: HardState, marker: &Marker) -> Result<(), Error> {
-    append(log, &[], Some(HardState { commit: Index(0), ..state }))?;
+pub(crate) fn initialize(
+    log: &mut dyn RaftLog,
+    state: HardState,
+    marker: &Marker,
+) -> Result<(), Error> {
+    append_and_sync(log, &[], Some(HardState { commit: Index(0), ..state }))?;
     // A new log begins with the default marker, so that one need not be installed.
     if *marker != Marker::default() {
         log.install(marker)?;
@@ -85,7 +94,7 @@ pub(crate) fn begin(log: &mut dyn RaftLog, state: HardState, marker: &Marker) ->
     Ok(())
 }
 
-fn append(
+fn append_and_sync(
     log: &mut dyn RaftLog,
     entries: &[Entry],
     hard_state: Option<HardState>,
@@ -94,7 +103,7 @@ fn append(
 }
 
 /// Passes all entries after an index to `visit`, in chunks.
-pub(crate) fn each_chunk(
+pub(crate) fn for_each_chunk(
     opened: &Opened,
     after: Index,
     visit: &mut dyn FnMut(Vec<Entry>) -> Result<(), Error>,
@@ -111,16 +120,16 @@ pub(crate) fn each_chunk(
 }
 
 /// Passes all entries after an index to `visit`, one by one.
-pub(crate) fn each_entry(
+pub(crate) fn for_each_entry(
     opened: &Opened,
     after: Index,
     visit: &mut dyn FnMut(Entry) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    each_chunk(opened, after, &mut |chunk| chunk.into_iter().try_for_each(&mut *visit))
+    for_each_chunk(opened, after, &mut |chunk| chunk.into_iter().try_for_each(&mut *visit))
 }
 
 /// The position of an entry that is not before the log's marker.
-pub(crate) fn position(opened: &Opened, index: Index) -> Position {
+pub(crate) fn position_at(opened: &Opened, index: Index) -> Position {
     let marker = opened.marker.position;
     // An entry at the marker's index may be one that a snapshot has replaced.
     let run = opened.runs.iter().rfind(|run| run.first <= index && marker.index < index);
@@ -130,8 +139,8 @@ pub(crate) fn position(opened: &Opened, index: Index) -> Position {
 fn read(reader: &dyn LogReader, first: Index, last: Index) -> Result<Vec<Entry>, Error> {
     reader.read(first, last, CHUNK_BYTES).map_err(|error| match error {
         ReadError::Fault(fault) => Error::Raftlog(fault),
-        gone @ (ReadError::Missing { .. } | ReadError::Trimmed { .. }) => {
-            Error::DataDir(format!("entry {first} of the raft log cannot be read: {gone}"))
+        unavailable @ (ReadError::Missing { .. } | ReadError::Trimmed { .. }) => {
+            Error::DataDir(format!("entry {first} of the raft log cannot be read: {unavailable}"))
         }
     })
 }

@@ -11,7 +11,7 @@ use units::NodeId;
 use crate::Error;
 
 /// The limits of one step of a compaction. No request waits for it, so they only bound memory.
-const BUDGET: Budget = Budget { versions_max: 4096, bytes_max: 16 << 20 };
+const COMPACTION_BUDGET: Budget = Budget { versions_max: 4096, bytes_max: 16 << 20 };
 
 /// The shortest TTL with etcd's default timeouts, in seconds.
 const TTL_MIN_S: i64 = 2;
@@ -50,8 +50,8 @@ pub(crate) fn published(backend: &Arc<dyn Backend>) -> Result<Arc<Published>, Er
 }
 
 /// Finishes the compaction that is due, if there is one.
-pub(crate) fn compact(machine: &mut Machine) -> Result<(), Error> {
-    while machine.compaction_step(BUDGET)?.is_some() {}
+pub(crate) fn finish_compaction(machine: &mut Machine) -> Result<(), Error> {
+    while machine.compaction_step(COMPACTION_BUDGET)?.is_some() {}
     Ok(())
 }
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::Path;
 
 use crate::Error;
-use crate::directory::refused;
+use crate::directory::io_error;
 
 /// If root runs this program, gives root's files below `directory/member` and below a separate
 /// `wal_dir` to the owners of these folders. Engines create files whenever they are opened.
@@ -14,30 +14,31 @@ use crate::directory::refused;
 /// # Errors
 ///
 /// When a file cannot be read or changed.
-pub fn return_to_owner(directory: &Path, wal_dir: Option<&Path>) -> Result<(), Error> {
-    for folder in [&*directory.join("member")].into_iter().chain(wal_dir) {
+pub fn restore_ownership(directory: &Path, wal_dir: Option<&Path>) -> Result<(), Error> {
+    for dir in [&*directory.join("member")].into_iter().chain(wal_dir) {
         // The tool has reported a missing directory.
-        if let Ok(owner) = fs::metadata(folder)
+        if let Ok(owner) = fs::metadata(dir)
             && owner.uid() != 0
             && rustix::process::geteuid().is_root()
         {
-            give(folder, &owner)
-                .map_err(|error| refused("changing the owner of", folder, &error))?;
+            chown_recursively(dir, &owner)
+                .map_err(|error| io_error("changing the owner of", dir, &error))?;
         }
     }
     Ok(())
 }
 
 /// A symbolic link and a second name of a file can lead out of the directory, so neither is given.
-fn give(folder: &Path, owner: &Metadata) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn chown_recursively(dir: &Path, owner: &Metadata) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        let about = entry.metadata()?;
-        if about.uid() == 0 && (about.is_dir() || about.is_file() && about.nlink() == 1) {
+        let metadata = entry.metadata()?;
+        if metadata.uid() == 0 && (metadata.is_dir() || metadata.is_file() && metadata.nlink() == 1)
+        {
             lchown(entry.path(), Some(owner.uid()), Some(owner.gid()))?;
         }
-        if about.is_dir() {
-            give(&entry.path(), owner)?;
+        if metadata.is_dir() {
+            chown_recursively(&entry.path(), owner)?;
         }
     }
     Ok(())

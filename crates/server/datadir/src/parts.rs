@@ -3,8 +3,8 @@
 mod choices;
 mod engine;
 mod journal;
+mod leader_record;
 mod log;
-mod witness;
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use std::sync::Arc;
 pub use self::choices::{Choices, PartKind};
 pub use self::engine::EnginePart;
 pub use self::journal::{JournalConnector, JournalLocation, JournalPart, Journals, random_id};
+use self::leader_record::JournalMemberLogPart;
+pub(crate) use self::leader_record::LeaderRecordFile;
 pub use self::log::{LogPart, LogSite};
-pub(crate) use self::witness::WitnessFile;
-use self::witness::WitnessPart;
 use crate::directory::IN_JOURNAL;
-use crate::{PartNames, Unavailable};
+use crate::{StoreNames, Unavailable};
 
 /// The available engines and raft logs.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ pub struct ChosenStores {
     /// The engine.
     pub engine: Arc<dyn EnginePart>,
     /// Their names.
-    pub names: PartNames,
+    pub names: StoreNames,
 }
 
 impl Parts {
@@ -57,7 +57,7 @@ impl Parts {
     ) -> Result<ChosenStores, Unavailable> {
         let (log_name, log) = self.logs.choose(log)?;
         let (engine_name, engine) = self.engines.choose(engine)?;
-        Ok(ChosenStores { log, engine, names: PartNames { log: log_name, engine: engine_name } })
+        Ok(ChosenStores { log, engine, names: StoreNames { log: log_name, engine: engine_name } })
     }
 
     /// Chooses the engine of a journal's member. Such a member has no choice of a log.
@@ -67,8 +67,8 @@ impl Parts {
     /// When an engine with this name is not available.
     pub fn choose_for_journal(&self, engine: Option<&str>) -> Result<ChosenStores, Unavailable> {
         let (name, engine) = self.engines.choose(engine)?;
-        let names = PartNames { log: IN_JOURNAL.to_owned(), engine: name };
-        Ok(ChosenStores { log: Arc::new(WitnessPart), engine, names })
+        let names = StoreNames { log: IN_JOURNAL.to_owned(), engine: name };
+        Ok(ChosenStores { log: Arc::new(JournalMemberLogPart), engine, names })
     }
 }
 

@@ -4,10 +4,10 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 /// The shortest interval between two shown reports of the same step.
-const SHOWN_EVERY: Duration = Duration::from_secs(1);
+const DISPLAY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Records between two reports.
-pub(crate) const TOLD_EVERY: u64 = 4096;
+pub(crate) const RECORDS_PER_REPORT: u64 = 4096;
 
 /// The progress of a conversion. It is reported often, so a program need not show every report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,17 +36,18 @@ pub enum Step {
 }
 
 /// Receives reports of progress.
-pub(crate) type Tell<'a> = &'a mut dyn FnMut(Progress);
+pub(crate) type ProgressFn<'a> = &'a mut dyn FnMut(Progress);
 
 /// Passes on the start and the end of each step, and one report a second between them.
-pub fn throttled(mut show: impl FnMut(Progress)) -> impl FnMut(Progress) {
-    let mut shown: Option<(Step, Instant)> = None;
+pub fn throttled(mut display: impl FnMut(Progress)) -> impl FnMut(Progress) {
+    let mut last_displayed: Option<(Step, Instant)> = None;
     move |progress| {
         let Progress { step, done, total } = progress;
-        let is_recent = shown.is_some_and(|(last, at)| last == step && at.elapsed() < SHOWN_EVERY);
+        let is_recent = last_displayed
+            .is_some_and(|(last, at)| last == step && at.elapsed() < DISPLAY_INTERVAL);
         if !is_recent || total == Some(done) {
-            shown = Some((step, Instant::now()));
-            show(progress);
+            last_displayed = Some((step, Instant::now()));
+            display(progress);
         }
     }
 }

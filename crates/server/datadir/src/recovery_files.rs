@@ -15,7 +15,7 @@ use lifecycle::fencing::TimelineRecord;
 use lifecycle::force::{ForceRecord, LastStart};
 
 use crate::Error;
-use crate::directory::{FORCE_IDS, FORCE_TOKEN, TIMELINE, refused, sync_directory};
+use crate::directory::{FORCE_IDS, FORCE_TOKEN, TIMELINE, io_error, sync_directory};
 
 /// The files of one data directory. Each write is atomic and durable.
 #[derive(Clone, Debug)]
@@ -58,7 +58,7 @@ impl RecoveryFiles {
         let was_fenced = || self.timeline().is_ok_and(|stored| stored.fence().is_some());
         let path = self.member.join(TIMELINE);
         written.or_else(|error| match record.fence().is_some() || was_fenced() {
-            true => overwrite(&path, &text).map_err(|_| error),
+            true => overwrite_in_place(&path, &text).map_err(|_| error),
             false => Err(error),
         })
     }
@@ -68,7 +68,7 @@ impl RecoveryFiles {
     /// # Errors
     ///
     /// When a file cannot be read.
-    pub fn force(&self) -> Result<ForceRecord, Error> {
+    pub fn force_record(&self) -> Result<ForceRecord, Error> {
         let text = |name| -> Result<_, Error> {
             Ok(self.read(name)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
         };
@@ -83,10 +83,10 @@ impl RecoveryFiles {
     /// # Errors
     ///
     /// When the file system reports an error.
-    pub fn set_force(&self, record: &ForceRecord) -> Result<(), Error> {
-        let stored = self.force()?;
+    pub fn set_force_record(&self, record: &ForceRecord) -> Result<(), Error> {
+        let stored = self.force_record()?;
         if stored.last_start != record.last_start {
-            self.write(FORCE_TOKEN, record.last_start.text().as_deref())?;
+            self.write(FORCE_TOKEN, record.last_start.to_text().as_deref())?;
         }
         if stored.used_ids != record.used_ids {
             self.write(
@@ -100,30 +100,30 @@ impl RecoveryFiles {
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
         let path = self.member.join(name);
         let bytes = path.exists().then(|| fs::read(&path)).transpose();
-        bytes.map_err(|error| refused("cannot read", &path, &error))
+        bytes.map_err(|error| io_error("cannot read", &path, &error))
     }
 
     fn write(&self, name: &str, text: Option<&str>) -> Result<(), Error> {
         let path = self.member.join(name);
         let changed = match text {
-            Some(text) => replace(&path, text),
+            Some(text) => replace_atomically(&path, text),
             None if path.exists() => fs::remove_file(&path),
             None => return Ok(()),
         };
         let synced = changed.and_then(|()| sync_directory(&self.member));
-        synced.map_err(|error| refused("cannot write", &path, &error))
+        synced.map_err(|error| io_error("cannot write", &path, &error))
     }
 }
 
 /// Changes a file without giving up its space.
-fn overwrite(path: &Path, text: &str) -> io::Result<()> {
+fn overwrite_in_place(path: &Path, text: &str) -> io::Result<()> {
     let mut file = File::options().write(true).open(path)?;
     file.write_all(text.as_bytes())?;
     file.set_len(text.len() as u64)?;
     file.sync_all()
 }
 
-fn replace(path: &Path, text: &str) -> io::Result<()> {
+fn replace_atomically(path: &Path, text: &str) -> io::Result<()> {
     let temporary = path.with_added_extension("tmp");
     let mut file = File::create(&temporary)?;
     if rustix::process::geteuid().is_root() {

@@ -6,10 +6,12 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use home::Lockable;
+use home::LockableFile;
 
 use crate::Error;
-use crate::directory::{MODE, PartNames, refused, sync, sync_path, write_placeholder};
+use crate::directory::{
+    DIR_MODE, StoreNames, io_error, sync_ancestors, sync_dir, write_placeholder,
+};
 
 /// The folder for temporary files. etcd does not know the note in an unfinished directory, but it
 /// refuses a directory that has a folder of this name beside `member`.
@@ -18,7 +20,7 @@ const SCRATCH: &str = "proxy";
 const DISCARDED: &str = "proxy.tmp";
 
 /// A new data directory.
-pub(crate) struct Target {
+pub(crate) struct TargetDir {
     root: PathBuf,
     pub(crate) member: PathBuf,
     /// A folder for temporary files.
@@ -26,48 +28,48 @@ pub(crate) struct Target {
     /// Whether the root existed before.
     existed: bool,
     /// Keeps a second process from taking the directory for an interrupted one.
-    _lock: Lockable,
+    _lock: LockableFile,
 }
 
-impl Target {
+impl TargetDir {
     /// Whether the directory is missing or empty, or has only what an interrupted attempt has left.
-    pub(crate) fn is_free(root: &Path) -> Result<bool, Error> {
+    pub(crate) fn is_available(root: &Path) -> Result<bool, Error> {
         let mut entries = match fs::read_dir(root) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
-            entries => entries.map_err(|error| refused("reading", root, &error))?,
+            entries => entries.map_err(|error| io_error("reading", root, &error))?,
         };
         let scratch = root.join(SCRATCH);
-        let is_interrupted = PartNames::is_unfinished(&root.join("member"))
-            || PartNames::is_noted(&scratch) && PartNames::is_unfinished(&scratch);
-        let is_ours =
+        let is_interrupted = StoreNames::is_unfinished(&root.join("member"))
+            || StoreNames::file_exists(&scratch) && StoreNames::is_unfinished(&scratch);
+        let is_leftover =
             |entry: fs::DirEntry| ["member", SCRATCH].iter().any(|name| entry.file_name() == *name);
-        Ok(entries.all(|entry| is_interrupted && entry.is_ok_and(is_ours)))
+        Ok(entries.all(|entry| is_interrupted && entry.is_ok_and(is_leftover)))
     }
 
     /// Creates the directory, which must be outside the sources.
-    pub(crate) fn begin(root: &Path, sources: &[&Path]) -> Result<Self, Error> {
-        let check_free = || {
+    pub(crate) fn create(root: &Path, sources: &[&Path]) -> Result<Self, Error> {
+        let check_available = || {
             let occupied = || Error::DataDir(format!("{} is not empty", root.display()));
-            Self::is_free(root)?.then_some(()).ok_or_else(occupied)
+            Self::is_available(root)?.then_some(()).ok_or_else(occupied)
         };
-        check_free()?;
+        check_available()?;
         for source in sources.iter().filter(|source| source.exists()) {
-            check_apart(root, source)?;
+            check_outside_source(root, source)?;
         }
         let existed = root.exists();
-        make(root)?;
-        let lock = lock(root)?;
+        create_dirs(root)?;
+        let dir_lock = lock_dir(root)?;
         // Another process may have finished the directory before this one got the lock.
-        check_free()?;
+        check_available()?;
         let (member, scratch) = (root.join("member"), root.join(SCRATCH));
-        let target = Self { root: root.to_owned(), member, scratch, existed, _lock: lock };
+        let target = Self { root: root.to_owned(), member, scratch, existed, _lock: dir_lock };
         target.undo_on_error(|| {
-            make(&target.member)?;
-            sync_path(&target.member)?;
-            PartNames::begin(&target.member)?;
+            create_dirs(&target.member)?;
+            sync_ancestors(&target.member)?;
+            StoreNames::mark_unfinished(&target.member)?;
             target.clear()?;
             // etcd must refuse the directory before it has any data.
-            make(&target.scratch).and_then(|()| sync(root))
+            create_dirs(&target.scratch).and_then(|()| sync_dir(root))
         })?;
         Ok(target)
     }
@@ -77,104 +79,105 @@ impl Target {
         &self,
         step: impl FnOnce() -> Result<T, Error>,
     ) -> Result<T, Error> {
-        step().map_err(|error| undone(error, self.discard()))
+        step().map_err(|error| with_cleanup_error(error, self.discard()))
     }
 
     /// Removes the new directory.
     pub(crate) fn discard(&self) -> Result<(), Error> {
         self.clear()?;
-        remove(if self.existed { &self.member } else { &self.root })
+        remove_tree(if self.existed { &self.member } else { &self.root })
     }
 
     /// Marks the directory as finished and written by these parts.
-    pub(crate) fn finish(&self, names: &PartNames) -> Result<(), Error> {
+    pub(crate) fn finish(&self, names: &StoreNames) -> Result<(), Error> {
         write_placeholder(&self.member)?;
         self.remove_durably(&self.scratch)?;
-        names.finish(&self.member)
+        names.mark_finished(&self.member)
     }
 
     /// Finishes a directory for etcd, which has no note.
     pub(crate) fn finish_for_etcd(&self) -> Result<(), Error> {
         // Removing the copies takes long, and a later attempt needs the note if it is interrupted.
-        remove_folders(&self.scratch)?;
+        remove_subdirs(&self.scratch)?;
         // One rename takes away both the folder that stops etcd, and the note that lets a later
         // attempt remove the data.
-        PartNames::move_to(&self.member, &self.scratch)?;
+        StoreNames::move_file(&self.member, &self.scratch)?;
         let discarded = self.root.join(DISCARDED);
         let renamed = fs::rename(&self.scratch, &discarded);
-        renamed.map_err(|error| refused("renaming", &self.scratch, &error))?;
-        sync(&self.root)?;
+        renamed.map_err(|error| io_error("renaming", &self.scratch, &error))?;
+        sync_dir(&self.root)?;
         self.remove_durably(&discarded)
     }
 
-    fn remove_durably(&self, folder: &Path) -> Result<(), Error> {
-        remove(folder).and_then(|()| sync(&self.root))
+    fn remove_durably(&self, dir: &Path) -> Result<(), Error> {
+        remove_tree(dir).and_then(|()| sync_dir(&self.root))
     }
 
     /// Removes all data durably. The note stays, so that a crash leaves a directory that is
     /// unfinished.
     fn clear(&self) -> Result<(), Error> {
-        remove_folders(&self.member)?;
-        sync(&self.member)?;
+        remove_subdirs(&self.member)?;
+        sync_dir(&self.member)?;
         self.remove_durably(&self.scratch)
     }
 }
 
 /// The error of a step, together with the error of undoing the step, if there is one.
-pub(crate) fn undone(error: Error, undoing: Result<(), Error>) -> Error {
-    match undoing {
+pub(crate) fn with_cleanup_error(error: Error, cleanup: Result<(), Error>) -> Error {
+    match cleanup {
         Ok(()) => error,
         Err(also) => Error::DataDir(format!("{error}; then {also}")),
     }
 }
 
 /// Locks a directory against other conversions.
-pub(crate) fn lock(directory: &Path) -> Result<Lockable, Error> {
-    let lock = File::open(directory).map_err(|error| refused("opening", directory, &error))?;
-    let lock = Lockable::from(lock);
+pub(crate) fn lock_dir(directory: &Path) -> Result<LockableFile, Error> {
+    let file = File::open(directory).map_err(|error| io_error("opening", directory, &error))?;
+    let file = LockableFile::from(file);
     // Other errors mean that the file system cannot lock directories, as on NFS.
-    if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
+    if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
         return Err(Error::InUse(directory.to_owned()));
     }
-    Ok(lock)
+    Ok(file)
 }
 
 /// Creates a file that only its owner can read, or empties an existing one.
-pub(crate) fn create(path: &Path) -> io::Result<File> {
+pub(crate) fn create_file(path: &Path) -> io::Result<File> {
     File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
 /// Removes all folders in a directory, and leaves its files.
-fn remove_folders(directory: &Path) -> Result<(), Error> {
-    let failed = |error| refused("reading", directory, &error);
+fn remove_subdirs(directory: &Path) -> Result<(), Error> {
+    let failed = |error| io_error("reading", directory, &error);
     for entry in fs::read_dir(directory).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
         if path.is_dir() {
-            remove(&path)?;
+            remove_tree(&path)?;
         }
     }
     Ok(())
 }
 
 /// Removes a directory with its content, if it exists.
-pub(crate) fn remove(directory: &Path) -> Result<(), Error> {
+pub(crate) fn remove_tree(directory: &Path) -> Result<(), Error> {
     match fs::remove_dir_all(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(|error| refused("removing", directory, &error)),
+        removed => removed.map_err(|error| io_error("removing", directory, &error)),
     }
 }
 
 /// Checks that the new directory is not inside the source, because creating it there would change
 /// the source.
-fn check_apart(root: &Path, source: &Path) -> Result<(), Error> {
-    let real = |path: &Path| path.canonicalize();
-    let source = real(source).map_err(|error| refused("resolving", source, &error))?;
-    let mut above =
-        std::path::absolute(root).map_err(|error| refused("resolving", root, &error))?;
+fn check_outside_source(root: &Path, source: &Path) -> Result<(), Error> {
+    let canonical = |path: &Path| path.canonicalize();
+    let source = canonical(source).map_err(|error| io_error("resolving", source, &error))?;
+    let mut ancestor =
+        std::path::absolute(root).map_err(|error| io_error("resolving", root, &error))?;
     // Only an existing path can be resolved, and the new directory may be missing.
-    while !above.exists() && above.pop() {}
-    let above = real(&above).map_err(|error| refused("resolving", &above, &error))?;
-    if above.starts_with(&source) {
+    while !ancestor.exists() && ancestor.pop() {}
+    let ancestor =
+        canonical(&ancestor).map_err(|error| io_error("resolving", &ancestor, &error))?;
+    if ancestor.starts_with(&source) {
         let (root, source) = (root.display(), source.display());
         return Err(Error::DataDir(format!(
             "{root} is inside the source {source}: choose an output directory outside it"
@@ -183,12 +186,14 @@ fn check_apart(root: &Path, source: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-pub(crate) fn make(directory: &Path) -> Result<(), Error> {
-    let made = DirBuilder::new().recursive(true).mode(MODE).create(directory);
-    made.map_err(|error| refused("creating", directory, &error))
+pub(crate) fn create_dirs(directory: &Path) -> Result<(), Error> {
+    let created = DirBuilder::new().recursive(true).mode(DIR_MODE).create(directory);
+    created.map_err(|error| io_error("creating", directory, &error))
 }
 
 /// The directory that a path is in.
-pub(crate) fn parent(path: &Path) -> Option<&Path> {
-    path.parent().map(|parent| if parent.as_os_str().is_empty() { Path::new(".") } else { parent })
+pub(crate) fn parent_dir(path: &Path) -> Option<&Path> {
+    path.parent().map(
+        |parent_dir| if parent_dir.as_os_str().is_empty() { Path::new(".") } else { parent_dir },
+    )
 }

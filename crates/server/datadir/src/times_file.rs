@@ -36,15 +36,18 @@ impl TimesFile {
         if self.path.exists() {
             File::open(&self.path)?.take(2 * BYTES_MAX as u64).read_to_end(&mut bytes)?;
         }
-        let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
-        let timeline = String::from_utf8_lossy(parts.next().unwrap_or_default()).parse();
-        Ok((timeline.map_err(io::Error::other)?, TimeMap::decode(parts.next().unwrap_or_default())))
+        let mut sections = bytes.splitn(2, |byte| *byte == b'\n');
+        let timeline = String::from_utf8_lossy(sections.next().unwrap_or_default()).parse();
+        Ok((
+            timeline.map_err(io::Error::other)?,
+            TimeMap::decode(sections.next().unwrap_or_default()),
+        ))
     }
 
     /// Whether [`save`](Self::save) has nothing to write.
     #[must_use]
     pub fn is_current(&self, timeline: &Timeline, map: &TimeMap) -> bool {
-        self.unsaved(timeline, map).is_some_and(<[u8]>::is_empty)
+        self.unsaved_bytes(timeline, map).is_some_and(<[u8]>::is_empty)
     }
 
     /// Appends the new samples, or replaces the file if older ones have changed.
@@ -53,7 +56,7 @@ impl TimesFile {
     ///
     /// When the file system reports an error. The next call replaces the file.
     pub fn save(&mut self, timeline: &Timeline, map: &TimeMap) -> io::Result<()> {
-        let unsaved = self.unsaved(timeline, map);
+        let unsaved = self.unsaved_bytes(timeline, map);
         self.saved = None;
         if let Some(bytes) = unsaved {
             File::options().append(true).open(&self.path)?.write_all(bytes)?;
@@ -66,7 +69,7 @@ impl TimesFile {
         Ok(())
     }
 
-    fn unsaved<'a>(&self, timeline: &Timeline, map: &'a TimeMap) -> Option<&'a [u8]> {
+    fn unsaved_bytes<'a>(&self, timeline: &Timeline, map: &'a TimeMap) -> Option<&'a [u8]> {
         let (saved, first, bytes) = self.saved.as_ref()?;
         map.as_bytes().get(*bytes..).filter(|_| saved == timeline && *first == map.samples().next())
     }

@@ -161,7 +161,7 @@ impl Handle {
     /// they never share one.
     #[must_use]
     pub fn draw_id(&self) -> u64 {
-        self.0.ids.draw()
+        self.0.ids.next_id()
     }
 
     /// What is wrong with this member, as far as it matters for the need. Only the API knows which
@@ -169,11 +169,11 @@ impl Handle {
     #[doc(hidden)]
     #[inline]
     #[must_use]
-    pub fn condition(&self, need: lifecycle::Need) -> lifecycle::Condition {
-        lifecycle::Condition {
+    pub fn condition(&self, need: lifecycle::Requirements) -> lifecycle::ServingStatus {
+        lifecycle::ServingStatus {
             is_out_of_service: self.is_out_of_service(),
             is_limited_learner: false,
-            journal_refusal: if need.journal { self.journal_refusal() } else { None },
+            journal_fault: if need.journal { self.journal_refusal() } else { None },
             // The leader is read only if it is needed, because that takes a lock.
             lacks_leader: need.leader && self.0.latest.lacks_leader(),
         }
@@ -188,7 +188,7 @@ impl Handle {
 
     /// Reports this member's fitness again and again, from when it is ready until it stops.
     #[doc(hidden)]
-    pub async fn run_health_probes(&self, report: impl Fn(lifecycle::Fitness)) {
+    pub async fn run_health_probes(&self, report: impl Fn(lifecycle::ServingHealth)) {
         if self.ready().await.is_ok() {
             let probes = HealthProber { requests: &self.0.requests, report };
             self.0.shutdown.unless_stopped(probes.run()).await;
@@ -308,7 +308,7 @@ impl Handle {
 
     /// Sets what this member tells its peers about its program.
     pub fn introduce(&self, introduction: Introduction) {
-        self.0.peer_rpc.queues.upkeep.post(Event::Introduced(introduction));
+        self.0.peer_rpc.queues.upkeep.post(Event::Configured(introduction));
     }
 
     /// In an open cluster, waits until this member has compared its data with that of the others.

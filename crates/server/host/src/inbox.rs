@@ -16,7 +16,7 @@ use transport::{
     Answer, CallError, CallTicket, ETCD_SNAPSHOT, Lane, Sink, Source, UnreadableSnapshot,
 };
 use units::{EntryKind, NodeId};
-use upkeep::question::{Question, is_copy};
+use upkeep::peer_rpc::{PeerRequest, is_repair_copy};
 
 use crate::disks::space::FreeSpace;
 use crate::disks::{EtcdSnapshotReceiver, ImageSnapshots};
@@ -110,10 +110,10 @@ impl Sink for Inbox {
     fn call(&self, _from: NodeId, request: Bytes, responder: Box<dyn Answer>) {
         let Some(member) = self.member() else { return };
         // A hash from another timeline would raise the CORRUPT alarm, or start a repair.
-        if !member.latest.timeline_gate().admits(&request) {
+        if !member.latest.timeline_gate().accepts(&request) {
             return;
         }
-        let Some(decoded) = Question::from_wire(&request) else { return };
+        let Some(decoded) = PeerRequest::from_wire(&request) else { return };
         let Ok(permit) = Arc::clone(&member.peer_request_permits).try_acquire_owned() else {
             return;
         };
@@ -128,7 +128,7 @@ impl Sink for Inbox {
 
     fn called(&self, ticket: CallTicket, result: Result<Bytes, CallError>) {
         if let Some(member) = self.member() {
-            member.peers.calls.answer(Ticket(ticket.0), result);
+            member.peers.calls.complete(Ticket(ticket.0), result);
         }
     }
 
@@ -140,7 +140,7 @@ impl Sink for Inbox {
     ) -> Result<(), UnreadableSnapshot> {
         let stopped = || UnreadableSnapshot("the member has not started, or has stopped".into());
         let member = self.member().ok_or_else(stopped)?;
-        if is_copy(&header) {
+        if is_repair_copy(&header) {
             return member.effects.second_engine.accept(&(from, header), source);
         }
         if header.starts_with(ETCD_SNAPSHOT) {
@@ -188,7 +188,7 @@ impl Sink for Inbox {
     /// etcd cannot resume, and a repair turns to another source instead.
     fn resumes_snapshot(&self, header: &[u8]) -> bool {
         let is_running = self.member().is_some_and(|member| !member.shutdown.has_stopped());
-        is_running && !is_copy(header) && !header.starts_with(ETCD_SNAPSHOT)
+        is_running && !is_repair_copy(header) && !header.starts_with(ETCD_SNAPSHOT)
     }
 
     fn unreachable(&self, peer: NodeId) {

@@ -18,7 +18,7 @@ use state::Published;
 use tokio::sync::{Notify, watch};
 use tracing::info;
 use units::{NodeId, Term};
-use upkeep::question::ProbeReport;
+use upkeep::peer_rpc::ProbeReport;
 
 use self::events::ClusterEventLog;
 use self::history::ClusterHistory;

@@ -61,7 +61,7 @@ impl MetricsCollector {
         if let Some(health) = &self.latest.journal {
             self.metrics.journal.add_metrics(page, health.fault().as_ref(), health.head().as_ref());
         }
-        if let Some(syncs) = self.spool.syncs() {
+        if let Some(syncs) = self.spool.sync_histogram() {
             page.histogram("etcd_snap_db_fsync_duration_seconds", &[], syncs);
         }
     }

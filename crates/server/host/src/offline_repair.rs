@@ -14,13 +14,13 @@ use tokio::time::sleep;
 use tracing::warn;
 use transport::{CallError, CallTicket, Lane, Sink, Source, Transport, UnreadableSnapshot};
 use units::NodeId;
-use upkeep::question::Question;
-use upkeep::{Effect, OfflineRepair, Output, RepairError, Task, TaskError, TaskId};
+use upkeep::peer_rpc::PeerRequest;
+use upkeep::{Effect, OfflineRepair, RepairError, Task, TaskError, TaskId, TaskOutput};
 
 use crate::disks::{Pace, Scratch, SecondEngine, thread_failure};
 use crate::error::Error;
 
-type RepairTasks = JoinSet<(TaskId, Result<Output, TaskError>)>;
+type RepairTasks = JoinSet<(TaskId, Result<TaskOutput, TaskError>)>;
 
 /// Receives what a transport delivers to a member without an engine.
 pub struct OfflineRepairDriver {
@@ -78,11 +78,11 @@ impl OfflineRepairDriver {
                 () = sleep(pause) => repair.handle_timeout(clock.now()),
                 Ok(()) = last_contact.changed() => {
                     let peer = *last_contact.borrow();
-                    peer.into_iter().for_each(|peer| repair.contacted(clock.now(), peer));
+                    peer.into_iter().for_each(|peer| repair.peer_seen(clock.now(), peer));
                 }
                 Some(finished) = tasks.join_next() => {
                     let (id, result) = finished.map_err(thread_failure)?;
-                    repair.finished(clock.now(), id, result);
+                    repair.task_finished(clock.now(), id, result);
                 }
             }
         }
@@ -98,14 +98,14 @@ impl OfflineRepairDriver {
         let engine = Arc::clone(&self.second_engine);
         match effect {
             Effect::SetPeers(peers) => transport.set_peers(&peers),
-            Effect::Run { id, task: Task::Ask { to, question: peer_request } } => {
+            Effect::Run { id, task: Task::Call { to, request: peer_request } } => {
                 let response = self.calls.register(Ticket(id.0))?;
                 let request = [&peer_request.into_wire()[..], self.gate.tag()].concat();
                 transport.call(to, CallTicket(id.0), request.into());
                 let unreachable = Err(CallError::Unreachable);
-                tasks.spawn(
-                    async move { (id, Output::of_call(response.await.unwrap_or(unreachable))) },
-                );
+                tasks.spawn(async move {
+                    (id, TaskOutput::from_call(response.await.unwrap_or(unreachable)))
+                });
             }
             Effect::Run { id, task: Task::ReceiveCopy { from, header } } => {
                 // No client is served and no log is written meanwhile, so the engine may use all
@@ -116,12 +116,12 @@ impl OfflineRepairDriver {
                 tasks.spawn(async move { (id, copy.await) });
             }
             Effect::Run { id, task: Task::StoreChunk(chunk) } => {
-                tasks.spawn(
-                    async move { (id, engine.store_chunk(chunk).await.map(|()| Output::Done)) },
-                );
+                tasks.spawn(async move {
+                    (id, engine.store_chunk(chunk).await.map(|()| TaskOutput::Done))
+                });
             }
             Effect::Run { id, task: Task::DiscardCopy } => {
-                tasks.spawn(async move { (id, engine.discard().await.map(|()| Output::Done)) });
+                tasks.spawn(async move { (id, engine.discard().await.map(|()| TaskOutput::Done)) });
             }
             effect => unreachable!("an offline repair has no effect {effect:?}"),
         }
@@ -131,23 +131,23 @@ impl OfflineRepairDriver {
 
 impl Sink for OfflineRepairDriver {
     fn frame(&self, from: NodeId, _: Lane, frame: Bytes) {
-        if self.gate.admits(&frame) {
+        if self.gate.accepts(&frame) {
             self.last_contact.send_replace(Some(from));
         }
     }
 
     fn call(&self, from: NodeId, request: Bytes, responder: Box<dyn transport::Answer>) {
-        if !self.gate.admits(&request) {
+        if !self.gate.accepts(&request) {
             return;
         }
         self.last_contact.send_replace(Some(from));
-        if let Some(response) = Question::from_wire(&request).and_then(OfflineRepair::answer) {
+        if let Some(response) = PeerRequest::from_wire(&request).and_then(OfflineRepair::respond) {
             responder.give(response.into_wire());
         }
     }
 
     fn called(&self, ticket: CallTicket, result: Result<Bytes, CallError>) {
-        self.calls.answer(Ticket(ticket.0), result);
+        self.calls.complete(Ticket(ticket.0), result);
     }
 
     fn snapshot(

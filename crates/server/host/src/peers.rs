@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hosting::{Ids, Waiters};
+use hosting::{RequestIdGenerator, Waiters};
 use parking_lot::Mutex;
 use state::{Level, Members, Published, Version};
 use tokio::sync::{Notify, oneshot, watch};
@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use tracing::info;
 use transport::{CallError, Peer, Source, Standing, Transport};
 use units::{Index, NodeId};
-use upkeep::question::PeerFeatures;
+use upkeep::peer_rpc::PeerFeatures;
 
 use crate::latest::LatestState;
 use crate::policy::ClusterPolicy;
@@ -34,7 +34,7 @@ pub(crate) struct PeerNetwork {
     /// This member, which is no peer of itself.
     pub(crate) node: NodeId,
     latest: Arc<LatestState>,
-    ids: Arc<Ids>,
+    ids: Arc<RequestIdGenerator>,
     routes: Mutex<TransportState>,
     /// Has a receiver until the transport is dropped.
     in_use: watch::Sender<()>,
@@ -104,7 +104,7 @@ impl SnapshotTransfer {
 }
 
 impl PeerNetwork {
-    pub(crate) fn new(latest: Arc<LatestState>, ids: Arc<Ids>) -> Self {
+    pub(crate) fn new(latest: Arc<LatestState>, ids: Arc<RequestIdGenerator>) -> Self {
         Self {
             node: latest.identity.node,
             latest,

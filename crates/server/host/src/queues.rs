@@ -7,7 +7,7 @@ use machine_etcd::{EtcdMachine, MachineRequest, MachineResponse};
 use node::Event;
 use pipeline::{Applier, LogWriter, OrderWork, Orderer, StateWork};
 use state::Verdict;
-use upkeep::{Upkeep, question};
+use upkeep::{Upkeep, peer_rpc};
 
 use self::streams::WatchChannels;
 use crate::error::{Error, StopReason};
@@ -33,7 +33,7 @@ pub(crate) struct WorkQueues {
     /// Requests for the node's status.
     pub(crate) status_requests: Waiters<Result<Box<node::Status>, Error>>,
     /// Questions of peers that upkeep answers.
-    pub(crate) upkeep_requests: Waiters<Option<question::Answer>>,
+    pub(crate) upkeep_requests: Waiters<Option<peer_rpc::PeerResponse>>,
     pub(crate) streams: WatchChannels,
 }
 

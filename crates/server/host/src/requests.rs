@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use hosting::{CLIENT_WORK_MAX, Ids, STATE_WORK_MAX};
+use hosting::{CLIENT_WORK_MAX, RequestIdGenerator, STATE_WORK_MAX};
 use machine_etcd::{MachineRequest, MachineResponse};
 use node::{Event, ProposalPriority, Ticket};
 use pipeline::OrderWork;
@@ -82,7 +82,7 @@ impl Proposer {
 /// Sends proposals, reads and questions to this member's node and state machine.
 pub(crate) struct LocalRequests {
     pub(crate) config: Arc<Config>,
-    pub(crate) ids: Arc<Ids>,
+    pub(crate) ids: Arc<RequestIdGenerator>,
     pub(crate) latest: Arc<LatestState>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) queues: Arc<WorkQueues>,
@@ -219,7 +219,7 @@ impl LocalRequests {
         proposer: Proposer,
         encode: impl FnOnce(&Command) -> Bytes,
     ) -> Result<(Ticket, Event), Error> {
-        let ticket = Ticket(self.ids.draw());
+        let ticket = Ticket(self.ids.next_id());
         // The applied command returns this id, and `Effect::Completed` finds the waiting request by
         // it.
         command.header.get_or_insert_default().id = ticket.0;
@@ -239,7 +239,7 @@ impl LocalRequests {
         change: &MemberChange,
         proposer: Proposer,
     ) -> Result<Arc<Members>, Error> {
-        let ticket = Ticket(self.ids.draw());
+        let ticket = Ticket(self.ids.next_id());
         let change = change.to_conf_change(ticket.0);
         let event = Event::ProposeChange { ticket, change, required_term: proposer.term() };
         let outcome = self.send_proposal(ticket, event, Instant::now()).await;
@@ -258,7 +258,7 @@ impl LocalRequests {
 
     /// Waits until the published state contains every write that was completed before this call.
     pub(crate) async fn linearize(&self, time_limit: Duration) -> Result<(), Error> {
-        let ticket = Ticket(self.ids.draw());
+        let ticket = Ticket(self.ids.next_id());
         let began = Instant::now();
         let sent = self.send(ticket, Event::Read { ticket });
         match wait_for_result(sent, time_limit).await {
@@ -292,7 +292,7 @@ impl LocalRequests {
 
     /// The status of the node.
     pub(crate) async fn status(&self) -> Result<node::Status, Error> {
-        let ticket = Ticket(self.ids.draw());
+        let ticket = Ticket(self.ids.next_id());
         let receiver = self.queues.status_requests.register(ticket)?;
         if let Err(error) = self.effects.run_or_queue(OrderWork::Status { ticket }, CLIENT_WORK_MAX)
         {
@@ -318,7 +318,7 @@ impl LocalRequests {
         &self,
         work: impl FnOnce(Ticket) -> MachineRequest,
     ) -> Result<MachineResponse, Error> {
-        let ticket = Ticket(self.ids.draw());
+        let ticket = Ticket(self.ids.next_id());
         let receiver = self.queues.machine_requests.register(ticket)?;
         if let Err(error) = self.queues.offer_request(work(ticket), STATE_WORK_MAX) {
             self.queues.machine_requests.take(ticket);
@@ -378,7 +378,7 @@ impl LocalRequests {
         if self.queues.waiters.len() <= BATCHING_THRESHOLD {
             return self.effects.run_or_queue(work, CLIENT_WORK_MAX);
         }
-        let offered = self.queues.orderer.offer_quietly(work, CLIENT_WORK_MAX);
+        let offered = self.queues.orderer.offer_deferred(work, CLIENT_WORK_MAX);
         if offered? {
             let wake = WakeOnDrop(Arc::clone(&self.queues));
             tokio::spawn(async move { drop(wake) });

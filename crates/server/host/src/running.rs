@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use budget::Memory;
-use hosting::Ids;
+use hosting::RequestIdGenerator;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
@@ -30,7 +30,7 @@ use crate::upkeep_tasks::UpkeepTasks;
 /// the process.
 pub(crate) struct MemberSubsystems {
     pub(crate) config: Arc<Config>,
-    pub(crate) ids: Arc<Ids>,
+    pub(crate) ids: Arc<RequestIdGenerator>,
     pub(crate) latest: Arc<LatestState>,
     pub(crate) memory: Memory,
     pub(crate) metrics: Arc<Metrics>,

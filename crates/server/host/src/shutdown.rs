@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use hosting::{Pause, panic_message};
+use hosting::{Sleeper, panic_message};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Notify, watch};
 use tokio::task::{JoinError, JoinHandle};
@@ -24,9 +24,9 @@ pub(crate) struct Shutdown {
     peers: Arc<PeerNetwork>,
     runtime: Runtime,
     /// The wait between two syncs of the engine.
-    pub(crate) sync_pause: Pause,
+    pub(crate) sync_pause: Sleeper,
     /// The wait between two checks of the disks.
-    pub(crate) space_pause: Pause,
+    pub(crate) space_pause: Sleeper,
     /// Whether the member removes itself from the cluster, because it was asked to stop.
     is_leaving: AtomicBool,
     /// Is notified when such a member learns that it was removed.

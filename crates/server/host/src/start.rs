@@ -9,7 +9,7 @@ use std::time::Duration;
 use backend::{Backend, Fault};
 use consensus::{Consensus, StartMismatch};
 use home::HighWaterMark;
-use hosting::{Clock, Ids, Spool, entropy, unix_ms};
+use hosting::{Clock, RequestIdGenerator, Spool, entropy, unix_ms};
 use machine_etcd::{EtcdMachine, marker};
 use mvcc::Budget;
 use node::{Event, Marker, Node, ReadTicket};
@@ -161,7 +161,7 @@ fn launch(
     let published = Arc::clone(machine.published());
     // The file is removed only after `reconcile`. If the start fails before, the next one needs the
     // file to explain why the engine is ahead of the log.
-    spool.installed().map_err(|error| io_failure("removing an installed snapshot", &error))?;
+    spool.finish_install().map_err(|error| io_failure("removing an installed snapshot", &error))?;
     if let Some(mark) = &resources.high_water_mark {
         check_high_water_mark(mark, &opened, &config)?;
     }
@@ -171,15 +171,18 @@ fn launch(
     let clock = Clock::start();
     // With a journal, many members come and go, and some have the same low bits in their IDs.
     let has_journal = journaling.is_some();
-    let ids =
-        if has_journal { Ids::random(identity.node) } else { Ids::new(identity.node, unix_ms()) };
+    let ids = if has_journal {
+        RequestIdGenerator::random(identity.node)
+    } else {
+        RequestIdGenerator::new(identity.node, unix_ms())
+    };
     let start = node::StartPositions { applied: marker(&published), log: opened.marker.position };
     let consensus_machine = consensus(clock.now(), config.consensus.clone(), consensus_start);
     check_journal(journaling.as_ref(), &*consensus_machine, &published)?;
     let term = consensus_machine.status().term;
     // The node counts the tickets of its reads up from this one. No member may use a ticket of
     // another start or another member again, so it is drawn like the ids of requests.
-    let first_read = ReadTicket(ids.draw());
+    let first_read = ReadTicket(ids.next_id());
     let node = node::Config { id: identity.node, first_read, trim: config.trim };
     let node = Node::new(node, start, consensus_machine).with_log_bytes(resources.log_bytes);
     let mut node = if resources.distrusts_peers { node.distrusting() } else { node };
@@ -208,7 +211,7 @@ fn launch(
         )),
         config: Arc::new(config),
         ids: Arc::new(ids),
-        spool: Arc::new(spool.measured(disk_histogram())),
+        spool: Arc::new(spool.with_sync_histogram(disk_histogram())),
         stores: Arc::new(stores),
         free_space: space.free_space(),
         memory: resources.memory,
@@ -381,7 +384,7 @@ fn new_upkeep(
         election_timeout: config.consensus.election_timeout,
         checks: config.checks,
         auto_repair: config.auto_repair,
-        has_second_engine: config.scratch.is_some(),
+        supports_second_engine: config.scratch.is_some(),
         speaks_etcd: transport.speaks_etcd(),
     };
     Upkeep::new(clock.now(), config, published)

@@ -13,8 +13,8 @@ use state::{MemberChange, Refusal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use units::{NodeId, Revision};
-use upkeep::question::Hashed;
-use upkeep::{Digest, Effect, Event, Output, RepairError, Task, TaskError};
+use upkeep::peer_rpc::Hashed;
+use upkeep::{Digest, Effect, Event, RepairError, Task, TaskError, TaskOutput};
 
 use crate::config::Config;
 use crate::disks::space::FreeSpace;
@@ -89,16 +89,18 @@ impl UpkeepTasks {
                 let received = self.receive_copy(from, header);
                 tasks.spawn(async move {
                     let result = async { received?.await }.await;
-                    this.queues.upkeep.post(Event::Finished { id, result });
+                    this.queues.upkeep.post(Event::TaskFinished { id, result });
                 });
             }
             Effect::Run { id, task } => {
                 tasks.spawn(async move {
                     let result = this.execute(task).await;
-                    this.queues.upkeep.post(Event::Finished { id, result });
+                    this.queues.upkeep.post(Event::TaskFinished { id, result });
                 });
             }
-            Effect::Note(incident, reason) => self.latest.events.record_caused(&incident, &reason),
+            Effect::RecordIncident(incident, reason) => {
+                self.latest.events.record_caused(&incident, &reason)
+            }
             Effect::RepairEnded { member, outcome } => {
                 for (_, operator) in self.repairs.lock().extract_if(.., |(id, _)| *id == member) {
                     // The operator may have stopped waiting.
@@ -121,22 +123,22 @@ impl UpkeepTasks {
         }
     }
 
-    async fn execute(&self, task: Task) -> Result<Output, TaskError> {
+    async fn execute(&self, task: Task) -> Result<TaskOutput, TaskError> {
         match task {
-            Task::Ask { to, question: request } => {
-                return Output::of_call(self.peers.call(to, request).await?);
+            Task::Call { to, request } => {
+                return TaskOutput::from_call(self.peers.call(to, request).await?);
             }
             Task::Digest(state) => {
                 let state = self.stores.pace.awaited_state(&state);
-                return Ok(Output::Digest(self.reads.read(move |_| Digest::of(&state)).await?));
+                return Ok(TaskOutput::Digest(self.reads.read(move |_| Digest::of(&state)).await?));
             }
             Task::DiscardCopy => self.second_engine.discard().await?,
-            Task::Hash(at) => return Ok(Output::Hashed(self.hash(at, audited_hash).await?)),
-            Task::HashAsEtcd(at) => return Ok(Output::Hashed(self.hash(at, hash_kv).await?)),
+            Task::Hash(at) => return Ok(TaskOutput::Hashed(self.hash(at, audited_hash).await?)),
+            Task::HashAsEtcd(at) => return Ok(TaskOutput::Hashed(self.hash(at, hash_kv).await?)),
             Task::HashOfCompaction(revision) => {
                 let hash =
                     self.hashes.find(revision).await.ok_or(Error::from(Refusal::Compacted))?;
-                return Ok(Output::Hashed(hash));
+                return Ok(TaskOutput::Hashed(hash));
             }
             Task::Linearize => self.requests.linearize(self.config.request_timeout).await?,
             Task::Promote(id, term) => {
@@ -150,7 +152,7 @@ impl UpkeepTasks {
                 let (change, proposer) = (MemberChange::Remove { id }, Proposer::LeaderOf(term));
                 self.while_leading(self.members.change_if_safe(&change, proposer)).await?
             }
-            Task::Replay => {
+            Task::ReplayOnCopy => {
                 let (stores, to) = (
                     Arc::clone(&self.stores),
                     self.latest.peek(|state| machine_etcd::marker(state)),
@@ -162,23 +164,23 @@ impl UpkeepTasks {
                 self.peers.send_copy(to, header, &state).await?
             }
             Task::StoreChunk(chunk) => self.second_engine.store_chunk(chunk).await?,
-            Task::Transfer(to) => self.handover.transfer(to).await?,
+            Task::TransferLeader(to) => self.handover.transfer(to).await?,
             Task::LeaveService(_)
             | Task::ReceiveCopy { .. }
-            | Task::Replace
+            | Task::ReplaceData
             | Task::ReportState
-            | Task::Status => {
+            | Task::ConsensusStatus => {
                 unreachable!("`begin` or `run_upkeep` takes {task:?}")
             }
         }
-        Ok(Output::Done)
+        Ok(TaskOutput::Done)
     }
 
     fn receive_copy(
         &self,
         from: NodeId,
         header: Bytes,
-    ) -> Result<impl Future<Output = Result<Output, TaskError>> + use<>, TaskError> {
+    ) -> Result<impl Future<Output = Result<TaskOutput, TaskError>> + use<>, TaskError> {
         let scratch = self.config.scratch.clone().ok_or(Error::NotCapable)?;
         let free_space = Arc::clone(&self.free_space);
         let spare = move || free_space.spare_bytes();

@@ -9,7 +9,7 @@ use datadir::{JournalPart, Journals};
 use host::Handle;
 
 use crate::plan::CheckedConfig;
-use crate::serving::Routes;
+use crate::serving::RoutesFactory;
 use crate::{BadConfig, Config, Error, Member, Parts};
 
 /// What a member is assembled from: the available parts, and the routes that it serves besides
@@ -18,7 +18,7 @@ use crate::{BadConfig, Config, Error, Member, Parts};
 pub struct Assembly {
     parts: Parts,
     journals: Journals,
-    routes: Option<Routes>,
+    routes: Option<RoutesFactory>,
     pub(crate) commands: &'static [(&'static str, &'static str)],
     pub(crate) release: &'static str,
 }
@@ -51,14 +51,14 @@ impl Assembly {
 
     /// Also serves these routes on the client URLs. They replace the routes of an earlier call.
     /// They can be gRPC services (a `tonic` server has the route `/package.Service/{method}`) or
-    /// pages. `make` is called once, before the member has joined its cluster. The router may keep
+    /// pages. `make_routes` is called once, before the member has joined its cluster. The router may keep
     /// the handle.
     ///
-    /// etcd's API answers at all of its own paths. If `make` returns a page at exactly such a path,
+    /// etcd's API answers at all of its own paths. If `make_routes` returns a page at exactly such a path,
     /// the member panics when it starts, after it has created its directory.
     #[must_use]
-    pub fn serving(self, make: impl FnOnce(&Handle) -> Router + Send + 'static) -> Self {
-        Self { routes: Some(Box::new(make)), ..self }
+    pub fn serving(self, make_routes: impl FnOnce(&Handle) -> Router + Send + 'static) -> Self {
+        Self { routes: Some(Box::new(make_routes)), ..self }
     }
 
     /// Lists these commands in the help of [`run_of`](crate::run_of), each with its arguments and
@@ -83,7 +83,7 @@ impl Assembly {
     ///
     /// Every error that prevents the start. The member has not changed any data of other programs.
     pub async fn start(self, config: Config) -> Result<Member, Error> {
-        let (checked, routes) = self.settle(config)?;
+        let (checked, routes) = self.resolve(config)?;
         Member::assemble(checked, routes).await.map_err(|end| end.error)
     }
 
@@ -93,17 +93,17 @@ impl Assembly {
     ///
     /// When [`start`](Self::start) would refuse it.
     pub fn check(self, config: &Config) -> Result<(), BadConfig> {
-        self.settle(config.clone()).map(drop)
+        self.resolve(config.clone()).map(drop)
     }
 
     /// Chooses the parts, and adapts the configuration to them.
-    pub(crate) fn settle(
+    pub(crate) fn resolve(
         self,
         config: Config,
-    ) -> Result<(CheckedConfig, Option<Routes>), BadConfig> {
+    ) -> Result<(CheckedConfig, Option<RoutesFactory>), BadConfig> {
         check_front_ends(&config)?;
-        let (config, mut chosen) = self.parts.settle(config)?;
-        crate::autopilot_tasks::check(&config, &chosen)?;
+        let (config, mut chosen) = self.parts.resolve(config)?;
+        crate::autopilot_tasks::check_config(&config, &chosen)?;
         if let Some(journal) = &config.cluster.journal {
             chosen.journal = Some(self.journals.connector(&journal.location)?);
         }

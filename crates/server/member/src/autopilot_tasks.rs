@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::Api;
 #[cfg(feature = "backups")]
 use autopilot::backups::{self, CurrentSchedule};
-use autopilot::{Listeners, Pilot, certificates, presence, settings};
+use autopilot::{Pilot, TlsListeners, certificates, presence, settings};
 use config::{BadConfig, Config};
 use host::{Handle, StopReason};
 use tokio::task::JoinSet;
@@ -13,7 +13,7 @@ use tracing::warn;
 use urls::Scheme;
 
 use crate::parts::ChosenParts;
-use crate::plan::Plan;
+use crate::plan::MemberPlan;
 
 /// The autopilot of a running member. Dropping it ends its tasks.
 pub(crate) struct AutopilotTasks {
@@ -24,15 +24,15 @@ pub(crate) struct AutopilotTasks {
 }
 
 /// Refuses the flags that do not work with these parts.
-pub(crate) fn check(config: &Config, chosen: &ChosenParts) -> Result<(), BadConfig> {
+pub(crate) fn check_config(config: &Config, components: &ChosenParts) -> Result<(), BadConfig> {
     let settings = &config.cluster.autopilot;
     #[cfg(feature = "backups")]
     backups::check_flags(settings).map_err(|why| BadConfig::Cluster(why.to_string()))?;
     let mut urls = config.advertise_peer_urls.iter();
-    let is_supported = chosen.stores.log.is_durable()
-        && chosen.stores.engine.is_durable()
-        && chosen.consensus.members_max().is_none()
-        && !chosen.transport.always_encrypts()
+    let is_supported = components.stores.log.is_durable()
+        && components.stores.engine.is_durable()
+        && components.consensus.members_max().is_none()
+        && !components.transport.always_encrypts()
         && urls.all(|url| matches!(url.scheme(), Scheme::Http | Scheme::Https));
     let why = if settings.is_on && !is_supported {
         "--autopilot is not supported with parts in memory, solo, QUIC, or peers on Unix sockets"
@@ -46,17 +46,17 @@ pub(crate) fn check(config: &Config, chosen: &ChosenParts) -> Result<(), BadConf
 
 impl AutopilotTasks {
     /// Begins to apply revocations. This must precede the first connection of a peer.
-    pub(crate) fn new(handle: &Handle, Plan { config, security, .. }: &Plan) -> Self {
+    pub(crate) fn new(handle: &Handle, MemberPlan { config, security, .. }: &MemberPlan) -> Self {
         let [clients, metrics, peers] = [&security.clients, &security.metrics, &security.peers]
             .map(|it| it.as_ref().map(|it| it.revocations().clone()).unwrap_or_default());
-        let pilot = Pilot::new(handle, config).with_listeners(Listeners {
+        let pilot = Pilot::new(handle, config).with_listeners(TlsListeners {
             clients,
             metrics,
             peers,
-            dialed: security.dialed.clone(),
+            outbound: security.outbound_revocations.clone(),
         });
         let mut tasks = JoinSet::new();
-        tasks.spawn(autopilot::listener_rules::follow(pilot.clone()));
+        tasks.spawn(autopilot::listener_rules::watch_revocations(pilot.clone()));
         #[cfg(feature = "backups")]
         let schedule = CurrentSchedule::new(&pilot);
         #[cfg(feature = "backups")]
@@ -70,26 +70,26 @@ impl AutopilotTasks {
     }
 
     /// Adds the calls and the metrics.
-    pub(crate) fn extend(&self, api: Api) -> Api {
+    pub(crate) fn extend_api(&self, api: Api) -> Api {
         #[cfg(feature = "backups")]
         let schedule = self.schedule.clone();
         let pilot = self.pilot.clone();
-        let api = api.with_metrics(move |page| {
+        let api = api.with_metrics(move |metrics| {
             #[cfg(feature = "backups")]
-            schedule.show(page);
-            pilot.show_conflicts(page);
-            pilot.show_expiries(page);
-            settings::show(&pilot, page);
+            schedule.write_metrics(metrics);
+            pilot.write_conflict_metrics(metrics);
+            pilot.write_expiry_metrics(metrics);
+            settings::write_metrics(&pilot, metrics);
         });
         api.with_autopilot(Arc::new(self.pilot.clone()))
     }
 
     /// Starts the tasks of a member that has caught up, and is about to serve clients.
     #[cfg_attr(not(feature = "backups"), expect(unused_variables, reason = "only backups call it"))]
-    pub(crate) fn joined(&mut self, handle: &Handle, plan: &Arc<Plan>, api: &Api) {
+    pub(crate) fn start_after_join(&mut self, handle: &Handle, plan: &Arc<MemberPlan>, api: &Api) {
         handle.start_recording_changes();
-        autopilot::listener_rules::apply(&self.pilot);
-        self.tasks.spawn(autopilot::end_own_drain(self.pilot.clone()));
+        autopilot::listener_rules::apply_revocations(&self.pilot);
+        self.tasks.spawn(autopilot::undo_own_drain(self.pilot.clone()));
         #[cfg(feature = "backups")]
         self.tasks.spawn(self.schedule.clone().run(self.pilot.clone(), api.services_as_root()));
         if !plan.config.cluster.autopilot.is_on {
@@ -97,10 +97,10 @@ impl AutopilotTasks {
         }
         let (handle, plan, pilot) = (handle.clone(), Arc::clone(plan), self.pilot.clone());
         self.tasks.spawn(async move {
-            let connector = plan.reach().connector;
+            let connector = plan.dialer().connector;
             tokio::select! {
-                revoked = certificates::keep(&plan.config, Some(&pilot)) => warn!("{revoked}"),
-                () = presence::until_excluded(&pilot, &connector) => {
+                revoked = certificates::maintain(&plan.config, Some(&pilot)) => warn!("{revoked}"),
+                () = presence::wait_until_removed(&pilot, &connector) => {
                     warn!("this member was removed while it was cut off");
                 }
             }
@@ -109,7 +109,7 @@ impl AutopilotTasks {
     }
 
     /// Ends the tasks.
-    pub(crate) async fn end(&mut self) {
+    pub(crate) async fn shutdown(&mut self) {
         self.tasks.shutdown().await;
     }
 }

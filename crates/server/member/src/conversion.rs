@@ -24,14 +24,18 @@ pub struct Conversion {
 }
 
 impl Conversion {
-    /// Runs the conversion, and reports its progress to `tell`.
+    /// Runs the conversion, and reports its progress to `on_progress`.
     ///
     /// # Errors
     ///
     /// As [`datadir::Conversion::run`].
-    pub fn run(&self, parts: &Parts, tell: &mut dyn FnMut(Progress)) -> Result<Converted, Error> {
+    pub fn run(
+        &self,
+        parts: &Parts,
+        on_progress: &mut dyn FnMut(Progress),
+    ) -> Result<Converted, Error> {
         let Self { data_dir, wal_dir, output_dir, backend, raft_log } = self.clone();
         let conversion = datadir::Conversion { data_dir, wal_dir, output_dir, backend, raft_log };
-        Ok(conversion.run(parts, tell)?)
+        Ok(conversion.run(parts, on_progress)?)
     }
 }

@@ -2,11 +2,11 @@
 
 use backend::Fault;
 use config::{BadConfig, Error};
-use lifecycle::{Cause, Next, StopReason};
+use lifecycle::{ExitAction, FailureCause, StopReason};
 
 /// Why an effect of the life cycle has failed. [`Error`] is the released form.
 #[derive(Clone, Debug)]
-pub(crate) enum Failure {
+pub(crate) enum MemberFailure {
     /// The running member has stopped.
     Stopped(StopReason),
     Other(Error),
@@ -14,24 +14,24 @@ pub(crate) enum Failure {
 
 /// A failure whose consequences are noted, and what the process does next.
 #[derive(Clone, Debug)]
-pub(crate) struct End {
+pub(crate) struct MemberExit {
     pub(crate) error: Error,
-    pub(crate) next: Next,
+    pub(crate) next: ExitAction,
 }
 
-impl Failure {
-    pub(crate) fn cause(&self) -> Cause {
+impl MemberFailure {
+    pub(crate) fn cause(&self) -> FailureCause {
         match self {
-            Self::Stopped(reason) => Cause::Stopped(reason.clone()),
+            Self::Stopped(reason) => FailureCause::Stopped(reason.clone()),
             Self::Other(Error::Inconsistent(_) | Error::Engine(Fault::Corrupt { .. })) => {
-                Cause::Damage
+                FailureCause::Damage
             }
-            Self::Other(_) => Cause::Other,
+            Self::Other(_) => FailureCause::Other,
         }
     }
 
     /// The failure without a remedy, for a note in the data directory.
-    pub(crate) fn text(&self) -> String {
+    pub(crate) fn message(&self) -> String {
         match self {
             Self::Stopped(reason) => reason.to_string(),
             Self::Other(error) => error.to_string(),
@@ -48,15 +48,15 @@ impl Failure {
 
 macro_rules! from_errors {
     ($($error:ty),*) => {$(
-        impl From<$error> for Failure {
+        impl From<$error> for MemberFailure {
             fn from(error: $error) -> Self {
                 Self::Other(error.into())
             }
         }
 
-        impl From<$error> for End {
+        impl From<$error> for MemberExit {
             fn from(error: $error) -> Self {
-                Self { error: error.into(), next: Next::Fail }
+                Self { error: error.into(), next: ExitAction::Fail }
             }
         }
     )*};

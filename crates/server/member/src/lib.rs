@@ -54,13 +54,13 @@
 mod assembly;
 mod autopilot_tasks;
 mod conversion;
+mod entry_point;
 mod failure;
 mod log;
 mod member;
 mod parts;
 mod peer_client;
 mod plan;
-mod program;
 mod root_password;
 mod security;
 mod serving;
@@ -80,6 +80,7 @@ pub use datadir::{
     Choices, Converted, EnginePart, JournalConnector, JournalLocation, JournalPart, LogPart,
     LogSite, Progress, Step, raise_descriptors_max,
 };
+pub use entry_point::{run, run_of, run_service};
 pub use host::{Handle, Unrepaired, UpgradeAction};
 pub use listen::Keepalive;
 pub use parts::{
@@ -88,7 +89,6 @@ pub use parts::{
 };
 #[cfg(feature = "profile")]
 pub use profile::ProfiledAllocator;
-pub use program::{run, run_of, run_service};
 /// The TLS settings in [`Config`] and [`TransportSite`].
 pub use tls;
 /// The URLs that a [`TransportPart`] connects to.

@@ -23,48 +23,49 @@ use tracing::subscriber::Interest;
 use tracing::{Event, Level, Metadata, Subscriber};
 
 use self::error::LogOutputError;
-use self::journal::Journal;
-use self::rotation::Rotated;
+use self::journal::SystemdJournal;
+use self::rotation::RotatingFile;
 use config::{LogConfig, LogFormat, LogLevel, LogOutput, Rotation};
 
 /// The name of a field whose value is a JSON object with at least one field. The line contains the
 /// object's fields instead of the object. The reason is that an event of `tracing` has room for 32
 /// fields, and some lines of etcd have more.
-pub(crate) const FIELDS: &str = "fields";
+pub(crate) const FLATTENED_FIELD: &str = "fields";
 
 /// A subscriber that writes each event as a line. It does not use spans.
-pub(crate) struct Log {
+pub(crate) struct Logger {
     level: LogLevel,
     format: LogFormat,
-    outputs: Mutex<Vec<Output>>,
+    outputs: Mutex<Vec<LogSink>>,
 }
 
-enum Output {
+enum LogSink {
     File(File),
-    Journal(Journal),
-    Rotated(Rotated),
+    Journal(SystemdJournal),
+    Rotated(RotatingFile),
     Stderr,
     Stdout,
 }
 
-impl Log {
+impl Logger {
     /// Opens the outputs. The error has etcd's words.
     pub(crate) fn open(config: &LogConfig) -> Result<Self, LogOutputError> {
-        let open = |output| Output::open(output, config.rotation.as_ref(), &mut OpenOptions::new());
+        let open =
+            |output| LogSink::open(output, config.rotation.as_ref(), &mut OpenOptions::new());
         let outputs = config.outputs.iter().map(open).collect::<Result<_, _>>()?;
         Ok(Self { level: config.level, format: config.format, outputs: Mutex::new(outputs) })
     }
 
     /// Writes one line. Errors are ignored, because a member must not stop if its log cannot be
     /// written.
-    fn write(&self, line: &Line<'_>) {
+    fn write(&self, line: &LogLine<'_>) {
         let text = match self.format {
-            LogFormat::Console => line.console(),
-            LogFormat::Json => line.json(),
+            LogFormat::Console => line.to_console(),
+            LogFormat::Json => line.to_json(),
         };
         for output in &mut *self.outputs.lock() {
             if output.write(line.level, line.caller, text.as_bytes()).is_err()
-                && matches!(output, Output::Journal(_))
+                && matches!(output, LogSink::Journal(_))
             {
                 drop(io::stderr().write_all(text.as_bytes()));
             }
@@ -72,7 +73,7 @@ impl Log {
     }
 }
 
-impl Output {
+impl LogSink {
     /// `options` apply to a file that is not rotated.
     fn open(
         output: &LogOutput,
@@ -81,14 +82,14 @@ impl Output {
     ) -> Result<Self, LogOutputError> {
         let path = match output {
             LogOutput::Journal => {
-                return Journal::open(Path::new(journal::SOCKET)).map(Self::Journal);
+                return SystemdJournal::open(Path::new(journal::SOCKET)).map(Self::Journal);
             }
             LogOutput::Stderr => return Ok(Self::Stderr),
             LogOutput::Stdout => return Ok(Self::Stdout),
             LogOutput::File(path) => path,
         };
         let output = match rotation {
-            Some(rules) => Rotated::open(path, rules).map(Self::Rotated),
+            Some(rotation_config) => RotatingFile::open(path, rotation_config).map(Self::Rotated),
             None => options.create(true).append(true).open(path).map(Self::File),
         };
         output.map_err(|error| {
@@ -108,7 +109,7 @@ impl Output {
     }
 }
 
-impl Subscriber for Log {
+impl Subscriber for Logger {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
         if self.enabled(metadata) { Interest::always() } else { Interest::never() }
     }
@@ -129,7 +130,7 @@ impl Subscriber for Log {
     fn event(&self, event: &Event<'_>) {
         let metadata = event.metadata();
         let caller = caller(metadata.file().unwrap_or("unknown"), metadata.line().unwrap_or(0));
-        let mut line = Line::new(level_of(metadata), &caller);
+        let mut line = LogLine::new(level_of(metadata), &caller);
         event.record(&mut line);
         self.write(&line);
     }
@@ -141,39 +142,39 @@ impl Subscriber for Log {
 
 /// The folder of etcdd's crates, as the compiler names it. The path is relative if this workspace
 /// is built, and absolute if another workspace uses these crates.
-const CRATES: &str = file!().split_at(file!().len() - "server/member/src/log.rs".len()).0;
+const CRATES_DIR: &str = file!().split_at(file!().len() - "server/member/src/log.rs".len()).0;
 
 /// Whether a source file belongs to etcdd, or to a program that is built on it. The paths of such a
 /// program are relative to its workspace. Those of libraries are absolute.
-fn is_ours(file: &str) -> bool {
-    file.starts_with(CRATES) || Path::new(file).is_relative()
+fn is_first_party(file: &str) -> bool {
+    file.starts_with(CRATES_DIR) || Path::new(file).is_relative()
 }
 
 /// The level of an event. Information from other libraries has the level `Debug`, because it only
 /// helps to find a fault.
 fn level_of(metadata: &Metadata<'_>) -> LogLevel {
-    let is_ours = metadata.file().is_some_and(is_ours);
+    let is_first_party = metadata.file().is_some_and(is_first_party);
     match *metadata.level() {
         Level::ERROR => LogLevel::Error,
         Level::WARN => LogLevel::Warn,
-        Level::INFO if is_ours => LogLevel::Info,
+        Level::INFO if is_first_party => LogLevel::Info,
         _ => LogLevel::Debug,
     }
 }
 
 /// `crate/file.rs:line` for a file in a crate's `src`, otherwise `file.rs:line`.
 fn caller(file: &str, line: u32) -> String {
-    let names: Vec<&str> = file.split('/').collect();
-    let name = names.last().unwrap_or(&file);
-    let of_crate = names.iter().rposition(|name| *name == "src").filter(|at| *at > 0);
-    match of_crate {
-        Some(src) => format!("{}/{name}:{line}", names[src - 1]),
+    let segments: Vec<&str> = file.split('/').collect();
+    let name = segments.last().unwrap_or(&file);
+    let src_index = segments.iter().rposition(|name| *name == "src").filter(|at| *at > 0);
+    match src_index {
+        Some(src) => format!("{}/{name}:{line}", segments[src - 1]),
         None => format!("{name}:{line}"),
     }
 }
 
 /// A line that is being built.
-struct Line<'a> {
+struct LogLine<'a> {
     level: LogLevel,
     time: String,
     caller: &'a str,
@@ -182,24 +183,24 @@ struct Line<'a> {
     fields: String,
 }
 
-impl<'a> Line<'a> {
+impl<'a> LogLine<'a> {
     fn new(level: LogLevel, caller: &'a str) -> Self {
         let time = go::log_time(Timestamp::now(), 6);
         Self { level, time, caller, message: String::new(), fields: String::new() }
     }
 
-    fn json(&self) -> String {
+    fn to_json(&self) -> String {
         format!(
             "{{\"level\":\"{}\",\"ts\":\"{}\",\"caller\":{},\"msg\":{}{}}}\n",
             self.level.word(),
             self.time,
-            quoted(self.caller),
-            quoted(&self.message),
+            json_string(self.caller),
+            json_string(&self.message),
             self.fields
         )
     }
 
-    fn console(&self) -> String {
+    fn to_console(&self) -> String {
         let (level, message) = (self.level.word(), &self.message);
         let mut text = format!("{}\t{level}\t{}\t{message}", self.time, self.caller);
         if let Some(fields) = self.fields.strip_prefix(',') {
@@ -211,22 +212,22 @@ impl<'a> Line<'a> {
         text
     }
 
-    fn add(&mut self, name: &str, value: &str) {
+    fn add_field(&mut self, name: &str, value: &str) {
         self.fields.push(',');
-        self.fields.push_str(&quoted(name));
+        self.fields.push_str(&json_string(name));
         self.fields.push(':');
         self.fields.push_str(value);
     }
 }
 
-impl Visit for Line<'_> {
+impl Visit for LogLine<'_> {
     fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
         if field.name() == "message" {
             write!(self.message, "{value:?}").expect("a string takes everything");
             return;
         }
         let text = format!("{value:?}");
-        if field.name() == FIELDS
+        if field.name() == FLATTENED_FIELD
             && let Some(fields) = text.strip_prefix('{').and_then(|text| text.strip_suffix('}'))
         {
             self.fields.push(',');
@@ -235,48 +236,48 @@ impl Visit for Line<'_> {
         }
         // A list of strings or numbers has the same text in Rust and in JSON.
         let is_list = text.starts_with('[') && serde_json::from_str::<Value>(&text).is_ok();
-        let value = if is_list { text } else { quoted(&text) };
-        self.add(field.name(), &value);
+        let value = if is_list { text } else { json_string(&text) };
+        self.add_field(field.name(), &value);
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
         if field.name() == "message" {
             self.message.push_str(value);
         } else {
-            self.add(field.name(), &quoted(value));
+            self.add_field(field.name(), &json_string(value));
         }
     }
 
     fn record_bool(&mut self, field: &Field, value: bool) {
-        self.add(field.name(), &value.to_string());
+        self.add_field(field.name(), &value.to_string());
     }
 
     fn record_i64(&mut self, field: &Field, value: i64) {
-        self.add(field.name(), &value.to_string());
+        self.add_field(field.name(), &value.to_string());
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {
-        self.add(field.name(), &value.to_string());
+        self.add_field(field.name(), &value.to_string());
     }
 
     fn record_f64(&mut self, field: &Field, value: f64) {
-        self.add(field.name(), &Value::from(value).to_string());
+        self.add_field(field.name(), &Value::from(value).to_string());
     }
 }
 
-fn quoted(text: &str) -> String {
+fn json_string(text: &str) -> String {
     Value::from(text).to_string()
 }
 
 /// Writes why the program ends, even if the configured level excludes the line. The line names the
 /// caller's place in the source code.
 #[track_caller]
-pub(crate) fn last_word(log: &Log, level: LogLevel, message: &str, (name, value): (&str, &str)) {
-    let place = Location::caller();
-    let caller = caller(place.file(), place.line());
-    let mut line = Line::new(level, &caller);
+pub(crate) fn log_exit(log: &Logger, level: LogLevel, message: &str, (name, value): (&str, &str)) {
+    let location = Location::caller();
+    let caller = caller(location.file(), location.line());
+    let mut line = LogLine::new(level, &caller);
     message.clone_into(&mut line.message);
-    line.add(name, &quoted(value));
+    line.add_field(name, &json_string(value));
     log.write(&line);
 }
 

@@ -5,49 +5,52 @@ use std::sync::{Arc, OnceLock};
 use autopilot::{certificates, settings};
 use config::Error;
 use host::Handle;
-use lifecycle::{Ending, Lifecycle, Next, StopReason};
+use lifecycle::{Ending, ExitAction, Lifecycle, StopReason};
 use parking_lot::Mutex;
 use pki::MachineDir;
 use services::Services;
 use tracing::{info, warn};
 
-use crate::failure::{End, Failure};
-use crate::plan::{CheckedConfig, Plan};
+use crate::failure::{MemberExit, MemberFailure};
+use crate::plan::{CheckedConfig, MemberPlan};
 use crate::root_password;
-use crate::serving::{Addresses, Routes, Servers, log_lines};
-use crate::start::{self, Running};
+use crate::serving::{BoundListeners, MemberServers, RoutesFactory, log_lines};
+use crate::start::{self, RunningMember};
 use crate::time_sampler::TimeSampler;
 
 /// A running member. It serves its peers from the start, and its clients after it has joined its
 /// cluster. If it is dropped before [`stop`](Self::stop) is called, it ends as if its process was
 /// killed.
 pub struct Member {
-    plan: Arc<Plan>,
-    running: Running,
-    servers: Servers,
+    plan: Arc<MemberPlan>,
+    running: RunningMember,
+    servers: MemberServers,
     time_sampler: TimeSampler,
     lifecycle: Mutex<Lifecycle>,
     /// Is set when the member has ended by itself, and the consequences are noted.
-    end: OnceLock<End>,
+    exit: OnceLock<MemberExit>,
 }
 
 impl Member {
     pub(crate) async fn assemble(
         checked: CheckedConfig,
-        routes: Option<Routes>,
-    ) -> Result<Self, End> {
+        routes: Option<RoutesFactory>,
+    ) -> Result<Self, MemberExit> {
         // Routes can be made only once.
-        let can_start_again = routes.is_none();
+        let can_restart = routes.is_none();
         match Box::pin(Self::start_once(checked.clone(), routes)).await {
-            Err(end) if end.next == Next::Force && can_start_again => {
+            Err(exit) if exit.next == ExitAction::Force && can_restart => {
                 Box::pin(Self::start_once(checked, None)).await
             }
             started => started,
         }
     }
 
-    async fn start_once(checked: CheckedConfig, routes: Option<Routes>) -> Result<Self, End> {
-        let (addresses, peers) = Addresses::bind(&checked.config).await?;
+    async fn start_once(
+        checked: CheckedConfig,
+        routes: Option<RoutesFactory>,
+    ) -> Result<Self, MemberExit> {
+        let (addresses, peer_listeners) = BoundListeners::bind(&checked.config).await?;
         let root_password = root_password::read(&checked.config)?;
         if let Some(directory) =
             checked.config.cluster.autopilot.machine_dir.clone().map(MachineDir)
@@ -59,38 +62,38 @@ impl Member {
                 warn!("error" = %error, "starting with certificates that are due for renewal");
             }
         }
-        let plan = Arc::new(Plan::new(checked)?);
+        let plan = Arc::new(MemberPlan::new(checked)?);
         let mut servers = addresses.serve(&plan, routes);
         // Boxed, because the future is large and its caller lives as long as the member.
         let started = tokio::select! {
-            started = Box::pin(start::run(&plan, peers, &mut servers)) => started,
-            revoked = Box::pin(certificates::keep(&plan.config, None)) => {
+            started = Box::pin(start::run(&plan, peer_listeners, &mut servers)) => started,
+            revoked = Box::pin(certificates::maintain(&plan.config, None)) => {
                 warn!("{revoked}");
-                Err(End { error: Error::Ended(Ending::Removed), next: Next::Retire })
+                Err(MemberExit { error: Error::Ended(Ending::Removed), next: ExitAction::Retire })
             }
         };
         let (mut running, lifecycle) = match started {
             Ok(started) => started,
-            Err(end) => {
-                servers.end().await;
+            Err(exit) => {
+                servers.stop().await;
                 if let Some(audit) = &plan.audit {
                     audit.stop().await;
                 }
-                if end.next == Next::Retire {
-                    Box::pin(certificates::retire(&plan.config)).await;
+                if exit.next == ExitAction::Retire {
+                    Box::pin(certificates::release_ca_keys(&plan.config)).await;
                 }
-                return Err(end);
+                return Err(exit);
             }
         };
         let time_sampler = TimeSampler::start(&running.handle, &plan);
-        running.keep_etcd_out(&plan).await;
+        running.ensure_placeholder(&plan).await;
         let api = running.api.as_ref().expect("it has started");
         if let Some(password) = root_password {
             Box::pin(root_password::enable_auth(&running.handle, api, &password)).await;
         }
-        running.autopilot_tasks.joined(&running.handle, &plan, api);
+        running.autopilot_tasks.start_after_join(&running.handle, &plan, api);
         log_lines::joined(&plan, &running.handle);
-        servers.show(lifecycle.wait());
+        servers.set_wait_reason(lifecycle.wait_reason());
         log_lines::serving_clients(&plan.config);
         Ok(Self {
             plan,
@@ -98,7 +101,7 @@ impl Member {
             servers,
             time_sampler,
             lifecycle: Mutex::new(lifecycle),
-            end: OnceLock::new(),
+            exit: OnceLock::new(),
         })
     }
 
@@ -126,20 +129,21 @@ impl Member {
     /// Also call `stop` after a [loss](host::Ending::is_journal_loss), so that the member's data is
     /// on its disk.
     pub async fn ended(&self) -> Result<(), Error> {
-        self.wait().await.map_err(|end| end.error)
+        self.wait_for_exit().await.map_err(|exit| exit.error)
     }
 
     /// Like [`ended`](Self::ended), with what the process must do next.
-    pub(crate) async fn wait(&self) -> Result<(), End> {
+    pub(crate) async fn wait_for_exit(&self) -> Result<(), MemberExit> {
         let reason = match self.running.handle.stopped().await {
             StopReason::Requested => return Ok(()),
-            reason => Failure::Stopped(reason),
+            reason => MemberFailure::Stopped(reason),
         };
         let handle = Some(&self.running.handle);
-        let conclude = || start::conclude(&mut self.lifecycle.lock(), &self.plan, handle, reason);
-        let end = self.end.get_or_init(conclude);
-        if end.next != Next::Retire {
-            return Err(end.clone());
+        let conclude =
+            || start::handle_failure(&mut self.lifecycle.lock(), &self.plan, handle, reason);
+        let exit = self.exit.get_or_init(conclude);
+        if exit.next != ExitAction::Retire {
+            return Err(exit.clone());
         }
         let error = "the member has been permanently removed from the cluster";
         info!("{error}");
@@ -157,7 +161,7 @@ impl Member {
     pub async fn stop(self) -> Result<(), Error> {
         let Self { plan, mut running, mut servers, time_sampler, .. } = self;
         let config = &plan.config;
-        let closing = |message: &str| {
+        let log_closing = |message: &str| {
             info!(
                 "name" = config.name,
                 "data-dir" = %config.data_dir.display(),
@@ -166,33 +170,33 @@ impl Member {
                 "{message}"
             );
         };
-        closing("closing etcd server");
-        running.autopilot_tasks.end().await;
+        log_closing("closing etcd server");
+        running.autopilot_tasks.shutdown().await;
         // Requests in progress need the member, so the clients' server ends first. The member needs
         // its peers to complete them, so the peers' server ends after it.
-        servers.end_clients().await;
+        servers.stop_clients().await;
         running.handle.stop().await;
         time_sampler.stop().await;
         log_lines::peer_traffic(config, "stopping serving");
-        servers.end_peers().await;
+        servers.stop_peers().await;
         log_lines::peer_traffic(config, "stopped serving");
-        servers.end().await;
+        servers.stop().await;
         if let Some(audit) = &plan.audit {
             audit.stop().await;
         }
-        closing("closed etcd server");
+        log_closing("closed etcd server");
         match running.handle.stopped().await {
             StopReason::Requested => {
                 if plan.chosen.stores.log.is_durable()
                     && let Err(error) =
-                        plan.data.note_clean_stop(running.handle.published().applied.index)
+                        plan.data.record_clean_stop(running.handle.published().applied.index)
                 {
                     warn!("error" = %error, "failed to note the clean stop");
                 }
                 Ok(())
             }
             StopReason::Removed | StopReason::ForceDue => Ok(()),
-            reason => Err(Failure::Stopped(reason).into_error()),
+            reason => Err(MemberFailure::Stopped(reason).into_error()),
         }
     }
 }

@@ -18,7 +18,7 @@ use units::{ClusterId, Time};
 use urls::{Scheme, Url};
 
 pub use self::consensus::ConsensusPart;
-use self::journal::MakeJournaled;
+use self::journal::JournalConsensusFactory;
 pub use self::transport::{
     Carrier, IncomingTunnels, OpeningTunnel, TransportOptions, TransportPart, TransportSite, Tunnel,
 };
@@ -53,12 +53,12 @@ pub(crate) struct ChosenParts {
 /// The chosen consensus.
 #[derive(Clone)]
 pub(crate) enum ChosenConsensus {
-    Journaled(MakeJournaled),
-    Part(Arc<dyn ConsensusPart>),
+    Journaled(JournalConsensusFactory),
+    Pluggable(Arc<dyn ConsensusPart>),
 }
 
 impl ChosenConsensus {
-    pub(crate) fn make(
+    pub(crate) fn create(
         &self,
         now: Time,
         config: ::consensus::Config,
@@ -67,14 +67,14 @@ impl ChosenConsensus {
     ) -> Box<dyn Consensus> {
         match self {
             Self::Journaled(make) => make(now, config, start, cluster),
-            Self::Part(part) => part.make(now, config, start),
+            Self::Pluggable(part) => part.make(now, config, start),
         }
     }
 
     pub(crate) fn members_max(&self) -> Option<usize> {
         match self {
             Self::Journaled(_) => None,
-            Self::Part(part) => part.members_max(),
+            Self::Pluggable(part) => part.members_max(),
         }
     }
 }
@@ -101,7 +101,7 @@ impl Parts {
     ///
     /// When a part is not available, or does not support a setting.
     pub fn check(&self, config: &Config) -> Result<(), BadConfig> {
-        self.settle(config.clone()).map(drop)
+        self.resolve(config.clone()).map(drop)
     }
 
     /// Chooses the parts for a configuration.
@@ -131,7 +131,7 @@ impl Parts {
                  --initial-cluster has {members} members"
             )));
         }
-        let consensus = ChosenConsensus::Part(consensus);
+        let consensus = ChosenConsensus::Pluggable(consensus);
         Ok(ChosenParts { stores, transport, consensus, journal: None })
     }
 
@@ -140,7 +140,7 @@ impl Parts {
     /// # Errors
     ///
     /// As [`Self::choose`], and when a part does not support another setting.
-    pub(crate) fn settle(&self, config: Config) -> Result<(Config, ChosenParts), BadConfig> {
+    pub(crate) fn resolve(&self, config: Config) -> Result<(Config, ChosenParts), BadConfig> {
         let chosen = self.choose(&config)?;
         let schemes = chosen.transport.schemes();
         let config = match schemes.first() {
@@ -160,11 +160,11 @@ impl Parts {
     /// The named transport, or the first one that supports the peer URLs. If no flag sets peer
     /// URLs, the default URLs are adapted to the transport later.
     fn choose_transport(&self, config: &Config) -> Result<Arc<dyn TransportPart>, BadConfig> {
-        let asked = match config.peer_transport.as_deref() {
-            Some(asked) => Some(asked),
-            None => self.transport_of(config)?,
+        let requested = match config.peer_transport.as_deref() {
+            Some(requested) => Some(requested),
+            None => self.infer_transport(config)?,
         };
-        let (name, transport) = self.transports.choose(asked)?;
+        let (name, transport) = self.transports.choose(requested)?;
         match unsupported_url(transport.schemes(), config) {
             Some(url) if !config.has_default_peer_urls() => {
                 let schemes: Vec<String> =
@@ -180,15 +180,15 @@ impl Parts {
 
     /// The first transport that supports all peer URLs. If no transport supports any of them, the
     /// name of etcdd's own transport for them, so that the error says which feature it needs.
-    fn transport_of(&self, config: &Config) -> Result<Option<&str>, BadConfig> {
+    fn infer_transport(&self, config: &Config) -> Result<Option<&str>, BadConfig> {
         let first_for = |url: &Url| {
             let found = self.transports.first_that(|part| part.schemes().contains(&url.scheme()));
-            found.or(transport::usual_for(url.scheme()))
+            found.or(transport::builtin_for(url.scheme()))
         };
-        let fitting =
+        let matching =
             self.transports.first_that(|part| unsupported_url(part.schemes(), config).is_none());
-        if fitting.is_some() {
-            return Ok(fitting);
+        if matching.is_some() {
+            return Ok(matching);
         }
         let Some(first) = config.peer_urls().next() else { return Ok(None) };
         let name = first_for(first);

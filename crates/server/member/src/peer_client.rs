@@ -11,7 +11,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::{Method, Request, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
 use lifecycle::fencing::TimelineReport;
-use lifecycle::peer_versions::{Finding, ProbedPeer};
+use lifecycle::peer_versions::{ProbeOutcome, ProbedPeer};
 use lifecycle::{ConversionStatus, Membership};
 use recovery::Timeline;
 use state::Member;
@@ -28,7 +28,7 @@ use crate::Config;
 use crate::parts::TransportPart;
 
 /// Limit of an answer, in bytes. It has room for thousands of members.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// How long a joining member waits for each of its peers, as in etcd.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,30 +36,30 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The cluster whose members count in a probe.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "transport-etcd"), expect(dead_code, reason = "nothing probes"))]
-pub(crate) enum Expected {
+pub(crate) enum ProbeScope {
     Id(ClusterId),
     /// A cluster that has at least one of these members.
     WithOneOf(Vec<NodeId>),
 }
 
-impl Expected {
+impl ProbeScope {
     pub(crate) fn one_of(members: &[Member]) -> Self {
         Self::WithOneOf(members.iter().map(|member| NodeId(member.id)).collect())
     }
 }
 
 /// The text with which a member answers all requests of its peers. They compare it.
-pub(crate) fn text_of(status: ConversionStatus) -> &'static str {
+pub(crate) fn status_text(status: ConversionStatus) -> &'static str {
     match status {
         ConversionStatus::Starting => "etcdd has not started yet",
         ConversionStatus::Waiting => "etcdd waits for the other members before its conversion",
-        ConversionStatus::Closing => "etcdd converts its directory for a closed cluster",
-        ConversionStatus::Opening => "etcdd converts its directory for an open cluster",
+        ConversionStatus::ToEtcddOnly => "etcdd converts its directory for a closed cluster",
+        ConversionStatus::ToMixed => "etcdd converts its directory for an open cluster",
     }
 }
 
 /// How to connect to other members.
-pub(crate) struct Reach<'a> {
+pub(crate) struct PeerDialer<'a> {
     /// Connects to URLs for TCP and for Unix sockets.
     pub(crate) connector: Connector,
     /// Connects to URLs with the transport's own schemes. It uses the TLS settings and the local
@@ -71,7 +71,7 @@ pub(crate) struct Reach<'a> {
     pub(crate) timeout: Duration,
 }
 
-impl<'a> Reach<'a> {
+impl<'a> PeerDialer<'a> {
     pub(crate) fn new(
         config: &Config,
         transport: &'a dyn TransportPart,
@@ -92,37 +92,37 @@ impl<'a> Reach<'a> {
 }
 
 /// Asks all these members at the same time which programs they run.
-pub(crate) async fn programs(
+pub(crate) async fn probe_members(
     members: Vec<Member>,
-    expected: &Expected,
-    reach: &Reach<'_>,
+    expected: &ProbeScope,
+    dialer: &PeerDialer<'_>,
 ) -> Vec<ProbedPeer> {
     let mut probes = Vec::new();
     for member in members {
         probes.push(async move {
-            let finding = probe(&member.peer_urls, expected, reach, reach.timeout).await;
-            ProbedPeer { member, finding }
+            let finding = probe(&member.peer_urls, expected, dialer, dialer.timeout).await;
+            ProbedPeer { member, outcome: finding }
         });
     }
     join_all(probes).await
 }
 
-/// Like [`programs`]. If none of them responds in time, it waits for the first one that does.
-pub(crate) async fn programs_to_join(
+/// Like [`probe_members`]. If none of them responds in time, it waits for the first one that does.
+pub(crate) async fn probe_members_to_join(
     members: Vec<Member>,
     cluster: ClusterId,
-    reach: Reach<'_>,
+    dialer: PeerDialer<'_>,
 ) -> Vec<ProbedPeer> {
-    let expected = &Expected::Id(cluster);
-    let found = programs(members.clone(), expected, &reach).await;
-    if !found.iter().all(ProbedPeer::is_silent) {
+    let expected = &ProbeScope::Id(cluster);
+    let found = probe_members(members.clone(), expected, &dialer).await;
+    if !found.iter().all(ProbedPeer::is_unknown) {
         return found;
     }
-    let reach = &reach.for_slow_peers(members.len());
-    let probe = |member| programs(vec![member], expected, reach);
+    let dialer = &dialer.for_slow_peers(members.len());
+    let probe = |member| probe_members(vec![member], expected, dialer);
     let (mut probes, mut found) =
         (FuturesUnordered::from_iter(members.into_iter().map(probe)), Vec::new());
-    while found.iter().all(ProbedPeer::is_silent)
+    while found.iter().all(ProbedPeer::is_unknown)
         && let Some(peer) = probes.next().await
     {
         found.extend(peer);
@@ -130,13 +130,16 @@ pub(crate) async fn programs_to_join(
     found
 }
 
-/// Like [`membership`]. If no member has a list in time, it waits for the first one that has.
-pub(crate) async fn membership_to_join(urls: &[Url], reach: Reach<'_>) -> Option<Membership> {
-    if let Some(found) = membership(urls, &reach).await {
+/// Like [`fetch_membership`]. If no member has a list in time, it waits for the first one that has.
+pub(crate) async fn fetch_membership_to_join(
+    urls: &[Url],
+    dialer: PeerDialer<'_>,
+) -> Option<Membership> {
+    if let Some(found) = fetch_membership(urls, &dialer).await {
         return Some(found);
     }
-    let reach = &reach.for_slow_peers(urls.len());
-    let mut requests = FuturesUnordered::from_iter(urls.iter().map(|url| members_of(url, reach)));
+    let dialer = &dialer.for_slow_peers(urls.len());
+    let mut requests = FuturesUnordered::from_iter(urls.iter().map(|url| members_at(url, dialer)));
     while let Some(response) = requests.next().await {
         match response {
             Ok(found) if !found.members.is_empty() => return Some(found),
@@ -148,9 +151,9 @@ pub(crate) async fn membership_to_join(urls: &[Url], reach: Reach<'_>) -> Option
 }
 
 /// Asks one member after the other for the list of members. Returns `None` if none of them has one.
-pub(crate) async fn membership(urls: &[Url], reach: &Reach<'_>) -> Option<Membership> {
+pub(crate) async fn fetch_membership(urls: &[Url], dialer: &PeerDialer<'_>) -> Option<Membership> {
     for url in urls {
-        match members_of(url, reach).await {
+        match members_at(url, dialer).await {
             Ok(found) if !found.members.is_empty() => return Some(found),
             // A member that has not joined its cluster yet has an empty list.
             Ok(_) => {}
@@ -164,22 +167,23 @@ pub(crate) async fn membership(urls: &[Url], reach: &Reach<'_>) -> Option<Member
 
 /// The list of members that this one has; `None` if it does not answer, has no list yet, or is
 /// a leaderless remnant from before the restore that began the timeline `own`.
-pub(crate) async fn list_of(
+pub(crate) async fn fetch_current_membership(
     member: &Member,
     own: &Timeline,
-    reach: &Reach<'_>,
+    dialer: &PeerDialer<'_>,
 ) -> Option<Membership> {
     for url in member.peer_urls.iter().filter_map(|url| url.parse::<Url>().ok()) {
-        match members_of(&url, reach).await {
+        match members_at(&url, dialer).await {
             Ok(found) => {
-                let is_other = |peer: TimelineReport| {
+                let is_leaderless_fork = |peer: TimelineReport| {
                     !peer.has_leader && own.compare(&peer.timeline).is_fork()
                 };
-                let report = timeline_at(&url.to_string(), reach).await;
+                let report = fetch_timeline(&url.to_string(), dialer).await;
                 let first_revision = report.as_ref().and_then(|it| it.forks.first_revision);
-                let is_former = !own.ancestors.is_empty() && report.is_some_and(is_other);
+                let is_remnant =
+                    !own.ancestors.is_empty() && report.is_some_and(is_leaderless_fork);
                 let found = Membership { first_revision, ..found };
-                return Some(found).filter(|found| !found.members.is_empty() && !is_former);
+                return Some(found).filter(|found| !found.members.is_empty() && !is_remnant);
             }
             Err(error) => tracing::debug!("error" = %error, "failed to get cluster response"),
         }
@@ -188,22 +192,22 @@ pub(crate) async fn list_of(
 }
 
 /// The timeline at a peer URL; `None` if no member with timelines responds in time.
-pub(crate) async fn timeline_at(url: &str, reach: &Reach<'_>) -> Option<TimelineReport> {
-    let asked = async {
-        let url = url.parse::<Url>().map_err(described)?;
-        let response = time::timeout(reach.timeout, page(&url, conflicts::PATH, reach)).await;
-        serde_json::from_slice(&response.map_err(described)??.0).map_err(described)
+pub(crate) async fn fetch_timeline(url: &str, dialer: &PeerDialer<'_>) -> Option<TimelineReport> {
+    let fetch = async {
+        let url = url.parse::<Url>().map_err(error_text)?;
+        let response = time::timeout(dialer.timeout, get(&url, conflicts::PATH, dialer)).await;
+        serde_json::from_slice(&response.map_err(error_text)??.0).map_err(error_text)
     };
-    asked.await.inspect_err(|error| tracing::debug!("error" = %error, "found no timeline")).ok()
+    fetch.await.inspect_err(|error| tracing::debug!("error" = %error, "found no timeline")).ok()
 }
 
 /// Sends this member's report to a peer URL. The monitor repeats that, so it may fail.
-pub(crate) async fn announce(url: &str, report: &TimelineReport, reach: &Reach<'_>) {
+pub(crate) async fn announce_timeline(url: &str, report: &TimelineReport, dialer: &PeerDialer<'_>) {
     let sent = async {
-        let url = url.parse::<Url>().map_err(described)?;
-        let body = Some(serde_json::to_string(report).map_err(described)?);
-        let response = time::timeout(reach.timeout, request(&url, conflicts::PATH, body, reach));
-        response.await.map_err(described)?
+        let url = url.parse::<Url>().map_err(error_text)?;
+        let body = Some(serde_json::to_string(report).map_err(error_text)?);
+        let response = time::timeout(dialer.timeout, request(&url, conflicts::PATH, body, dialer));
+        response.await.map_err(error_text)?
     };
     if let Err(error) = sent.await {
         tracing::debug!("error" = %error, "failed to announce the timeline");
@@ -213,38 +217,40 @@ pub(crate) async fn announce(url: &str, report: &TimelineReport, reach: &Reach<'
 #[cfg_attr(not(feature = "transport-etcd"), expect(unused_variables, reason = "nothing probes"))]
 async fn probe(
     urls: &[String],
-    expected: &Expected,
-    reach: &Reach<'_>,
+    expected: &ProbeScope,
+    dialer: &PeerDialer<'_>,
     timeout: Duration,
-) -> Finding {
+) -> ProbeOutcome {
     #[cfg(feature = "transport-etcd")]
-    if reach.transport.speaks_etcd() {
+    if dialer.transport.speaks_etcd() {
         use transport_etcd::{ExpectedCluster, ProbeError, Prober};
 
         let expected = match expected {
-            Expected::Id(id) => ExpectedCluster::Id(*id),
-            Expected::WithOneOf(ids) => ExpectedCluster::WithOneOf(ids.clone()),
+            ProbeScope::Id(id) => ExpectedCluster::Id(*id),
+            ProbeScope::WithOneOf(ids) => ExpectedCluster::WithOneOf(ids.clone()),
         };
-        let prober = Prober::new(reach.tls, timeout, reach.local_address).expecting(expected);
+        let prober = Prober::new(dialer.tls, timeout, dialer.local_address).expecting(expected);
         return match prober.probe(urls).await {
-            Ok(probed) => Finding::Runs(probed.program, probed.cluster_version),
+            Ok(probed) => ProbeOutcome::Runs(probed.program, probed.cluster_version),
             Err(ProbeError::Unavailable(status))
-                if status == text_of(ConversionStatus::Waiting) =>
+                if status == status_text(ConversionStatus::Waiting) =>
             {
-                Finding::Waiting
+                ProbeOutcome::Waiting
             }
             Err(ProbeError::Unavailable(status))
-                if status == text_of(ConversionStatus::Closing) =>
+                if status == status_text(ConversionStatus::ToEtcddOnly) =>
             {
-                Finding::Closing
+                ProbeOutcome::ToEtcddOnly
             }
             Err(ProbeError::Unavailable(status))
-                if status == text_of(ConversionStatus::Opening) =>
+                if status == status_text(ConversionStatus::ToMixed) =>
             {
-                Finding::Opening
+                ProbeOutcome::ToMixed
             }
-            Err(ProbeError::Absent(why) | ProbeError::Unavailable(why)) => Finding::Absent(why),
-            Err(error) => Finding::Failed(error.to_string()),
+            Err(ProbeError::Absent(why) | ProbeError::Unavailable(why)) => {
+                ProbeOutcome::Absent(why)
+            }
+            Err(error) => ProbeOutcome::Failed(error.to_string()),
         };
     }
     for url in urls {
@@ -252,12 +258,12 @@ async fn probe(
         // Every other member answers with an error.
         if let Ok(url) = url.parse::<Url>()
             && url.scheme() != Scheme::Quic
-            && let Ok(Ok(version)) = time::timeout(timeout, version_of_etcd(&url, reach)).await
+            && let Ok(Ok(version)) = time::timeout(timeout, fetch_etcd_version(&url, dialer)).await
         {
-            return Finding::OutOfReach(version);
+            return ProbeOutcome::NeedsEtcdProtocol(version);
         }
     }
-    Finding::NotProbed
+    ProbeOutcome::NotProbed
 }
 
 /// Why an HTTP request to a peer's port fails.
@@ -276,28 +282,28 @@ enum PeerHttpError {
 }
 
 /// The version of a member that serves etcd's protocol.
-async fn version_of_etcd(url: &Url, reach: &Reach<'_>) -> Result<String, PeerHttpError> {
-    page(url, "/raft/probing", reach).await?;
-    let (answer, _) = page(url, "/version", reach).await?;
-    let versions: serde_json::Value = serde_json::from_slice(&answer).map_err(described)?;
+async fn fetch_etcd_version(url: &Url, dialer: &PeerDialer<'_>) -> Result<String, PeerHttpError> {
+    get(url, "/raft/probing", dialer).await?;
+    let (response, _) = get(url, "/version", dialer).await?;
+    let versions: serde_json::Value = serde_json::from_slice(&response).map_err(error_text)?;
     Ok(versions["etcdserver"].as_str().ok_or(PeerHttpError::Missing("version"))?.to_owned())
 }
 
-async fn members_of(url: &Url, reach: &Reach<'_>) -> Result<Membership, PeerHttpError> {
-    let answer = time::timeout(reach.timeout, page(url, "/members", reach)).await;
-    let silent = |_| PeerHttpError::Timeout { url: url.to_string(), after: reach.timeout };
-    let (answer, cluster) = answer.map_err(silent)??;
+async fn members_at(url: &Url, dialer: &PeerDialer<'_>) -> Result<Membership, PeerHttpError> {
+    let response = time::timeout(dialer.timeout, get(url, "/members", dialer)).await;
+    let timed_out = |_| PeerHttpError::Timeout { url: url.to_string(), after: dialer.timeout };
+    let (response, cluster) = response.map_err(timed_out)??;
     let cluster = cluster.ok_or(PeerHttpError::Missing("header x-etcd-cluster-id"))?;
-    let members = serde_json::from_slice(&answer).map_err(described)?;
+    let members = serde_json::from_slice(&response).map_err(error_text)?;
     Ok(Membership { cluster, members, first_revision: None })
 }
 
-async fn page(
+async fn get(
     url: &Url,
     path: &str,
-    reach: &Reach<'_>,
+    dialer: &PeerDialer<'_>,
 ) -> Result<(Bytes, Option<ClusterId>), PeerHttpError> {
-    request(url, path, None, reach).await
+    request(url, path, None, dialer).await
 }
 
 /// Connects to a member, and returns what [`exchange`] returns.
@@ -305,28 +311,28 @@ async fn request(
     url: &Url,
     path: &str,
     body: Option<String>,
-    reach: &Reach<'_>,
+    dialer: &PeerDialer<'_>,
 ) -> Result<(Bytes, Option<ClusterId>), PeerHttpError> {
     match url.scheme() {
         Scheme::Http => {
-            let stream = reach.connector.connect_plain(url.host(), url.port()).await;
-            exchange(stream.map_err(described)?, url, path, body).await
+            let stream = dialer.connector.connect_plain(url.host(), url.port()).await;
+            exchange(stream.map_err(error_text)?, url, path, body).await
         }
         Scheme::Https => {
-            let stream = reach.connector.connect(url.host(), url.port()).await;
-            exchange(stream.map_err(described)?, url, path, body).await
+            let stream = dialer.connector.connect(url.host(), url.port()).await;
+            exchange(stream.map_err(error_text)?, url, path, body).await
         }
         Scheme::Unix | Scheme::Unixs => {
             let Target { uri, .. } =
                 Target::parse(url.as_str(), false).map_err(PeerHttpError::InvalidUrl)?;
-            let uri: Uri = uri.parse().map_err(described)?;
-            let mut connector = reach.connector.clone().with_unix_socket(url.host());
-            let stream = connector.call(uri).await.map_err(described)?;
+            let uri: Uri = uri.parse().map_err(error_text)?;
+            let mut connector = dialer.connector.clone().with_unix_socket(url.host());
+            let stream = connector.call(uri).await.map_err(error_text)?;
             exchange(stream.into_inner(), url, path, body).await
         }
         Scheme::Quic => {
-            let stream = reach.transport.open_tunnel(reach.local_address, url, reach.tls).await;
-            exchange(stream.map_err(described)?, url, path, body).await
+            let stream = dialer.transport.open_tunnel(dialer.local_address, url, dialer.tls).await;
+            exchange(stream.map_err(error_text)?, url, path, body).await
         }
     }
 }
@@ -344,25 +350,25 @@ async fn exchange(
         .header(header::HOST, url.address())
         .header(header::CONNECTION, "close")
         .body(body.unwrap_or_default())
-        .map_err(described)?;
-    let connection = Connection::over(TokioIo::new(stream)).await.map_err(described)?;
-    let answer = connection.exchange(request, ANSWER_BYTES_MAX).await;
-    let answer = answer.map_err(|error| PeerHttpError::Failed(innermost(&*error)))?;
-    if answer.status() != StatusCode::OK {
+        .map_err(error_text)?;
+    let connection = Connection::over(TokioIo::new(stream)).await.map_err(error_text)?;
+    let response = connection.exchange(request, RESPONSE_BYTES_MAX).await;
+    let response = response.map_err(|error| PeerHttpError::Failed(innermost(&*error)))?;
+    if response.status() != StatusCode::OK {
         return Err(PeerHttpError::Status {
             url: url.to_string(),
             path: path.to_string(),
-            status: answer.status(),
+            status: response.status(),
         });
     }
-    let cluster = answer
+    let cluster = response
         .headers()
         .get("x-etcd-cluster-id")
         .and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok())
         .map(ClusterId);
-    Ok((answer.into_body(), cluster))
+    Ok((response.into_body(), cluster))
 }
 
-fn described(error: impl Error + 'static) -> PeerHttpError {
+fn error_text(error: impl Error + 'static) -> PeerHttpError {
     PeerHttpError::Failed(innermost(&error))
 }

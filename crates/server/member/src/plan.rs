@@ -17,7 +17,7 @@ use host::{
     Ending, Handle, Inbox, Inline, JournalingConfig, MakeConsensus, MemberComponents,
     MemberResources, Scratch, SpaceMonitor,
 };
-use lifecycle::Flags;
+use lifecycle::StartFlags;
 use node::TrimPolicy;
 use parking_lot::Mutex;
 use raftlog::{Identity, Opened};
@@ -29,11 +29,11 @@ use tracing::{info, warn};
 use transport::{Peer, Sink, Transport};
 use units::NodeId;
 
-use crate::failure::Failure;
+use crate::failure::MemberFailure;
 use crate::log::audit::AuditWriter;
 use crate::parts::{Carrier, ChosenParts, IncomingTunnels, TransportOptions, TransportSite};
-use crate::peer_client::Reach;
-use crate::security::Security;
+use crate::peer_client::PeerDialer;
+use crate::security::MemberTls;
 
 /// The configuration and the chosen parts of a member, after all checks.
 #[derive(Clone)]
@@ -44,11 +44,11 @@ pub(crate) struct CheckedConfig {
 }
 
 /// The configuration, data directory, parts and TLS settings of a member.
-pub(crate) struct Plan {
+pub(crate) struct MemberPlan {
     pub(crate) config: Config,
     pub(crate) data: DataDir,
     pub(crate) chosen: ChosenParts,
-    pub(crate) security: Security,
+    pub(crate) security: MemberTls,
     pub(crate) resources: MemberResources,
     pub(crate) audit: Option<AuditWriter>,
     /// The map from time to revision.
@@ -58,21 +58,21 @@ pub(crate) struct Plan {
 
 /// The engine and log with which a member starts.
 pub(crate) struct OpenedStorage {
-    pub(crate) engine: Engine,
+    pub(crate) engine: OpenedEngine,
     pub(crate) log: Opened,
     /// The other members, if its own state does not know them yet.
     pub(crate) peers: Vec<Peer>,
     /// Whether it first removes all other members.
-    pub(crate) forces: bool,
+    pub(crate) force_new_cluster: bool,
 }
 
 /// How often the engine is synced by default. After a crash, a member applies the entries of about
 /// this time again. `host` waits longer in a quiet cluster, or syncs incrementally.
-const SYNC_EVERY: Duration = Duration::from_secs(5);
+const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often the remaining time of long leases is recorded, if a feature gate enables this. The
 /// interval is etcd's.
-const CHECKPOINT_EVERY: Duration = Duration::from_secs(300);
+const LEASE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The largest snapshot that a member accepts, in bytes. No engine should ever be larger.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
@@ -83,8 +83,8 @@ const READS_MAX: usize = 16;
 
 /// By default, every member keeps etcd's number of entries, up to this size. A leader keeps more
 /// only while a peer needs them.
-const KEPT_ENTRIES: u64 = 5_000;
-const KEPT_BYTES_MAX: u64 = 64 << 20;
+const RETAINED_ENTRIES: u64 = 5_000;
+const RETAINED_BYTES_MAX: u64 = 64 << 20;
 
 /// The log that one file descriptor holds, with the default component.
 const LOG_BYTES_PER_DESCRIPTOR: u64 = 8_000_000;
@@ -122,7 +122,7 @@ const LIMITS: Limits = Limits {
 const UNCOMMITTED_BYTES_MIN: usize = 32 << 20;
 
 /// The runtime for a transport, and the sockets on which it receives datagrams.
-pub(crate) struct AmongPeers {
+pub(crate) struct PeerIo {
     pub(crate) runtime: Runtime,
     pub(crate) sockets: Vec<UdpSocket>,
 }
@@ -130,28 +130,28 @@ pub(crate) struct AmongPeers {
 /// What the member serves for its transport.
 pub(crate) struct PeerServices {
     /// Routes on the peer port, beside its other paths.
-    pub(crate) served: Router,
+    pub(crate) routes: Router,
     /// Connections that the transport accepts itself. They are served like those to the peer port.
-    pub(crate) visitors: Option<IncomingTunnels>,
+    pub(crate) tunnels: Option<IncomingTunnels>,
     /// The only routes for machines without a certificate, if these may connect.
-    pub(crate) for_guests: Option<Router>,
+    pub(crate) enrollment_routes: Option<Router>,
 }
 
-impl Plan {
+impl MemberPlan {
     /// Checks the files for TLS, and makes the missing certificates.
     pub(crate) fn new(
         CheckedConfig { config, chosen, release }: CheckedConfig,
     ) -> Result<Self, Error> {
         let audit =
             AuditWriter::start(&config.cluster.audit).map_err(|why| Error::Log(why.to_string()))?;
-        let security = Security::open(&config, &*chosen.transport)?;
+        let security = MemberTls::open(&config, &*chosen.transport)?;
         let data = DataDir::at(&config.site(), &chosen.stores);
         let mut resources = MemberResources::default();
         resources.memory = config.cluster.memory();
         resources.upkeep_slowdown = config.cluster.upkeep_slowdown;
         resources.removal_claims = chosen.journal.is_none().then(Arc::default);
-        if !keeps_fixed_entries(&config) && chosen.stores.log.is_durable() {
-            resources.catch_up_bytes_max = descriptor_bytes_max();
+        if !has_custom_catchup_entries(&config) && chosen.stores.log.is_durable() {
+            resources.catch_up_bytes_max = log_bytes_within_fd_limit();
         }
         info!("memory-limit-bytes" = resources.memory.limit(), "set the memory budget");
         if resources.memory.limit() < budget::LIMIT_BYTES_MIN {
@@ -173,16 +173,16 @@ impl Plan {
     }
 
     /// What decides how the member starts.
-    pub(crate) fn flags(&self) -> Flags {
+    pub(crate) fn flags(&self) -> StartFlags {
         let Self { config, chosen, .. } = self;
-        Flags {
+        StartFlags {
             joins: config.initial_cluster_state == ClusterState::Existing,
             has_journal: chosen.journal.is_some(),
             auto_repair: config.cluster.auto_repair,
             autopilot: config.cluster.autopilot.is_on,
             restores: config.cluster.autopilot.restores,
             force_new: false,
-            checks_data: config.initial_corrupt_check,
+            initial_corrupt_check: config.initial_corrupt_check,
             allows_outdated_etcd: config.cluster.allow_outdated_etcd,
             learners_max: config.learners_max,
             has_volatile_log: !chosen.stores.log.is_durable(),
@@ -192,7 +192,7 @@ impl Plan {
     }
 
     /// The settings for a conversion of etcd's directory; `None` if the member refuses one.
-    pub(crate) fn adoption(&self) -> Option<Adoption> {
+    pub(crate) fn etcd_conversion(&self) -> Option<Adoption> {
         self.chosen.journal.is_none().then(|| Adoption {
             data_dir: self.config.data_dir.clone(),
             wal_dir: self.config.wal_dir.clone(),
@@ -210,8 +210,8 @@ impl Plan {
     pub(crate) fn host_config(&self) -> host::Config {
         let (members_max, memory) = (self.chosen.consensus.members_max(), &self.resources.memory);
         let mut config = host_config(&self.config, &self.data.spool, members_max, memory.shares());
-        if keeps_fixed_entries(&self.config) && self.chosen.stores.log.is_durable() {
-            config.trim.kept_bytes_max = descriptor_bytes_max();
+        if has_custom_catchup_entries(&self.config) && self.chosen.stores.log.is_durable() {
+            config.trim.kept_bytes_max = log_bytes_within_fd_limit();
         }
         config
     }
@@ -226,9 +226,12 @@ impl Plan {
     }
 
     /// Where a repair stores its copy.
-    pub(crate) fn scratch(&self) -> Scratch {
-        let part = Arc::clone(&self.chosen.stores.engine);
-        Scratch { directory: self.data.copy(), open: Arc::new(move |at| part.open_for_tools(at)) }
+    pub(crate) fn repair_scratch(&self) -> Scratch {
+        let component = Arc::clone(&self.chosen.stores.engine);
+        Scratch {
+            directory: self.data.repair_copy_dir(),
+            open: Arc::new(move |at| component.open_for_tools(at)),
+        }
     }
 }
 
@@ -271,7 +274,7 @@ fn host_config(
                 election_timeout: config.election_timeout,
                 retry: config.request_timeout(),
                 checkpoint_every: (config.lease_checkpoints != LeaseCheckpoints::Never)
-                    .then_some(CHECKPOINT_EVERY),
+                    .then_some(LEASE_CHECKPOINT_INTERVAL),
             },
             quota_bytes: config.quota_bytes,
             learners_max: config.learners_max,
@@ -311,38 +314,39 @@ fn host_config(
 fn trim_policy(config: &Config) -> TrimPolicy {
     TrimPolicy {
         kept_entries_max: config.snapshot_catchup_entries,
-        kept_bytes_max: KEPT_BYTES_MAX,
+        kept_bytes_max: RETAINED_BYTES_MAX,
         step_entries: config.snapshot_count.max(1),
         step_bytes: TRIM_STEP_BYTES,
     }
 }
 
 /// Whether the user has chosen how many entries are kept. An embedding program sets only the field.
-fn keeps_fixed_entries(config: &Config) -> bool {
-    config.cluster.sets_catchup_entries || config.snapshot_catchup_entries != KEPT_ENTRIES
+fn has_custom_catchup_entries(config: &Config) -> bool {
+    config.cluster.sets_catchup_entries || config.snapshot_catchup_entries != RETAINED_ENTRIES
 }
 
 /// The longest log for which the process has file descriptors.
-fn descriptor_bytes_max() -> u64 {
-    KEPT_BYTES_MAX + listen::log_descriptors() * LOG_BYTES_PER_DESCRIPTOR
+fn log_bytes_within_fd_limit() -> u64 {
+    RETAINED_BYTES_MAX + listen::log_descriptors() * LOG_BYTES_PER_DESCRIPTOR
 }
 
 /// A journal's member has no log, so only its engine can show that the journal has lost entries.
 fn sync_interval(config: &Config) -> Duration {
-    let wanted = config.cluster.backend_batch_interval.filter(|_| config.cluster.journal.is_none());
-    wanted.unwrap_or_default().clamp(SYNC_EVERY, host::SYNC_GAP_MAX)
+    let requested =
+        config.cluster.backend_batch_interval.filter(|_| config.cluster.journal.is_none());
+    requested.unwrap_or_default().clamp(SYNC_INTERVAL, host::SYNC_GAP_MAX)
 }
 
 /// The shortest TTL of a lease in seconds: one and a half election timeouts, rounded as in etcd.
 fn ttl_min_s(config: &Config) -> i64 {
     let ticks = config.election_timeout.as_nanos() / config.heartbeat.as_nanos().max(1);
     let shortest = config.heartbeat * u32::try_from(3 * ticks / 2).unwrap_or(u32::MAX);
-    let whole = shortest.as_secs() + u64::from(shortest.subsec_nanos() > 0);
-    i64::try_from(whole).unwrap_or(i64::MAX)
+    let seconds = shortest.as_secs() + u64::from(shortest.subsec_nanos() > 0);
+    i64::try_from(seconds).unwrap_or(i64::MAX)
 }
 
 /// The engine, and the disks that contain the member's data.
-pub(crate) type Engine = (Arc<dyn Backend>, SpaceMonitor);
+pub(crate) type OpenedEngine = (Arc<dyn Backend>, SpaceMonitor);
 
 /// Defragments the engine if this frees at least so many bytes.
 fn defragment(engine: &dyn Backend, freed_bytes_min: u64) -> Result<(), Fault> {
@@ -372,16 +376,16 @@ fn defragment(engine: &dyn Backend, freed_bytes_min: u64) -> Result<(), Fault> {
     Ok(())
 }
 
-impl Plan {
+impl MemberPlan {
     /// Opens the engine or creates it, and thereby locks it. Before this, the disks are checked. If
     /// one is nearly full, its reserve is freed, so that files on it can be opened.
-    pub(crate) fn engine(&self) -> Result<Engine, Error> {
-        let space = self.space();
+    pub(crate) fn prepare_engine(&self) -> Result<OpenedEngine, Error> {
+        let space = self.check_disks();
         Ok((self.open_engine().map_err(Error::Engine)?, space))
     }
 
     /// The first step of [`engine`](Self::engine).
-    pub(crate) fn space(&self) -> SpaceMonitor {
+    pub(crate) fn check_disks(&self) -> SpaceMonitor {
         let data = &self.data;
         // If the log is on another disk, that disk's reserve is in the log's directory. The
         // directory above it may not belong to this member.
@@ -392,8 +396,8 @@ impl Plan {
     /// The second step of [`engine`](Self::engine).
     pub(crate) fn open_engine(&self) -> Result<Arc<dyn Backend>, Fault> {
         let Shares { engine_cache, memtables, .. } = self.resources.memory.shares();
-        let part = &self.chosen.stores.engine;
-        let engine = part.open_within(&self.data.engine, engine_cache, memtables)?;
+        let component = &self.chosen.stores.engine;
+        let engine = component.open_within(&self.data.engine, engine_cache, memtables)?;
         if self.config.bootstrap_defrag_bytes > 0 {
             defragment(&*engine, self.config.bootstrap_defrag_bytes)?;
         }
@@ -406,13 +410,13 @@ impl Plan {
     }
 
     /// Opens the existing log of this engine.
-    pub(crate) fn open_log_of(&self, engine: &dyn Backend) -> Result<Opened, Error> {
+    pub(crate) fn open_log_for(&self, engine: &dyn Backend) -> Result<Opened, Error> {
         Ok(self.data.open_log(&self.chosen.stores, engine)?)
     }
 
     /// How to connect to other members before the transport runs.
-    pub(crate) fn reach(&self) -> Reach<'_> {
-        Reach::new(&self.config, &*self.chosen.transport, &self.security.among_peers)
+    pub(crate) fn dialer(&self) -> PeerDialer<'_> {
+        PeerDialer::new(&self.config, &*self.chosen.transport, &self.security.peer_settings)
     }
 
     /// Starts the member. Also returns what the peer port serves for the transport. Must be called
@@ -420,22 +424,22 @@ impl Plan {
     pub(crate) fn start(
         &self,
         storage: OpenedStorage,
-        among_peers: AmongPeers,
-        distrusts_peers: bool,
-    ) -> Result<(Handle, PeerServices), Failure> {
-        let OpenedStorage { engine: (backend, space), log, peers, forces } = storage;
+        peer_io: PeerIo,
+        ignores_peers: bool,
+    ) -> Result<(Handle, PeerServices), MemberFailure> {
+        let OpenedStorage { engine: (backend, space), log, peers, force_new_cluster } = storage;
         let inbox = Arc::new(Inbox::default());
         let (transport, peer_services) =
-            self.transport(log.identity, among_peers, Arc::clone(&inbox) as _)?;
+            self.start_transport(log.identity, peer_io, Arc::clone(&inbox) as _)?;
         let (consensus, cluster) = (self.chosen.consensus.clone(), log.identity.cluster);
         let consensus: MakeConsensus =
-            Box::new(move |now, config, start| consensus.make(now, config, start, cluster));
+            Box::new(move |now, config, start| consensus.create(now, config, start, cluster));
         let runtime = Runtime::current();
         let parts = MemberComponents { log, backend, consensus, transport, inbox, space, runtime };
-        let (usual, mut resources) = (self.host_config(), self.resources.clone());
-        resources.distrusts_peers = distrusts_peers;
+        let (base, mut resources) = (self.host_config(), self.resources.clone());
+        resources.distrusts_peers = ignores_peers;
         let handle = if let Some(journaling) = self.journaling() {
-            let config = host::Config { trim: JOURNAL_TRIM, ..usual };
+            let config = host::Config { trim: JOURNAL_TRIM, ..base };
             host::start_journaled(parts, config, resources, journaling)
         } else {
             let is_synced =
@@ -443,10 +447,10 @@ impl Plan {
             resources.log_bytes = self.data.log_bytes();
             resources.high_water_mark = is_synced.then(|| self.data.high_water_mark());
             let config =
-                host::Config { force_new_cluster: forces, scratch: Some(self.scratch()), ..usual };
+                host::Config { force_new_cluster, scratch: Some(self.repair_scratch()), ..base };
             host::start_with(parts, config, peers, resources)
         };
-        Ok((handle.map_err(Failure::Stopped)?, peer_services))
+        Ok((handle.map_err(MemberFailure::Stopped)?, peer_services))
     }
 
     fn journaling(&self) -> Option<JournalingConfig> {
@@ -459,21 +463,21 @@ impl Plan {
     }
 
     /// Starts the transport.
-    pub(crate) fn transport(
+    pub(crate) fn start_transport(
         &self,
         identity: Identity,
-        among_peers: AmongPeers,
+        peer_io: PeerIo,
         sink: Arc<dyn Sink>,
     ) -> Result<(Arc<dyn Transport>, PeerServices), Error> {
-        let site = self.transport_site(identity, among_peers);
-        let revocations = Some(&self.security.dialed);
+        let site = self.transport_site(identity, peer_io);
+        let revocations = Some(&self.security.outbound_revocations);
         let carrier = self.chosen.transport.start_with_revocations(site, sink, revocations);
-        let Carrier { transport, served, visitors } =
+        let Carrier { transport, served: routes, visitors: tunnels } =
             carrier.map_err(|error| Error::Ended(Ending::Unfit(error.to_string())))?;
-        Ok((transport, PeerServices { served, visitors, for_guests: None }))
+        Ok((transport, PeerServices { routes, tunnels, enrollment_routes: None }))
     }
 
-    fn transport_site(&self, identity: Identity, among_peers: AmongPeers) -> TransportSite {
+    fn transport_site(&self, identity: Identity, peer_io: PeerIo) -> TransportSite {
         let config = &self.config;
         let options = TransportOptions {
             cluster: identity.cluster,
@@ -488,26 +492,26 @@ impl Plan {
                 .unwrap_or(NonZeroU64::MAX),
             local_address: config.local_address(),
         };
-        let AmongPeers { runtime, sockets } = among_peers;
-        TransportSite { options, sockets, tls: self.security.among_peers.clone(), runtime }
+        let PeerIo { runtime, sockets } = peer_io;
+        TransportSite { options, sockets, tls: self.security.peer_settings.clone(), runtime }
     }
 }
 
 /// Runs a function that blocks on the disk.
-pub(crate) async fn blocking<T: Send + 'static, E: From<Error> + Send + 'static>(
-    plan: &Arc<Plan>,
-    act: impl FnOnce(&Plan) -> Result<T, E> + Send + 'static,
+pub(crate) async fn run_blocking<T: Send + 'static, E: From<Error> + Send + 'static>(
+    plan: &Arc<MemberPlan>,
+    work: impl FnOnce(&MemberPlan) -> Result<T, E> + Send + 'static,
 ) -> Result<T, E> {
     let plan = Arc::clone(plan);
-    let done = spawn_blocking(move || act(&plan)).await;
+    let done = spawn_blocking(move || work(&plan)).await;
     done.unwrap_or_else(|error| Err(Error::System(error.to_string()).into()))
 }
 
 /// Runs a function on a thread of its own. The runtime would wait for a blocking task, but a signal
 /// must end the start at once.
-pub(crate) fn detached<T: Send + 'static>(
+pub(crate) fn run_detached<T: Send + 'static>(
     name: &'static str,
-    act: impl FnOnce() -> T + Send + 'static,
+    work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<impl Future<Output = Result<T, Error>>, Error> {
     let failed = move |error: &dyn std::error::Error| {
         Error::System(format!("the thread {name} has failed: {error}"))
@@ -515,7 +519,7 @@ pub(crate) fn detached<T: Send + 'static>(
     let (sender, result) = oneshot::channel();
     // The receiver is gone if the start was cancelled.
     let spawned =
-        std::thread::Builder::new().name(name.into()).spawn(move || drop(sender.send(act())));
+        std::thread::Builder::new().name(name.into()).spawn(move || drop(sender.send(work())));
     spawned.map_err(|error| failed(&error))?;
     Ok(async move { result.await.map_err(|error| failed(&error)) })
 }
@@ -535,14 +539,14 @@ mod tests {
     use crate::Config;
 
     /// An engine of which only the size matters.
-    struct Bulky {
+    struct FakeEngine {
         disk_bytes: AtomicU64,
     }
 
-    /// What the records of [`Bulky`] need.
+    /// What the records of [`FakeEngine`] need.
     const LIVE_BYTES: u64 = 100;
 
-    impl Backend for Bulky {
+    impl Backend for FakeEngine {
         fn view(&self) -> Arc<dyn View> {
             panic!("nothing is read")
         }
@@ -572,7 +576,7 @@ mod tests {
 
     #[test]
     fn an_engine_is_defragmented_if_that_frees_enough() {
-        let engine = Bulky { disk_bytes: AtomicU64::new(150) };
+        let engine = FakeEngine { disk_bytes: AtomicU64::new(150) };
         let size_after = |freed_bytes_min| {
             defragment(&engine, freed_bytes_min).expect("the engine has no fault");
             engine.stats().disk_bytes
@@ -582,7 +586,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_small_memory_limit_lowers_the_limits_of_consensus() {
+    fn only_a_small_memory_limit_lowers_the_consensus_limits() {
         let sizes = |limits: consensus::Limits| {
             [limits.inflight_bytes_max, limits.uncommitted_bytes_max, limits.cached_bytes_max]
         };
@@ -592,7 +596,7 @@ mod tests {
     }
 
     #[test]
-    fn automatic_compaction_reaches_the_member() {
+    fn auto_compaction_flags_set_the_retention() {
         let retention = |flags: &[&str]| {
             let config = Config::from_flags(flags.iter().copied()).expect("the flags are valid");
             host_config(&config, Path::new("spool"), None, Memory::unlimited().shares())
@@ -621,7 +625,7 @@ mod tests {
     }
 
     #[test]
-    fn feature_gates_reach_the_member() {
+    fn feature_gates_are_passed_to_the_host_config() {
         let settings = |gates: &str| {
             let flag = format!("--feature-gates={gates}");
             let config = Config::from_flags([flag.as_str()]).expect("they are gates");

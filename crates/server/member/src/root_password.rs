@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 /// The pause after a failed attempt. Another member needs less time for its own.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The password, without a line break at its end.
 pub(crate) fn read(config: &Config) -> Result<Option<String>, Error> {
@@ -25,21 +25,25 @@ pub(crate) fn read(config: &Config) -> Result<Option<String>, Error> {
 pub(crate) async fn enable_auth(handle: &Handle, api: &Api, password: &str) {
     let services = api.services_as_root();
     while !handle.published().auth.is_enabled() {
-        let Err(status) = attempt(handle, &services, password).await else {
+        let Err(status) = try_enable_auth(handle, &services, password).await else {
             return info!("enabled authentication with --root-password-file");
         };
         warn!("error" = status.message(), "serving no clients until authentication is enabled");
-        if timeout(RETRY_AFTER, handle.stopped()).await.is_ok() {
+        if timeout(RETRY_DELAY, handle.stopped()).await.is_ok() {
             return;
         }
     }
 }
 
-async fn attempt(handle: &Handle, services: &Services, password: &str) -> Result<(), Status> {
-    let (auth, caller, known) =
+async fn try_enable_auth(
+    handle: &Handle,
+    services: &Services,
+    password: &str,
+) -> Result<(), Status> {
+    let (auth, caller, current) =
         (&services.auth, &Caller::default(), handle.published().auth.clone());
     let (name, password) = (ROOT.to_owned(), password.to_owned());
-    if known.users().any(|user| user == ROOT) {
+    if current.users().any(|user| user == ROOT) {
         auth.user_change_password(
             caller,
             pb::AuthUserChangePasswordRequest { name, password, ..Default::default() },
@@ -49,7 +53,7 @@ async fn attempt(handle: &Handle, services: &Services, password: &str) -> Result
         auth.user_add(caller, pb::AuthUserAddRequest { name, password, ..Default::default() })
             .await?;
     }
-    if known.roles().all(|role| role != ROOT) {
+    if current.roles().all(|role| role != ROOT) {
         auth.role_add(caller, pb::AuthRoleAddRequest { name: ROOT.into() }).await?;
     }
     auth.user_grant_role(

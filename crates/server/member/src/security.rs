@@ -9,11 +9,11 @@ use crate::parts::TransportPart;
 use crate::{Config, Error};
 
 /// The protocols over TLS, in the order of preference.
-const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
+const ALPN_PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// The TLS settings of a member. Their files have been checked.
 #[derive(Debug)]
-pub(crate) struct Security {
+pub(crate) struct MemberTls {
     /// Accepts clients, if a client URL uses TLS.
     pub(crate) clients: Option<Acceptor>,
     /// Accepts connections to the metrics URLs, if one of these uses TLS.
@@ -21,23 +21,23 @@ pub(crate) struct Security {
     /// Accepts peers, if a peer URL of this member uses TLS.
     pub(crate) peers: Option<Acceptor>,
     /// The revocations for the connections that this member opens to its peers.
-    pub(crate) dialed: tls::Revocations,
+    pub(crate) outbound_revocations: tls::Revocations,
     /// The settings for connections between peers, whichever transport uses them.
-    pub(crate) among_peers: tls::Settings,
+    pub(crate) peer_settings: tls::Settings,
 }
 
 /// A kind of connection, and its name in flags and in the log.
 #[derive(Clone, Copy)]
-struct Side<'a> {
+struct PortTls<'a> {
     name: &'static str,
     urls: &'a Urls,
     settings: &'a tls::Settings,
-    is_automatic: bool,
+    has_auto_tls: bool,
     /// Whether connections are encrypted, even if the URLs do not ask for it.
-    is_always_secure: bool,
+    always_encrypts: bool,
 }
 
-impl Security {
+impl MemberTls {
     /// Checks the configured files, and makes the missing certificates.
     pub(crate) fn open(config: &Config, transport: &dyn TransportPart) -> Result<Self, Error> {
         // Clients and peers have the same cipher suites.
@@ -48,35 +48,41 @@ impl Security {
                 "ignoring TLS cipher suites that etcdd does not support"
             );
         }
-        let (peers, among_peers) = Side::of_peers(config, transport).open(config)?;
-        if among_peers.own.is_some() {
+        let (peers, peer_settings) = PortTls::for_peers(config, transport).open(config)?;
+        if peer_settings.own.is_some() {
             // The member also connects to its peers, and their URLs may not be known yet.
-            Connector::new(&among_peers, &[]).config().map_err(Error::Tls)?;
+            Connector::new(&peer_settings, &[]).config().map_err(Error::Tls)?;
         }
-        let side = Side {
+        let client_port = PortTls {
             name: "client",
             urls: &config.listen_client_urls,
             settings: &config.client_tls,
-            is_automatic: config.client_auto_tls,
-            is_always_secure: false,
+            has_auto_tls: config.client_auto_tls,
+            always_encrypts: false,
         };
-        let (clients, settings) = side.open(config)?;
+        let (clients, settings) = client_port.open(config)?;
         let metrics = config.listen_metrics_urls.iter().flat_map(Urls::iter).any(Url::is_secure);
-        let metrics = metrics.then(|| Acceptor::new(&settings, &PROTOCOLS));
+        let metrics = metrics.then(|| Acceptor::new(&settings, &ALPN_PROTOCOLS));
         if let Some(acceptor) = &metrics {
             acceptor.config().map_err(Error::Tls)?;
         }
-        Ok(Self { clients, metrics, peers, dialed: tls::Revocations::default(), among_peers })
+        Ok(Self {
+            clients,
+            metrics,
+            peers,
+            outbound_revocations: tls::Revocations::default(),
+            peer_settings,
+        })
     }
 
     /// Warns if a program that is no member can use a peer URL. It could send what a member sends,
     /// and so bypass users and roles. The permissions of a Unix socket keep such programs out.
-    pub(crate) fn warn_of_open_peer_urls(&self, urls: &Urls) {
-        let verifies = self.among_peers.asks_clients || self.among_peers.trusted.is_some();
-        let is_guarded = |url: &Url| {
+    pub(crate) fn warn_if_peers_unauthenticated(&self, urls: &Urls) {
+        let verifies = self.peer_settings.asks_clients || self.peer_settings.trusted.is_some();
+        let is_protected = |url: &Url| {
             url.is_unix() || verifies && (url.is_secure() || url.scheme().always_encrypts())
         };
-        for url in urls.iter().filter(|url| !is_guarded(url)) {
+        for url in urls.iter().filter(|url| !is_protected(url)) {
             warn!(
                 "peer-url" = %url,
                 "authentication is enabled, but peers are not authenticated: any program that \
@@ -86,19 +92,19 @@ impl Security {
     }
 }
 
-impl<'a> Side<'a> {
-    fn of_peers(config: &'a Config, transport: &dyn TransportPart) -> Self {
+impl<'a> PortTls<'a> {
+    fn for_peers(config: &'a Config, transport: &dyn TransportPart) -> Self {
         Self {
             name: "peer",
             urls: &config.listen_peer_urls,
             settings: &config.peer_tls,
-            is_automatic: config.peer_auto_tls,
-            is_always_secure: transport.always_encrypts(),
+            has_auto_tls: config.peer_auto_tls,
+            always_encrypts: transport.always_encrypts(),
         }
     }
 
     fn open(self, config: &Config) -> Result<(Option<Acceptor>, tls::Settings), Error> {
-        let settings = self.effective(config)?;
+        let settings = self.effective_settings(config)?;
         if settings.own.is_some() {
             info!(
                 "tls-info" = %settings,
@@ -107,28 +113,28 @@ impl<'a> Side<'a> {
                 self.name
             );
         }
-        self.warn_of_plain_urls(&settings);
+        self.warn_about_plaintext_urls(&settings);
         // The transport makes its own acceptor later. This one only checks the files, before the
         // member creates any data.
-        if self.is_always_secure {
+        if self.always_encrypts {
             Acceptor::new(&settings, &[]).config().map_err(Error::Tls)?;
         }
         if !self.urls.iter().any(Url::is_secure) {
             return Ok((None, settings));
         }
-        let acceptor = Acceptor::new(&settings, &PROTOCOLS);
+        let acceptor = Acceptor::new(&settings, &ALPN_PROTOCOLS);
         acceptor.config().map_err(Error::Tls)?;
         Ok((Some(acceptor), settings))
     }
 
     /// The configured settings. If the member makes its own certificate, settings with this
     /// certificate that trust any server.
-    fn effective(self, config: &Config) -> Result<tls::Settings, Error> {
-        let has_none = self.settings.own.is_none() && self.is_always_secure;
-        if !self.is_automatic && !has_none {
+    fn effective_settings(self, config: &Config) -> Result<tls::Settings, Error> {
+        let lacks_certificate = self.settings.own.is_none() && self.always_encrypts;
+        if !self.has_auto_tls && !lacks_certificate {
             return Ok(self.settings.clone());
         }
-        if !self.is_automatic {
+        if !self.has_auto_tls {
             warn!(
                 "no certificates are configured for peers: members make their own, so that traffic \
                  between them is encrypted but not authenticated"
@@ -141,34 +147,34 @@ impl<'a> Side<'a> {
         let directory = config.data_dir.join("fixtures").join(self.name);
         let hosts: Vec<&str> =
             self.urls.iter().filter(|url| !url.is_unix()).map(Url::host).collect();
-        let made = tls::self_made(&directory, &hosts, config.self_signed_cert_validity);
+        let generated = tls::self_made(&directory, &hosts, config.self_signed_cert_validity);
         Ok(tls::Settings {
-            own: Some(made.map_err(Error::Tls)?),
+            own: Some(generated.map_err(Error::Tls)?),
             protocol: self.settings.protocol.clone(),
             trusts_any_server: true,
             ..tls::Settings::default()
         })
     }
 
-    fn warn_of_plain_urls(self, settings: &tls::Settings) {
+    fn warn_about_plaintext_urls(self, settings: &tls::Settings) {
         let (scheme, flag) = match self.name {
             "peer" => ("HTTP", "--peer-client-cert-auth"),
             _ => ("http or unix", "--client-cert-auth"),
         };
-        let of = |name, url| (self.name == name).then(|| display(url));
-        for url in self.urls.iter().filter(|url| !url.is_secure() && !self.is_always_secure) {
+        let url_for = |name, url| (self.name == name).then(|| display(url));
+        for url in self.urls.iter().filter(|url| !url.is_secure() && !self.always_encrypts) {
             if settings.own.is_some() {
                 warn!(
-                    "peer-url" = of("peer", url),
-                    "client-url" = of("client", url),
+                    "peer-url" = url_for("peer", url),
+                    "client-url" = url_for("client", url),
                     "scheme is {scheme} while key and cert files are present; ignoring key and \
                      cert files"
                 );
             }
             if settings.asks_clients {
                 warn!(
-                    "peer-url" = of("peer", url),
-                    "client-url" = of("client", url),
+                    "peer-url" = url_for("peer", url),
+                    "client-url" = url_for("client", url),
                     "scheme is {scheme} while {flag} is enabled; ignoring client cert auth for \
                      this URL"
                 );

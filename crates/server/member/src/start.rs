@@ -1,17 +1,17 @@
 //! Carries out the effects of a [`Lifecycle`], up to the moment at which the member serves clients.
 //! That machine makes all decisions; its module `start` has a table of them.
 
-mod adoption;
 mod autopilot_effects;
 mod bootstrap;
 mod bootstrap_check;
 mod corruption;
 mod discovery;
 mod early_peer_port;
+mod errors;
+mod etcd_conversion;
 mod files;
 mod journal;
 mod recovery_effects;
-mod refusals;
 mod repair;
 mod running;
 
@@ -21,152 +21,161 @@ use config::{ClusterState, Config, Error};
 use host::{Handle, Incident};
 use lifecycle::fencing::TimelineRecord;
 use lifecycle::{
-    Cause, Effect, Ending, Event, Lifecycle, Next, RepairNote, StartRefusal, StopReason,
+    Effect, Ending, Event, ExitAction, FailureCause, Lifecycle, RepairNote, StartRefusal,
+    StopReason,
 };
 use listen::Bound;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tracing::warn;
 
-use self::adoption::Conversion;
-use self::early_peer_port::PeerPort;
-use self::files::Files;
-pub(crate) use self::running::Running;
-use crate::failure::{End, Failure};
-use crate::peer_client::{self, Expected};
-use crate::plan::{Plan, blocking};
-use crate::serving::{Servers, log_lines};
+use self::early_peer_port::EarlyPeerPort;
+use self::etcd_conversion::InPlaceConversion;
+use self::files::StartupStorage;
+pub(crate) use self::running::RunningMember;
+use crate::failure::{MemberExit, MemberFailure};
+use crate::peer_client::{self, ProbeScope};
+use crate::plan::{MemberPlan, run_blocking};
+use crate::serving::{MemberServers, log_lines};
 
 /// A conversion drops the registry, because etcd has not kept it current.
-const LOSES_REGISTRY: &str = "the data directory was written by etcd or its etcdutl, so revoked \
+const REGISTRY_LOST_ERROR: &str = "the data directory was written by etcd or its etcdutl, so revoked \
      certificates would be valid again; restore the snapshot with etcdd's etcdutl";
 
 /// What a start has opened so far.
-struct Start<'a> {
-    plan: &'a Arc<Plan>,
-    servers: &'a mut Servers,
-    peer_port: PeerPort,
-    conversion: Option<Conversion>,
+struct StartupDriver<'a> {
+    plan: &'a Arc<MemberPlan>,
+    servers: &'a mut MemberServers,
+    peer_port: EarlyPeerPort,
+    conversion: Option<InPlaceConversion>,
     /// The configuration with the members that discovery has found.
     discovered: Config,
-    files: Arc<Mutex<Files>>,
+    files: Arc<Mutex<StartupStorage>>,
     is_repaired: bool,
-    running: Option<Running>,
+    running: Option<RunningMember>,
 }
 
 /// Starts a member, and returns when it may serve clients. The machine waits for its end then.
 pub(crate) async fn run(
-    plan: &Arc<Plan>,
-    peers: Bound,
-    servers: &mut Servers,
-) -> Result<(Running, Lifecycle), End> {
-    let mut start = Start {
+    plan: &Arc<MemberPlan>,
+    peer_listeners: Bound,
+    servers: &mut MemberServers,
+) -> Result<(RunningMember, Lifecycle), MemberExit> {
+    let mut driver = StartupDriver {
         plan,
         servers,
-        peer_port: PeerPort::new(peers, &plan.config),
+        peer_port: EarlyPeerPort::new(peer_listeners, &plan.config),
         conversion: None,
         discovered: plan.config.clone(),
         files: Arc::default(),
         is_repaired: false,
         running: None,
     };
-    let facts = blocking(plan, recovery_effects::facts).await?;
-    let (mut machine, mut event) = (Lifecycle::new(plan.flags()).with_recovery(facts), Event::Done);
-    let end = loop {
-        let effect = machine.next(event);
+    let facts = run_blocking(plan, recovery_effects::load_facts).await?;
+    let (mut lifecycle, mut event) =
+        (Lifecycle::new(plan.flags()).with_recovery(facts), Event::Done);
+    let exit = loop {
+        let effect = lifecycle.next(event);
         match effect {
             Effect::Serve => {
-                let running = start.running.expect("the member runs");
-                if start.is_repaired {
+                let running = driver.running.expect("the member runs");
+                if driver.is_repaired {
                     Box::pin(running.handle.record_repair()).await;
                 }
-                return Ok((running, machine));
+                return Ok((running, lifecycle));
             }
-            Effect::End { refusal, next } => {
+            Effect::Exit { refusal, next } => {
                 let refusal = refusal.expect("`conclude` takes the end after a failure");
-                break End { error: refusals::error(refusal, plan), next };
+                break MemberExit { error: errors::from_refusal(refusal, plan), next };
             }
-            _ => start.servers.show(machine.wait()),
+            _ => driver.servers.set_wait_reason(lifecycle.wait_reason()),
         }
-        event = match start.carry_out(effect).await {
+        event = match driver.execute(effect).await {
             Ok(event) => event,
             Err(failure) => {
-                let handle = start.running.as_ref().map(|running| &running.handle);
-                break conclude(&mut machine, plan, handle, failure);
+                let handle = driver.running.as_ref().map(|running| &running.handle);
+                break handle_failure(&mut lifecycle, plan, handle, failure);
             }
         };
     };
-    start.peer_port.close().await;
-    if let Some(conversion) = start.conversion.take() {
+    driver.peer_port.close().await;
+    if let Some(conversion) = driver.conversion.take() {
         conversion.cancel().await;
     }
-    if let Some(running) = &start.running
-        && matches!(end.next, Next::Rejoin | Next::SyncAndFail | Next::Force)
+    if let Some(running) = &driver.running
+        && matches!(exit.next, ExitAction::Rejoin | ExitAction::SyncAndFail | ExitAction::Force)
     {
         // The stop frees the locks for the next start. It also syncs the engine, which is all that
         // a journal's member stores.
         running.handle.stop().await;
     }
-    Err(end)
+    Err(exit)
 }
 
 /// Tells the machine of a failure, and writes what it asks for. This blocks on the disk.
-pub(crate) fn conclude(
-    machine: &mut Lifecycle,
-    plan: &Plan,
+pub(crate) fn handle_failure(
+    lifecycle: &mut Lifecycle,
+    plan: &MemberPlan,
     handle: Option<&Handle>,
-    failure: Failure,
-) -> End {
+    failure: MemberFailure,
+) -> MemberExit {
     let mut event = Event::Failed(failure.cause());
     loop {
-        let written = match machine.next(event) {
-            Effect::End { refusal: Some(StartRefusal::Fenced(fence)), next } => {
-                let error = Error::Ended(Ending::Unfit(refusals::fenced(&fence, plan)));
-                return End { error, next };
+        let written = match lifecycle.next(event) {
+            Effect::Exit { refusal: Some(StartRefusal::Fenced(fence)), next } => {
+                let error = Error::Ended(Ending::Unfit(errors::fenced_message(&fence, plan)));
+                return MemberExit { error, next };
             }
-            Effect::End { next, .. } => {
-                return End { error: refusals::of_failure(failure, plan), next };
+            Effect::Exit { next, .. } => {
+                return MemberExit { error: errors::from_failure(failure, plan), next };
             }
             Effect::MeasureData(index) => {
                 let extent = handle.and_then(|handle| handle.data_extent(index));
-                event = Event::Measured(extent.and_then(files::measured));
+                event = Event::Measured(extent.and_then(files::extent_or_warn));
                 continue;
             }
-            Effect::Note(note) => leave_note(plan, note, &failure),
-            effect => recovery_effects::save(plan, effect),
+            Effect::WriteNote(note) => write_repair_note(plan, note, &failure),
+            effect => recovery_effects::save_record(plan, effect),
         };
         event = match written {
             Ok(()) => Event::Done,
             Err(error) => {
                 warn!("error" = %error, "failed to prepare the next start");
-                Event::Failed(Cause::Other)
+                Event::Failed(FailureCause::Other)
             }
         };
     }
 }
 
-fn leave_note(plan: &Plan, note: RepairNote, failure: &Failure) -> Result<(), datadir::Error> {
+fn write_repair_note(
+    plan: &MemberPlan,
+    note: RepairNote,
+    failure: &MemberFailure,
+) -> Result<(), datadir::Error> {
     // An emptied member may have bootstrapped a timeline. That has no data, so a repair may end it.
-    if matches!(failure, Failure::Stopped(StopReason::Emptied { .. } | StopReason::NotRestored(_)))
-    {
+    if matches!(
+        failure,
+        MemberFailure::Stopped(StopReason::Emptied { .. } | StopReason::NotRestored(_))
+    ) {
         plan.recovery_files().set_timeline(&TimelineRecord::default())?;
     }
-    plan.data.leave_note(note, &failure.text())
+    plan.data.write_repair_note(note, &failure.message())
 }
 
-impl Start<'_> {
-    async fn carry_out(&mut self, effect: Effect) -> Result<Event, Failure> {
+impl StartupDriver<'_> {
+    async fn execute(&mut self, effect: Effect) -> Result<Event, MemberFailure> {
         let plan = self.plan;
         match effect {
-            Effect::Pause(span) => sleep(span).await,
+            Effect::Pause(delay) => sleep(delay).await,
             Effect::Probe(members, cluster) => {
-                let expected = cluster.map_or_else(|| Expected::one_of(&members), Expected::Id);
+                let expected = cluster.map_or_else(|| ProbeScope::one_of(&members), ProbeScope::Id);
                 return Ok(Event::Probed(
-                    peer_client::programs(members, &expected, &plan.reach()).await,
+                    peer_client::probe_members(members, &expected, &plan.dialer()).await,
                 ));
             }
             Effect::ProbeToJoin(members, cluster) => {
-                let found = peer_client::programs_to_join(members, cluster, plan.reach()).await;
+                let found =
+                    peer_client::probe_members_to_join(members, cluster, plan.dialer()).await;
                 return Ok(Event::Probed(found));
             }
             Effect::FindTimelines(urls) => {
@@ -178,8 +187,8 @@ impl Start<'_> {
             }
             Effect::StartMonitor(force) => self.running().start_monitor(plan, force)?,
             Effect::BeginConversion => return self.begin_conversion().await,
-            Effect::Announce(status) => {
-                self.peer_port.announce(status, plan.security.peers.as_ref())?;
+            Effect::AnnounceStatus(status) => {
+                self.peer_port.announce_conversion(status, plan.security.peers.as_ref())?;
             }
             Effect::Convert(others) => {
                 self.conversion.take().expect("it has begun").complete(others).await?;
@@ -189,61 +198,64 @@ impl Start<'_> {
                 self.is_repaired = true;
             }
             Effect::FindCluster(_)
-            | Effect::Enlist(_)
+            | Effect::RequestJoin(_)
             | Effect::ListBackups
-            | Effect::Draw(_)
+            | Effect::GenerateIds(_)
             | Effect::Restore(_) => {
-                return Ok(autopilot_effects::carry_out(plan, &mut self.peer_port, effect).await?);
+                return Ok(autopilot_effects::execute(plan, &mut self.peer_port, effect).await?);
             }
             Effect::Discover => return self.discover().await,
-            Effect::AskMembers => return Ok(self.ask_members().await),
-            Effect::Match(known) => return Ok(bootstrap::compare(&self.discovered, known).await),
+            Effect::FetchMembers => return Ok(self.fetch_members().await),
+            Effect::MatchMembers(known) => {
+                return Ok(bootstrap::match_members(&self.discovered, known).await);
+            }
             Effect::ReadHead => return Ok(journal::read_head(plan).await?),
             Effect::CreateCluster => return Ok(journal::create_cluster(plan).await?),
-            Effect::Run { peers, is_restarted, distrusts, forces } => {
-                let take = move |files: &mut Files, plan: &Plan| {
-                    files.begin(plan, &peers, is_restarted, forces)
+            Effect::Run { peers, is_restarted, ignores_peers, forces_cluster: forces } => {
+                let take = move |files: &mut StartupStorage, plan: &MemberPlan| {
+                    files.take_for_run(plan, &peers, is_restarted, forces)
                 };
                 let (storage, port) = (self.with_files(take).await?, self.peer_port.take().await?);
-                return Ok(self.adopt(Running::start(plan, storage, port, distrusts).await?));
+                return Ok(self
+                    .set_running(RunningMember::start(plan, storage, port, ignores_peers).await?));
             }
-            Effect::Leave => return Err(Failure::Stopped(StopReason::Removed)),
-            Effect::KeepEtcdOut => adoption::write_placeholder(plan).await,
+            Effect::StopAsRemoved => return Err(MemberFailure::Stopped(StopReason::Removed)),
+            Effect::WritePlaceholder => etcd_conversion::write_placeholder(plan).await,
             Effect::CheckData => corruption::check(&self.running().handle).await?,
             Effect::ServePeers => self.serve_peers()?,
             Effect::AwaitJoining => return self.running().await_joining().await,
-            Effect::CompareBesideEtcd => self.running().compare_beside_etcd().await?,
+            Effect::CompareWithEtcd => self.running().compare_with_etcd().await?,
             effect => {
-                return Ok(self.with_files(|files, plan| files.carry_out(plan, effect)).await?);
+                return Ok(self.with_files(|files, plan| files.execute(plan, effect)).await?);
             }
         }
         Ok(Event::Done)
     }
 
-    async fn begin_conversion(&mut self) -> Result<Event, Failure> {
+    async fn begin_conversion(&mut self) -> Result<Event, MemberFailure> {
         if self.plan.config.cluster.autopilot.machine_dir.is_some() {
-            return Err(Error::Bootstrap(LOSES_REGISTRY.into()).into());
+            return Err(Error::Bootstrap(REGISTRY_LOST_ERROR.into()).into());
         }
-        let (event, conversion) = Conversion::begin(self.plan)?.question().await?;
+        let (event, conversion) = InPlaceConversion::start(self.plan)?.wait_for_members().await?;
         self.conversion = conversion;
         Ok(event)
     }
 
-    async fn discover(&mut self) -> Result<Event, Failure> {
+    async fn discover(&mut self) -> Result<Event, MemberFailure> {
         self.discovered = discovery::discover(self.plan).await?;
-        Ok(Event::Discovered(bootstrap::origin(&self.discovered).await?))
+        Ok(Event::Discovered(bootstrap::initial_cluster(&self.discovered).await?))
     }
 
     /// A founder does not wait for slow peers, because it can start without a list.
-    async fn ask_members(&mut self) -> Event {
-        let (urls, reach) = (bootstrap::other_urls(&self.discovered), self.plan.reach());
-        Event::Listed(match self.plan.config.initial_cluster_state {
-            ClusterState::Existing => peer_client::membership_to_join(&urls, reach).await,
-            ClusterState::New => peer_client::membership(&urls, &reach).await,
+    async fn fetch_members(&mut self) -> Event {
+        let (urls, reach) = (bootstrap::other_peer_urls(&self.discovered), self.plan.dialer());
+        Event::MembersListed(match self.plan.config.initial_cluster_state {
+            ClusterState::Existing => peer_client::fetch_membership_to_join(&urls, reach).await,
+            ClusterState::New => peer_client::fetch_membership(&urls, &reach).await,
         })
     }
 
-    fn serve_peers(&mut self) -> Result<(), Failure> {
+    fn serve_peers(&mut self) -> Result<(), MemberFailure> {
         let running = self.running.as_mut().expect("the member runs");
         running.serve_peers(self.plan, self.servers)?;
         log_lines::serving_peers(&self.plan.config, running.handle.identity().node);
@@ -252,13 +264,13 @@ impl Start<'_> {
 
     async fn with_files<T: Send + 'static>(
         &mut self,
-        act: impl FnOnce(&mut Files, &Plan) -> Result<T, Error> + Send + 'static,
+        work: impl FnOnce(&mut StartupStorage, &MemberPlan) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let files = Arc::clone(&self.files);
-        blocking(self.plan, move |plan| act(&mut files.lock(), plan)).await
+        run_blocking(self.plan, move |plan| work(&mut files.lock(), plan)).await
     }
 
-    fn adopt(&mut self, running: Running) -> Event {
+    fn set_running(&mut self, running: RunningMember) -> Event {
         if self.is_repaired {
             let repaired = Incident::Repaired(running.handle.identity().node);
             running
@@ -268,7 +280,7 @@ impl Start<'_> {
         Event::Running(self.running.insert(running).view())
     }
 
-    fn running(&mut self) -> &mut Running {
+    fn running(&mut self) -> &mut RunningMember {
         self.running.as_mut().expect("the member runs")
     }
 }

@@ -16,15 +16,15 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep_until, timeout_at};
 use tracing::warn;
 
-use crate::plan::Plan;
+use crate::plan::MemberPlan;
 
 /// Takes a sample each second until it is dropped.
 pub(crate) struct TimeSampler {
-    recorder: Arc<Recorder>,
+    recorder: Arc<TimeRecorder>,
     task: JoinSet<()>,
 }
 
-struct Recorder {
+struct TimeRecorder {
     handle: Handle,
     map: Arc<Mutex<TimeMap>>,
     /// The timeline of the samples.
@@ -35,7 +35,7 @@ struct Recorder {
 
 impl TimeSampler {
     /// Loads the saved map. The member must have just caught up with its cluster.
-    pub(crate) fn start(handle: &Handle, plan: &Plan) -> Self {
+    pub(crate) fn start(handle: &Handle, plan: &MemberPlan) -> Self {
         let stores = &plan.chosen.stores;
         let is_durable = stores.engine.is_durable() || stores.log.is_durable();
         let file = is_durable.then(|| TimesFile::at(&plan.config.data_dir));
@@ -45,7 +45,7 @@ impl TimeSampler {
         });
         let (timeline, map) = saved.unwrap_or_default();
         *plan.times.lock() = map;
-        let recorder = Arc::new(Recorder {
+        let recorder = Arc::new(TimeRecorder {
             handle: handle.clone(),
             map: Arc::clone(&plan.times),
             timeline: Mutex::new(timeline),
@@ -69,33 +69,34 @@ impl TimeSampler {
         if let Some(file) = &recorder.file {
             // A write holds the lock until it is done.
             drop(file.lock().await);
-            recorder.start_saving();
+            recorder.save_in_background();
             drop(file.lock().await);
         }
     }
 }
 
-impl Recorder {
+impl TimeRecorder {
     async fn run(self: Arc<Self>) {
-        let (mut before, mut began, mut follows_jump) = (Timestamp::now(), Instant::now(), false);
+        let (mut previous, mut previous_instant, mut follows_jump) =
+            (Timestamp::now(), Instant::now(), false);
         loop {
-            self.start_saving();
-            let fraction = Duration::from_nanos(before.subsec_nanosecond().unsigned_abs().into());
-            let next_second = (began + (Duration::from_secs(1) - fraction)).into();
-            let is_current =
+            self.save_in_background();
+            let fraction = Duration::from_nanos(previous.subsec_nanosecond().unsigned_abs().into());
+            let next_second = (previous_instant + (Duration::from_secs(1) - fraction)).into();
+            let is_caught_up =
                 timeout_at(next_second, self.handle.wait_until_caught_up()).await.is_ok();
             sleep_until(next_second).await;
-            let (now, ended) = (Timestamp::now(), Instant::now());
-            let elapsed_s = (ended - began).as_secs_f64();
-            let drift_s = now.duration_since(before).as_secs_f64() - elapsed_s;
+            let (now, now_instant) = (Timestamp::now(), Instant::now());
+            let elapsed_s = (now_instant - previous_instant).as_secs_f64();
+            let drift_s = now.duration_since(previous).as_secs_f64() - elapsed_s;
             // After a jump or a pause of the process, the read may be long past.
             if drift_s.abs() > TOLERANCE_S as f64 {
                 follows_jump = true;
-            } else if is_current && elapsed_s < TOLERANCE_S as f64 {
+            } else if is_caught_up && elapsed_s < TOLERANCE_S as f64 {
                 self.record(TimeSample { follows_jump, ..self.sample(now.as_second()) });
                 follows_jump = false;
             }
-            (before, began) = (now, ended);
+            (previous, previous_instant) = (now, now_instant);
         }
     }
 
@@ -116,7 +117,7 @@ impl Recorder {
     }
 
     /// Saves new samples in the background, unless the disk is still busy with earlier ones.
-    fn start_saving(&self) {
+    fn save_in_background(&self) {
         let Some(mut guard) = self.file.clone().and_then(|it| it.try_lock_owned().ok()) else {
             return;
         };

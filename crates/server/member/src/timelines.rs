@@ -10,42 +10,43 @@ use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use host::{Handle, RemovalClaims};
 use lifecycle::MemberView;
-use lifecycle::fencing::{RestoreSites, TimelineRecord, TimelineReport};
-use lifecycle::timeline_monitor::{Effect, Event, Observation, TimelineMonitor};
+use lifecycle::fencing::{RestoreScope, TimelineRecord, TimelineReport};
+use lifecycle::timeline_monitor::{Effect, Event, MonitorObservation, TimelineMonitor};
 use proto::ApplyRule;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 use crate::peer_client;
-use crate::plan::{Plan, blocking};
+use crate::plan::{MemberPlan, run_blocking};
 
 /// What the monitor's effects use.
 pub(crate) struct MonitorTask {
-    pub(crate) plan: Arc<Plan>,
+    pub(crate) plan: Arc<MemberPlan>,
     pub(crate) handle: Handle,
     pub(crate) pilot: Pilot,
-    pub(crate) claims: Arc<RemovalClaims>,
+    pub(crate) removal_claims: Arc<RemovalClaims>,
 }
 
 impl MonitorTask {
     /// Runs until it has stopped the member, or is dropped.
     pub(crate) async fn run(self, mut monitor: TimelineMonitor) {
-        let (began, mut changes) = (Instant::now(), self.handle.watch_cluster());
-        let (mut observed, mut requests) = (began, FuturesUnordered::new());
+        let (started_at, mut changes) = (Instant::now(), self.handle.watch_cluster());
+        let (mut observed_at, mut requests) = (started_at, FuturesUnordered::new());
         let mut event = self.observe();
         loop {
             if matches!(event, Event::Observed(_)) {
-                observed = Instant::now();
+                observed_at = Instant::now();
             }
             let mut is_saved = true;
-            for effect in monitor.handle(began.elapsed(), event) {
+            for effect in monitor.handle(started_at.elapsed(), event) {
                 match effect {
                     Effect::Save(record) => {
                         self.pilot.set_forks(record.forks.clone());
-                        let save = move |plan: &Plan| Ok::<_, Error>(save_record(plan, &record));
-                        is_saved = blocking(&self.plan, save).await.unwrap_or(false);
+                        let save =
+                            move |plan: &MemberPlan| Ok::<_, Error>(save_record(plan, &record));
+                        is_saved = run_blocking(&self.plan, save).await.unwrap_or(false);
                     }
-                    Effect::ShowConflicts(conflicts) => self.pilot.set_conflicts(conflicts),
+                    Effect::ReportConflicts(conflicts) => self.pilot.set_conflicts(conflicts),
                     Effect::AcceptRemoval => return self.handle.accept_removal(),
                     Effect::Stop(reason) => return self.handle.abort(reason),
                     request => requests.push(self.send(request)),
@@ -54,10 +55,10 @@ impl MonitorTask {
             event = if is_saved {
                 tokio::select! {
                     Some(Some(result)) = requests.next() => result,
-                    peers = self.claims.next() => Event::RemovalClaimed(peers),
+                    peers = self.removal_claims.next() => Event::RemovalClaimed(peers),
                     report = self.pilot.next_announcement() => Event::Announced(report),
                     Ok(()) = changes.changed() => self.observe(),
-                    () = sleep_until(observed + monitor.pause()) => self.observe(),
+                    () = sleep_until(observed_at + monitor.poll_interval()) => self.observe(),
                 }
             } else {
                 Event::SaveFailed
@@ -66,24 +67,24 @@ impl MonitorTask {
     }
 
     fn observe(&self) -> Event {
-        let leader = self.handle.leading().leadership.leader.filter(|_| self.pilot.is_led());
-        let (view, machine_urls) = (*view(&self.handle), self.pilot.machine_urls());
-        Event::Observed(Box::new(Observation { view, leader, machine_urls }))
+        let leader = self.handle.leading().leadership.leader.filter(|_| self.pilot.has_leader());
+        let (view, machine_urls) = (*member_view(&self.handle), self.pilot.machine_urls());
+        Event::Observed(Box::new(MonitorObservation { view, leader, machine_urls }))
     }
 
     fn send(&self, request: Effect) -> BoxFuture<'_, Option<Event>> {
         async move {
             Some(match request {
-                Effect::Ping(peer) => Event::Pinged(peer, self.pilot.responds(peer).await),
+                Effect::Ping(peer) => Event::Pinged(peer, self.pilot.is_responsive(peer).await),
                 Effect::Dial(url) => {
-                    let report = peer_client::timeline_at(&url, &self.plan.reach()).await;
+                    let report = peer_client::fetch_timeline(&url, &self.plan.dialer()).await;
                     Event::Dialed(url, report)
                 }
                 Effect::CheckQuorum => Event::QuorumChecked(self.pilot.has_quorum().await),
                 Effect::Announce(url) => {
                     // An announcement fences no member, and its size is limited.
                     let report = TimelineReport { removed: None, ..self.pilot.timeline_report() };
-                    peer_client::announce(&url, &report, &self.plan.reach()).await;
+                    peer_client::announce_timeline(&url, &report, &self.plan.dialer()).await;
                     return None;
                 }
                 effect => unreachable!("{effect:?} is no request"),
@@ -94,7 +95,7 @@ impl MonitorTask {
 }
 
 /// What the member knows, except whether it has joined.
-pub(crate) fn view(handle: &Handle) -> Box<MemberView> {
+pub(crate) fn member_view(handle: &Handle) -> Box<MemberView> {
     let mut view = handle.peek(|state| MemberView::of(handle.identity(), state));
     view.has_leader = handle.leading().leadership.leader.is_some();
     let members = view.members.current.keys().copied();
@@ -105,16 +106,16 @@ pub(crate) fn view(handle: &Handle) -> Box<MemberView> {
     Box::new(view)
 }
 
-pub(crate) fn restore_sites(config: &Config) -> RestoreSites {
+pub(crate) fn restore_sites(config: &Config) -> RestoreScope {
     match config.cluster.autopilot.machine_dir {
-        Some(_) => RestoreSites::AllMembers,
-        None => RestoreSites::Voters,
+        Some(_) => RestoreScope::AllMembers,
+        None => RestoreScope::Voters,
     }
 }
 
 /// Refuses a repair at once if no voter could send a copy, because all are on other timelines.
-pub(crate) async fn check_repair(plan: &Plan, record: &TimelineRecord) -> Result<(), Error> {
-    let mut conflicts = dial(plan, record.voters.clone()).await;
+pub(crate) async fn check_repair(plan: &MemberPlan, record: &TimelineRecord) -> Result<(), Error> {
+    let mut conflicts = fetch_reports(plan, record.voters.clone()).await;
     conflicts.retain(|(url, report)| record.conflicts_with(url, report));
     if conflicts.is_empty() || conflicts.len() < record.voters.len() {
         return Ok(());
@@ -128,16 +129,19 @@ pub(crate) async fn check_repair(plan: &Plan, record: &TimelineRecord) -> Result
 }
 
 /// The reports at these peer URLs, each with its URL.
-pub(crate) async fn dial(plan: &Plan, urls: Vec<String>) -> Vec<(String, TimelineReport)> {
-    let reach = &plan.reach();
-    let ask = |url: String| async move {
-        peer_client::timeline_at(&url, reach).await.map(|it| (url, it))
+pub(crate) async fn fetch_reports(
+    plan: &MemberPlan,
+    urls: Vec<String>,
+) -> Vec<(String, TimelineReport)> {
+    let dialer = &plan.dialer();
+    let fetch = |url: String| async move {
+        peer_client::fetch_timeline(&url, dialer).await.map(|it| (url, it))
     };
-    join_all(BTreeSet::from_iter(urls).into_iter().map(ask)).await.into_iter().flatten().collect()
+    join_all(BTreeSet::from_iter(urls).into_iter().map(fetch)).await.into_iter().flatten().collect()
 }
 
 /// Stores the record, and returns whether that has succeeded. A full disk must not stop the member.
-pub(crate) fn save_record(plan: &Plan, record: &TimelineRecord) -> bool {
+pub(crate) fn save_record(plan: &MemberPlan, record: &TimelineRecord) -> bool {
     if !plan.chosen.stores.log.is_durable() {
         return true;
     }

@@ -17,48 +17,48 @@ use parking_lot::{Condvar, Mutex};
 const CHUNK_BYTES: usize = 1 << 20;
 /// The most bytes of batches that wait for the copy, so that memory is bounded. Under usual load,
 /// half a minute of writes reaches this limit.
-const MISSED_BYTES_MAX: usize = 64 << 20;
+const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
 /// From so many bytes of waiting batches, a copy hardly rests, so that it ends before that limit.
-const URGENT_BYTES: usize = MISSED_BYTES_MAX / 8;
+const URGENT_BYTES: usize = BACKLOG_BYTES_MAX / 8;
 
-/// What happens if more than [`MISSED_BYTES_MAX`] wait for a copy.
+/// What happens if more than [`BACKLOG_BYTES_MAX`] wait for a copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Behind {
+pub(crate) enum OverflowPolicy {
     /// The copy is cancelled, because no caller requested it.
     #[default]
-    CopyEnds,
+    CancelCopy,
     /// The writer waits for the copy.
-    WriterWaits,
+    BlockWriter,
 }
 
 /// The batches that were written since a running copy began, and that it has not received yet.
 #[derive(Default)]
-pub(crate) struct Missed {
-    state: Mutex<State>,
+pub(crate) struct WriteBacklog {
+    state: Mutex<BacklogState>,
     /// Notified when batches were taken, and when a copy has ended.
-    taken: Condvar,
+    drained: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct BacklogState {
     /// `None` while no copy is running, and after a running copy was cancelled.
     batches: Option<Vec<Batch>>,
     bytes: usize,
-    behind: Behind,
+    on_overflow: OverflowPolicy,
 }
 
-impl Missed {
+impl WriteBacklog {
     /// Starts to keep batches for a copy.
-    pub(crate) fn begin(&self, behind: Behind) {
-        *self.state.lock() = State { batches: Some(Vec::new()), bytes: 0, behind };
+    pub(crate) fn start(&self, on_overflow: OverflowPolicy) {
+        *self.state.lock() = BacklogState { batches: Some(Vec::new()), bytes: 0, on_overflow };
     }
 
     /// Ends the copy and returns the batches that it has not received. Returns `None` if the copy
     /// was cancelled, because other batches are then lost for it.
-    pub(crate) fn end(&self) -> Option<Vec<Batch>> {
+    pub(crate) fn finish(&self) -> Option<Vec<Batch>> {
         let state = mem::take(&mut *self.state.lock());
-        self.taken.notify_all();
+        self.drained.notify_all();
         state.batches
     }
 
@@ -68,14 +68,14 @@ impl Missed {
         let mut state = self.state.lock();
         let bytes = mem::take(&mut state.bytes);
         let batches = state.batches.as_mut().map(mem::take);
-        self.taken.notify_all();
+        self.drained.notify_all();
         batches.map(|batches| (batches, bytes))
     }
 
     /// Waits while too many batches are kept for a copy.
     pub(crate) fn wait_for_copy(&self) {
-        let is_full = |state: &mut State| state.bytes >= MISSED_BYTES_MAX;
-        self.taken.wait_while(&mut self.state.lock(), is_full);
+        let is_full = |state: &mut BacklogState| state.bytes >= BACKLOG_BYTES_MAX;
+        self.drained.wait_while(&mut self.state.lock(), is_full);
     }
 
     /// Whether a running copy falls behind the writes.
@@ -84,7 +84,7 @@ impl Missed {
     }
 
     /// Whether the next batch must be kept for a copy.
-    pub(crate) fn is_under_way(&self) -> bool {
+    pub(crate) fn is_copy_running(&self) -> bool {
         self.state.lock().batches.is_some()
     }
 
@@ -95,41 +95,48 @@ impl Missed {
         if let Some(batches) = &mut state.batches {
             batches.push(batch);
             state.bytes += bytes;
-            if state.bytes >= MISSED_BYTES_MAX && state.behind == Behind::CopyEnds {
+            if state.bytes >= BACKLOG_BYTES_MAX && state.on_overflow == OverflowPolicy::CancelCopy {
                 // This frees the memory at once. The copy finds no batches and ends.
-                *state = State::default();
+                *state = BacklogState::default();
             }
         }
     }
 }
 
 /// All records of a view, in the order that a replacement requires.
-pub(crate) struct Copied<'a> {
+pub(crate) struct ViewRecords<'a> {
     view: Arc<dyn View>,
     /// The table to read next, or `None` after the last one.
     table: Option<u8>,
     /// The last key that was read from this table.
-    after: Option<Vec<u8>>,
+    last_key: Option<Vec<u8>>,
     chunk: VecDeque<(Table, Bytes, Bytes)>,
     /// Whether the copy is cancelled.
-    is_given_up: &'a (dyn Fn() -> bool + Sync),
+    is_cancelled: &'a (dyn Fn() -> bool + Sync),
     /// Receives the size of each record, and may rest.
-    worked: &'a mut (dyn FnMut(usize) + Send),
+    on_record: &'a mut (dyn FnMut(usize) + Send),
 }
 
-impl<'a> Copied<'a> {
-    pub(crate) fn of(
+impl<'a> ViewRecords<'a> {
+    pub(crate) fn new(
         view: Arc<dyn View>,
-        is_given_up: &'a (dyn Fn() -> bool + Sync),
-        worked: &'a mut (dyn FnMut(usize) + Send),
+        is_cancelled: &'a (dyn Fn() -> bool + Sync),
+        on_record: &'a mut (dyn FnMut(usize) + Send),
     ) -> Self {
-        Self { view, table: Some(0), after: None, chunk: VecDeque::new(), is_given_up, worked }
+        Self {
+            view,
+            table: Some(0),
+            last_key: None,
+            chunk: VecDeque::new(),
+            is_cancelled,
+            on_record,
+        }
     }
 
     /// Reads the next records of a table.
-    fn read(&mut self, id: u8) -> Result<(), Fault> {
+    fn read_chunk(&mut self, id: u8) -> Result<(), Fault> {
         let table = Table { id, name: "copied" };
-        let low = self.after.take();
+        let low = self.last_key.take();
         let low = low.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let (mut bytes, chunk) = (0, &mut self.chunk);
         self.view.scan(
@@ -151,24 +158,27 @@ impl<'a> Copied<'a> {
             // Only the owner of the data knows which tables exist, so the copy tries all numbers.
             self.table = id.checked_add(1);
         } else {
-            self.after = self.chunk.back().map(|(_, key, _)| key.to_vec());
+            self.last_key = self.chunk.back().map(|(_, key, _)| key.to_vec());
         }
         Ok(())
     }
 }
 
-impl Records for Copied<'_> {
+impl Records for ViewRecords<'_> {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         while self.chunk.is_empty()
             && let Some(table) = self.table
         {
-            if (self.is_given_up)() {
+            if (self.is_cancelled)() {
                 let error = "the engine is being closed or replaced".to_string();
                 return Err(Fault::Io { doing: "copying records".to_string(), error });
             }
-            self.read(table)?;
+            self.read_chunk(table)?;
         }
-        Ok(self.chunk.pop_front().inspect(|(_, key, value)| (self.worked)(key.len() + value.len())))
+        Ok(self
+            .chunk
+            .pop_front()
+            .inspect(|(_, key, value)| (self.on_record)(key.len() + value.len())))
     }
 }
 
@@ -179,17 +189,17 @@ mod tests {
     const TABLE: Table = Table { id: 1, name: "copies" };
 
     #[test]
-    fn a_copy_without_a_caller_delays_no_writer() {
-        let missed = Missed::default();
-        missed.begin(Behind::CopyEnds);
+    fn a_background_copy_is_cancelled_instead_of_blocking_the_writer() {
+        let backlog = WriteBacklog::default();
+        backlog.start(OverflowPolicy::CancelCopy);
         let mut batch = Batch::new();
-        batch.put(TABLE, &b"key"[..], vec![0; MISSED_BYTES_MAX / 2]);
-        missed.push(batch.clone());
-        assert!(missed.is_under_way() && missed.is_urgent());
-        missed.push(batch);
-        missed.wait_for_copy();
-        assert!(!missed.is_under_way(), "the copy is cancelled at the limit");
-        assert!(missed.take().is_none(), "batches are missing");
-        assert!(missed.end().is_none(), "batches are missing");
+        batch.put(TABLE, &b"key"[..], vec![0; BACKLOG_BYTES_MAX / 2]);
+        backlog.push(batch.clone());
+        assert!(backlog.is_copy_running() && backlog.is_urgent());
+        backlog.push(batch);
+        backlog.wait_for_copy();
+        assert!(!backlog.is_copy_running(), "the copy is cancelled at the limit");
+        assert!(backlog.take().is_none(), "batches are missing");
+        assert!(backlog.finish().is_none(), "batches are missing");
     }
 }

@@ -43,7 +43,7 @@ impl ContentDir {
     /// # Errors
     ///
     /// [`Fault::Full`], [`Fault::Io`].
-    pub fn check_room(&self, bytes: u64) -> Result<(), Fault> {
+    pub fn check_free_space(&self, bytes: u64) -> Result<(), Fault> {
         let disk = rustix::fs::statvfs(&self.path)
             .map_err(|error| Fault::io("measuring", &self.path, &error.into()))?;
         if disk.f_bavail.saturating_mul(disk.f_frsize) < bytes {
@@ -55,7 +55,7 @@ impl ContentDir {
     /// Returns the disk space that the files take, in bytes. Files may be removed meanwhile.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
-        bytes_below(&self.path)
+        disk_usage(&self.path)
     }
 }
 
@@ -70,12 +70,12 @@ impl Drop for ContentDir {
 
 /// The disk space that the files below a directory take. Files may be removed meanwhile.
 #[must_use]
-pub fn bytes_below(path: &Path) -> u64 {
+pub fn disk_usage(path: &Path) -> u64 {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     entries
         .map(|entry| match entry.metadata() {
-            Ok(metadata) if metadata.is_dir() => bytes_below(&entry.path()),
-            Ok(metadata) => used_bytes(&metadata),
+            Ok(metadata) if metadata.is_dir() => disk_usage(&entry.path()),
+            Ok(metadata) => allocated_bytes(&metadata),
             Err(_) => 0,
         })
         .sum()
@@ -84,7 +84,7 @@ pub fn bytes_below(path: &Path) -> u64 {
 /// The disk space that a file takes.
 #[doc(hidden)]
 #[must_use]
-pub fn used_bytes(file: &fs::Metadata) -> u64 {
+pub fn allocated_bytes(file: &fs::Metadata) -> u64 {
     /// The unit in which file systems report used space, independent of their block size.
     const UNIT_BYTES: u64 = 512;
     file.blocks() * UNIT_BYTES
@@ -96,12 +96,12 @@ pub fn used_bytes(file: &fs::Metadata) -> u64 {
 /// # Errors
 ///
 /// [`Fault::Full`], [`Fault::Io`]. It is then unknown which data is durable.
-pub fn sync_below(directory: &Path) -> Result<(), Fault> {
+pub fn sync_recursively(directory: &Path) -> Result<(), Fault> {
     let failed = |error: io::Error| Fault::io("syncing", directory, &error);
     for entry in fs::read_dir(directory).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
         if path.is_dir() {
-            sync_below(&path)?;
+            sync_recursively(&path)?;
             continue;
         }
         match File::open(&path).and_then(|file| file.sync_all()) {
@@ -117,31 +117,31 @@ pub fn sync_below(directory: &Path) -> Result<(), Fault> {
 ///
 /// # Errors
 ///
-/// As [`sync_names`].
+/// As [`fsync_dir`].
 pub fn sync_ancestors(directory: &Path) -> io::Result<()> {
     let directory = match Path::new(".").join(directory).canonicalize() {
         // A process may lack access to the directories above its current one.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => directory.to_owned(),
         resolved => resolved?,
     };
-    let device = |path: &Path| Path::new(".").join(path).metadata().map(|about| about.dev());
-    let own = device(&directory)?;
-    for above in directory.ancestors().skip(1) {
-        if device(above)? != own {
+    let device = |path: &Path| Path::new(".").join(path).metadata().map(|metadata| metadata.dev());
+    let own_device = device(&directory)?;
+    for ancestor in directory.ancestors().skip(1) {
+        if device(ancestor)? != own_device {
             break;
         }
-        sync_names(above)?;
+        fsync_dir(ancestor)?;
     }
     Ok(())
 }
 
-/// As [`sync_names`], with a fault that names the directory.
+/// As [`fsync_dir`], with a fault that names the directory.
 ///
 /// # Errors
 ///
 /// [`Fault::Full`], [`Fault::Io`]. It is then unknown which names are durable.
 pub fn sync_directory(path: &Path) -> Result<(), Fault> {
-    sync_names(path).map_err(|error| Fault::io("syncing", path, &error))
+    fsync_dir(path).map_err(|error| Fault::io("syncing", path, &error))
 }
 
 /// Makes the names in a directory durable, as far as that is possible: some file systems cannot
@@ -150,7 +150,7 @@ pub fn sync_directory(path: &Path) -> Result<(), Fault> {
 /// # Errors
 ///
 /// Any other error of the file system. It is then unknown which names are durable.
-pub fn sync_names(path: &Path) -> io::Result<()> {
+pub fn fsync_dir(path: &Path) -> io::Result<()> {
     // The parent of a relative path with one component is the empty path.
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
     match File::open(path).map(|directory| directory.sync_all()) {

@@ -10,21 +10,21 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use scheduler::{Pacer, Priority, TimeSlicer};
 
-use crate::copy::{Behind, Copied, Missed};
+use crate::copy::{OverflowPolicy, ViewRecords, WriteBacklog};
+use crate::defragmenter::{BackgroundDefragmenter, SizeBaseline};
 use crate::directories::ContentDir;
 use crate::home::{Home, HomeKind};
-use crate::tidier::{Fresh, Tidier};
 
 /// The last batches for a copy are written while the writer waits. This is their greatest size in
 /// bytes, which takes some milliseconds.
-const LAST_BYTES: usize = 256 << 10;
+const FINAL_BACKLOG_BYTES: usize = 256 << 10;
 /// How often a copy tries to get that close to the writer. If the writer is faster than the copy,
 /// it then has to wait longer.
-const ROUNDS_MAX: usize = 16;
+const CATCH_UP_ROUNDS_MAX: usize = 16;
 
 /// All records of an engine, stored in a place of their own. Views keep the content alive, and with
 /// it the place.
-pub trait Content: Send + Sync + Sized + 'static {
+pub trait ContentStore: Send + Sync + Sized + 'static {
     /// The options of a content.
     type Options: Send + Sync;
 
@@ -38,7 +38,7 @@ pub trait Content: Send + Sync + Sized + 'static {
     ///
     /// A fault of the source or of the disk.
     fn create(
-        place: ContentDir,
+        dir: ContentDir,
         options: &Self::Options,
         records: &mut dyn Records,
     ) -> Result<Self, Fault>;
@@ -48,10 +48,10 @@ pub trait Content: Send + Sync + Sized + 'static {
     /// # Errors
     ///
     /// A fault.
-    fn open(place: ContentDir, options: &Self::Options) -> Result<Self, crate::Fault>;
+    fn open(dir: ContentDir, options: &Self::Options) -> Result<Self, crate::Fault>;
 
     /// The content's directory.
-    fn place(&self) -> &ContentDir;
+    fn dir(&self) -> &ContentDir;
 
     /// Returns a view of everything written so far.
     fn view(self: &Arc<Self>) -> Arc<dyn View>;
@@ -69,7 +69,7 @@ pub trait Content: Send + Sync + Sized + 'static {
     /// # Errors
     ///
     /// [`Fault::Full`](crate::Fault::Full) if the room may not suffice.
-    fn check_room(&self) -> Result<(), crate::Fault> {
+    fn check_free_space(&self) -> Result<(), crate::Fault> {
         Ok(())
     }
 
@@ -84,51 +84,51 @@ pub trait Content: Send + Sync + Sized + 'static {
     fn stats(&self) -> Stats;
 }
 
-/// An engine in its own directory, based on a [`Content`].
+/// An engine in its own directory, based on a [`ContentStore`].
 ///
 /// # Invariants
 ///
 /// - After a fault, nothing is written or synced. Reads still work.
 /// - The home names the content in use, except during a replacement.
-pub struct Engine<C: Content> {
-    shared: Arc<Shared<C>>,
-    tidier: Tidier,
+pub struct Engine<C: ContentStore> {
+    shared: Arc<EngineState<C>>,
+    defragmenter: BackgroundDefragmenter,
 }
 
-pub(crate) struct Shared<C: Content> {
+pub(crate) struct EngineState<C: ContentStore> {
     options: C::Options,
     content: Mutex<Arc<C>>,
     /// Locked by every thread that writes, so that a replacement loses no batch. Dropped, and with
     /// it the directory's lock, when the engine and its background thread have ended.
     home: Mutex<Home>,
     /// The fault that stopped the engine, if there was one.
-    broken: Mutex<Option<Fault>>,
+    fault: Mutex<Option<Fault>>,
     /// Locked while the next content is created, because there is only one name for it. Must be
     /// locked before `home`.
-    making: Mutex<()>,
+    rewrite_lock: Mutex<()>,
     /// The batches that a running copy still has to receive.
-    missed: Missed,
+    backlog: WriteBacklog,
     /// The number of `replace` calls that wait for `making`. While there are any, a running copy
     /// ends early.
-    replacements: AtomicUsize,
+    waiting_replacements: AtomicUsize,
     /// Whether the engine is being closed.
     is_closing: AtomicBool,
     /// Decides when copies rest. Without one, they never do.
     pacer: OnceLock<Arc<dyn Pacer>>,
     /// The number of `defragment` calls. They also wait for a copy that no caller has requested.
-    defragments: AtomicUsize,
+    running_defragments: AtomicUsize,
 }
 
 /// A source without records, for an empty content.
-struct Nothing;
+struct NoRecordsSource;
 
-impl Records for Nothing {
+impl Records for NoRecordsSource {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         Ok(None)
     }
 }
 
-impl<C: Content> Engine<C> {
+impl<C: ContentStore> Engine<C> {
     /// Opens the engine in a directory. Creates the directory if it does not exist.
     ///
     /// # Errors
@@ -138,74 +138,77 @@ impl<C: Content> Engine<C> {
     /// is damaged or synced batches are missing; [`Fault::Full`]; [`Fault::Io`].
     pub fn open(directory: &Path, options: C::Options) -> Result<Self, Fault> {
         let mut home = Home::open(directory, C::KIND)?;
-        let content = match home.content() {
-            Some(place) => C::open(place, &options)?,
+        let content = match home.current() {
+            Some(dir) => C::open(dir, &options)?,
             None => {
-                let content = C::create(home.make_next()?, &options, &mut Nothing)?;
+                let content = C::create(home.create_next()?, &options, &mut NoRecordsSource)?;
                 home.advance()?;
                 content
             }
         };
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(EngineState {
             options,
             content: Mutex::new(Arc::new(content)),
             home: Mutex::new(home),
-            broken: Mutex::new(None),
-            making: Mutex::default(),
-            missed: Missed::default(),
-            replacements: AtomicUsize::new(0),
+            fault: Mutex::new(None),
+            rewrite_lock: Mutex::default(),
+            backlog: WriteBacklog::default(),
+            waiting_replacements: AtomicUsize::new(0),
             is_closing: AtomicBool::new(false),
             pacer: OnceLock::new(),
-            defragments: AtomicUsize::new(0),
+            running_defragments: AtomicUsize::new(0),
         });
-        let tidied = Arc::clone(&shared);
-        let mut fresh = Fresh::UNKNOWN;
-        let tidier = Tidier::new(Box::new(move || tidied.tidy(&mut fresh)))?;
-        Ok(Self { shared, tidier })
+        let thread_state = Arc::clone(&shared);
+        let mut baseline = SizeBaseline::UNKNOWN;
+        let defragmenter = BackgroundDefragmenter::new(Box::new(move || {
+            thread_state.defragment_if_needed(&mut baseline)
+        }))?;
+        Ok(Self { shared, defragmenter })
     }
 }
 
-impl<C: Content> Drop for Engine<C> {
+impl<C: ContentStore> Drop for Engine<C> {
     fn drop(&mut self) {
         self.close_soon();
-        self.tidier.end();
+        self.defragmenter.stop();
     }
 }
 
-impl<C: Content> Shared<C> {
+impl<C: ContentStore> EngineState<C> {
     pub(crate) fn content(&self) -> Arc<C> {
         self.content.lock().clone()
     }
 
-    fn check(&self) -> Result<(), Fault> {
-        self.broken.lock().clone().map_or(Ok(()), Err)
+    fn check_not_failed(&self) -> Result<(), Fault> {
+        self.fault.lock().clone().map_or(Ok(()), Err)
     }
 
     /// Records a fault. Nothing is written afterwards, because the state of the files is unknown.
-    fn break_with(&self, fault: crate::Fault) -> Fault {
+    fn fail_permanently(&self, fault: crate::Fault) -> Fault {
         // The caller would take `Full` for a fault after which it can try again.
         let fault = Fault::from(fault.into_permanent());
-        self.end_with(fault.clone());
+        self.set_fault(fault.clone());
         fault
     }
 
     /// Makes later writes and syncs return this fault, unless there was an earlier one.
-    pub(crate) fn end_with(&self, fault: Fault) {
-        self.broken.lock().get_or_insert(fault);
+    pub(crate) fn set_fault(&self, fault: Fault) {
+        self.fault.lock().get_or_insert(fault);
     }
 
     /// Whether a running copy must end before it is complete.
-    pub(crate) fn is_given_up(&self) -> bool {
-        self.is_closing.load(Ordering::Acquire) || self.replacements.load(Ordering::Acquire) > 0
+    pub(crate) fn is_copy_cancelled(&self) -> bool {
+        self.is_closing.load(Ordering::Acquire)
+            || self.waiting_replacements.load(Ordering::Acquire) > 0
     }
 
     /// Counts a record that was copied or measured, and rests if that ends the stretch.
-    pub(crate) fn worked(&self, stretch: &mut TimeSlicer, bytes: usize) {
+    pub(crate) fn throttle(&self, slice: &mut TimeSlicer, bytes: usize) {
         let Some(pacer) = self.pacer.get() else { return };
-        stretch.account(&**pacer, bytes, || {
-            if self.missed.is_urgent() || self.is_given_up() {
+        slice.account(&**pacer, bytes, || {
+            if self.backlog.is_urgent() || self.is_copy_cancelled() {
                 Priority::Urgent
-            } else if self.defragments.load(Ordering::Relaxed) > 0 {
+            } else if self.running_defragments.load(Ordering::Relaxed) > 0 {
                 Priority::Awaited
             } else {
                 Priority::Background
@@ -216,120 +219,121 @@ impl<C: Content> Shared<C> {
     /// Replaces the content with a copy of its current records, which needs no space for deleted
     /// and superseded ones. Writes continue and wait only briefly at the end. Returns `false` if
     /// the copy was cancelled.
-    pub(crate) fn copy(&self, behind: Behind) -> Result<bool, Fault> {
-        let _making = self.making.lock();
-        self.check()?;
-        let (place, view) = {
+    pub(crate) fn rewrite(&self, on_overflow: OverflowPolicy) -> Result<bool, Fault> {
+        let _rewrite_lock = self.rewrite_lock.lock();
+        self.check_not_failed()?;
+        let (dir, view) = {
             // Writers wait for this lock, so each batch is either in the view or kept for the copy.
             let home = self.home.lock();
-            let place = home.make_next()?;
+            let dir = home.create_next()?;
             // From here on, the place is removed if the copy does not become the content.
-            place.retire();
-            self.missed.begin(behind);
-            (place, self.content().view())
+            dir.retire();
+            self.backlog.start(on_overflow);
+            (dir, self.content().view())
         };
-        let copied = self.copy_into(place, view);
+        let copied = self.copy_into(dir, view);
         // This is necessary after a failure, too, because the writer may wait for the copy.
-        self.missed.end();
+        self.backlog.finish();
         copied
     }
 
-    fn copy_into(&self, place: ContentDir, view: Arc<dyn View>) -> Result<bool, Fault> {
-        let is_given_up = || self.is_given_up() || !self.missed.is_under_way();
-        let mut stretch = TimeSlicer::default();
-        let worked = &mut |bytes: usize| self.worked(&mut stretch, bytes);
-        let created = C::create(place, &self.options, &mut Copied::of(view, &is_given_up, worked));
+    fn copy_into(&self, dir: ContentDir, view: Arc<dyn View>) -> Result<bool, Fault> {
+        let is_cancelled = || self.is_copy_cancelled() || !self.backlog.is_copy_running();
+        let mut slice = TimeSlicer::default();
+        let on_record = &mut |bytes: usize| self.throttle(&mut slice, bytes);
+        let created =
+            C::create(dir, &self.options, &mut ViewRecords::new(view, &is_cancelled, on_record));
         let next = match created {
             // The copy was cancelled, and only its source reports an error. If `replace` cancelled
             // it, the new content has no deleted records either.
-            Err(_) if is_given_up() => return Ok(false),
+            Err(_) if is_cancelled() => return Ok(false),
             created => created?,
         };
-        for _ in 0..ROUNDS_MAX {
-            let Some((batches, bytes)) = self.missed.take() else { return Ok(false) };
+        for _ in 0..CATCH_UP_ROUNDS_MAX {
+            let Some((batches, bytes)) = self.backlog.take() else { return Ok(false) };
             batches.into_iter().try_for_each(|batch| next.write(batch))?;
             next.sync()?;
-            if bytes <= LAST_BYTES || self.is_given_up() {
+            if bytes <= FINAL_BACKLOG_BYTES || self.is_copy_cancelled() {
                 break;
             }
         }
         let mut home = self.home.lock();
         // The writer waits for the lock, so these batches are the last ones.
-        let Some(batches) = self.missed.end() else { return Ok(false) };
+        let Some(batches) = self.backlog.finish() else { return Ok(false) };
         batches.into_iter().try_for_each(|batch| next.write(batch))?;
         next.sync()?;
-        self.advance(&mut home, next)?;
+        self.switch_to(&mut home, next)?;
         Ok(true)
     }
 
     /// Makes the next content the current one. It must be complete and durable.
-    fn advance(&self, home: &mut Home, next: C) -> Result<(), Fault> {
+    fn switch_to(&self, home: &mut Home, next: C) -> Result<(), Fault> {
         // The place must be kept before the marker can name it. If a crash prevents that, the next
         // opening removes it.
-        next.place().keep();
-        home.advance().map_err(|fault| self.break_with(fault))?;
-        let former = std::mem::replace(&mut *self.content.lock(), Arc::new(next));
-        former.place().retire();
+        next.dir().keep();
+        home.advance().map_err(|fault| self.fail_permanently(fault))?;
+        let previous = std::mem::replace(&mut *self.content.lock(), Arc::new(next));
+        previous.dir().retire();
         Ok(())
     }
 }
 
-impl<C: Content> Backend for Engine<C> {
+impl<C: ContentStore> Backend for Engine<C> {
     fn view(&self) -> Arc<dyn View> {
         self.shared.content().view()
     }
 
     fn write(&self, batch: Batch) -> Result<(), Fault> {
         let shared = &self.shared;
-        shared.check()?;
+        shared.check_not_failed()?;
         if batch.is_empty() {
             return Ok(());
         }
         // The writer waits before it takes the lock, because the copy needs the lock to end.
-        shared.missed.wait_for_copy();
+        shared.backlog.wait_for_copy();
         let _writer = shared.home.lock();
-        let missed = shared.missed.is_under_way().then(|| batch.clone());
-        shared.content().write(batch).map_err(|fault| shared.break_with(fault))?;
-        if let Some(batch) = missed {
-            shared.missed.push(batch);
+        let buffered = shared.backlog.is_copy_running().then(|| batch.clone());
+        shared.content().write(batch).map_err(|fault| shared.fail_permanently(fault))?;
+        if let Some(batch) = buffered {
+            shared.backlog.push(batch);
         }
         Ok(())
     }
 
     fn sync(&self) -> Result<(), Fault> {
-        self.shared.check()?;
+        self.shared.check_not_failed()?;
         let content = self.shared.content();
         // This fault does not stop the engine, because the sync has not begun. The caller may try
         // again.
-        content.check_room()?;
-        content.sync().map_err(|fault| self.shared.break_with(fault))
+        content.check_free_space()?;
+        content.sync().map_err(|fault| self.shared.fail_permanently(fault))
     }
 
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
         let shared = &self.shared;
-        shared.check()?;
+        shared.check_not_failed()?;
         // This ends a running copy, which would otherwise hold the lock until it is complete.
-        shared.replacements.fetch_add(1, Ordering::AcqRel);
-        let making = shared.making.lock();
-        shared.replacements.fetch_sub(1, Ordering::AcqRel);
+        shared.waiting_replacements.fetch_add(1, Ordering::AcqRel);
+        let guard = shared.rewrite_lock.lock();
+        shared.waiting_replacements.fetch_sub(1, Ordering::AcqRel);
         let mut home = shared.home.lock();
-        let place = home.make_next()?;
+        let dir = home.create_next()?;
         // From here on, the place is removed if this function fails.
-        place.retire();
-        let next = C::create(place, &shared.options, records)?;
-        shared.advance(&mut home, next)?;
-        drop(making);
+        dir.retire();
+        let next = C::create(dir, &shared.options, records)?;
+        shared.switch_to(&mut home, next)?;
+        drop(guard);
         Ok(())
     }
 
     fn defragment(&self) -> Result<(), Fault> {
-        self.shared.defragments.fetch_add(1, Ordering::Relaxed);
-        let copied = self.shared.copy(Behind::WriterWaits).inspect_err(|fault| {
+        self.shared.running_defragments.fetch_add(1, Ordering::Relaxed);
+        let copied = self.shared.rewrite(OverflowPolicy::BlockWriter).inspect_err(|fault| {
             if !matches!(fault, Fault::Full { .. }) {
-                self.shared.end_with(fault.clone());
+                self.shared.set_fault(fault.clone());
             }
         });
-        self.shared.defragments.fetch_sub(1, Ordering::Relaxed);
+        self.shared.running_defragments.fetch_sub(1, Ordering::Relaxed);
         copied.map(|_| ())
     }
 
@@ -338,11 +342,11 @@ impl<C: Content> Backend for Engine<C> {
     }
 
     fn merge_soon(&self) {
-        self.tidier.ask();
+        self.defragmenter.request_run();
     }
 
     fn set_pacer(&self, pacer: Arc<dyn Pacer>) {
-        crate::freeing::pace_freeing(&pacer);
+        crate::freeing::register_freeing_pacer(&pacer);
         self.shared.pacer.get_or_init(|| pacer);
     }
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use crate::directories::sync_names;
+use crate::directories::fsync_dir;
 use crate::fault::Fault;
 use crate::watermark::Watermark;
 
@@ -70,7 +70,7 @@ impl HighWaterMark {
     }
 
     fn sync_directory(&self) -> Result<(), Fault> {
-        sync_names(&self.directory).map_err(|error| Fault::io("syncing", &self.directory, &error))
+        fsync_dir(&self.directory).map_err(|error| Fault::io("syncing", &self.directory, &error))
     }
 }
 
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mark_only_rises_and_a_missing_or_torn_one_is_accepted() {
+    fn the_mark_never_decreases_and_reads_as_zero_if_missing_or_torn() {
         let directory = tempfile::tempdir().unwrap();
         let mark = HighWaterMark::at(directory.path());
         let raised = |index| mark.raise(index).and_then(|()| mark.read()).unwrap();

@@ -8,9 +8,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::directories::{ContentDir, sync_ancestors, sync_directory};
 use crate::fault::Fault;
-use crate::lock::Lockable;
+use crate::lock::LockableFile;
 
-const LOCK: &str = "lock";
+const LOCK_FILE: &str = "lock";
 
 /// The owner of a directory, and the names that are used in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,10 +37,10 @@ pub struct HomeKind {
 pub struct Home {
     kind: HomeKind,
     path: PathBuf,
-    content: u64,
-    /// The number of the last [candidate](Self::make_candidate).
+    current: u64,
+    /// The number of the last [candidate](Self::create_candidate).
     candidate: u64,
-    _lock: Lockable,
+    _lock: LockableFile,
 }
 
 impl Home {
@@ -51,8 +51,8 @@ impl Home {
     /// [`Fault::Foreign`] if the directory belongs to something else, [`Fault::Corrupt`] if its
     /// marker is damaged, [`Fault::Io`].
     pub fn has_content(path: &Path, kind: HomeKind) -> Result<bool, Fault> {
-        let is_there = path.try_exists().map_err(|error| Fault::io("looking for", path, &error))?;
-        Ok(is_there && kind.read_marker(path)?.is_some_and(|content| content > 0))
+        let exists = path.try_exists().map_err(|error| Fault::io("looking for", path, &error))?;
+        Ok(exists && kind.read_marker(path)?.is_some_and(|content| content > 0))
     }
 
     /// Opens the directory and creates it if necessary. A directory that belongs to something else
@@ -67,18 +67,19 @@ impl Home {
         // Check the owner before anything is changed. The marker is read again under the lock,
         // because another process may be creating it.
         kind.read_marker(path)?;
-        let at = path.join(LOCK);
-        let lock = File::options().create(true).truncate(false).write(true).open(&at);
-        let lock = Lockable::from(lock.map_err(|error| Fault::io("opening", &at, &error))?);
+        let lock_path = path.join(LOCK_FILE);
+        let lock = File::options().create(true).truncate(false).write(true).open(&lock_path);
+        let lock =
+            LockableFile::from(lock.map_err(|error| Fault::io("opening", &lock_path, &error))?);
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => Fault::Locked { directory: path.display().to_string() },
-            TryLockError::Error(error) => Fault::io("locking", &at, &error),
+            TryLockError::Error(error) => Fault::io("locking", &lock_path, &error),
         })?;
         let content = kind.read_marker(path)?;
         let this = Self {
             kind,
             path: path.into(),
-            content: content.unwrap_or(0),
+            current: content.unwrap_or(0),
             candidate: 0,
             _lock: lock,
         };
@@ -97,8 +98,8 @@ impl Home {
 
     /// The place of the current content, if there is one.
     #[must_use]
-    pub fn content(&self) -> Option<ContentDir> {
-        (self.content > 0).then(|| ContentDir::new(self.content_path(self.content)))
+    pub fn current(&self) -> Option<ContentDir> {
+        (self.current > 0).then(|| ContentDir::new(self.content_path(self.current)))
     }
 
     /// Creates an empty directory for the next content.
@@ -106,22 +107,22 @@ impl Home {
     /// # Errors
     ///
     /// [`Fault::Full`], [`Fault::Io`].
-    pub fn make_next(&self) -> Result<ContentDir, Fault> {
-        self.make(self.content + 1)
+    pub fn create_next(&self) -> Result<ContentDir, Fault> {
+        self.create_content_dir(self.current + 1)
     }
 
-    /// Like [`make_next`](Self::make_next), for an owner that may prepare several contents at once.
+    /// Like [`create_next`](Self::create_next), for an owner that may prepare several contents at once.
     /// Also returns the number for [`advance_to`](Self::advance_to).
     ///
     /// # Errors
     ///
     /// [`Fault::Full`], [`Fault::Io`].
-    pub fn make_candidate(&mut self) -> Result<(u64, ContentDir), Fault> {
-        self.candidate = self.candidate.max(self.content) + 1;
-        Ok((self.candidate, self.make(self.candidate)?))
+    pub fn create_candidate(&mut self) -> Result<(u64, ContentDir), Fault> {
+        self.candidate = self.candidate.max(self.current) + 1;
+        Ok((self.candidate, self.create_content_dir(self.candidate)?))
     }
 
-    fn make(&self, number: u64) -> Result<ContentDir, Fault> {
+    fn create_content_dir(&self, number: u64) -> Result<ContentDir, Fault> {
         let path = self.content_path(number);
         // An earlier attempt may have left its directory, because `ContentDir` ignores a failed
         // removal.
@@ -139,7 +140,7 @@ impl Home {
     ///
     /// [`Fault::Full`], [`Fault::Io`]. It is then unknown which content is the current one.
     pub fn advance(&mut self) -> Result<(), Fault> {
-        self.advance_to(self.content + 1)
+        self.advance_to(self.current + 1)
     }
 
     /// Like [`advance`](Self::advance), for a candidate.
@@ -152,7 +153,7 @@ impl Home {
         sync_directory(&self.content_path(number))?;
         sync_directory(&self.path)?;
         self.write_marker(number)?;
-        self.content = number;
+        self.current = number;
         Ok(())
     }
 
@@ -161,10 +162,11 @@ impl Home {
     }
 
     fn write_marker(&self, content: u64) -> Result<(), Fault> {
-        let (next, path) = (self.path.join(self.kind.next()), self.path.join(self.kind.marker));
+        let (next, path) =
+            (self.path.join(self.kind.temporary_marker()), self.path.join(self.kind.marker));
         // Without a sync before the rename, a power failure could leave an empty marker.
         let written = File::create(&next).and_then(|mut file| {
-            file.write_all(self.kind.text(content).as_bytes())?;
+            file.write_all(self.kind.marker_text(content).as_bytes())?;
             file.sync_all()
         });
         written.map_err(|error| Fault::io("writing", &next, &error))?;
@@ -175,8 +177,8 @@ impl Home {
     /// Removes all contents but the current one. They are incomplete or have been replaced.
     fn remove_leftovers(&self) -> Result<(), Fault> {
         let prefix = format!("{}-", self.kind.content);
-        let content = self.content_path(self.content);
-        for name in names(&self.path)? {
+        let content = self.content_path(self.current);
+        for name in entry_names(&self.path)? {
             let path = self.path.join(&name);
             if name.starts_with(&prefix) && path != content {
                 fs::remove_dir_all(&path).map_err(|error| Fault::io("removing", &path, &error))?;
@@ -188,7 +190,7 @@ impl Home {
 
 impl HomeKind {
     /// The name of the marker while it is written.
-    fn next(&self) -> String {
+    fn temporary_marker(&self) -> String {
         format!("{}.next", self.marker)
     }
 
@@ -197,9 +199,9 @@ impl HomeKind {
     }
 
     /// The text of the marker.
-    fn text(&self, content: u64) -> String {
+    fn marker_text(&self, content: u64) -> String {
         let Self { format, content: name, .. } = self;
-        sealed(&format!("{}format {format}\n{name} {content}\n", self.magic()))
+        with_checksum(&format!("{}format {format}\n{name} {content}\n", self.magic()))
     }
 
     /// Returns the number of the current content, or `None` if the directory contains no marker and
@@ -212,8 +214,9 @@ impl HomeKind {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 // A crash during the first opening can leave the lock and the unfinished marker.
-                let mut names = names(directory)?.into_iter();
-                let other = names.find(|name| name != LOCK && *name != self.next());
+                let mut entry_names = entry_names(directory)?.into_iter();
+                let other =
+                    entry_names.find(|name| name != LOCK_FILE && *name != self.temporary_marker());
                 return other.map_or(Ok(None), |name| Err(foreign(format!("it contains {name}"))));
             }
             Err(error) => return Err(Fault::io("reading", &path, &error)),
@@ -223,7 +226,7 @@ impl HomeKind {
             return Err(foreign(format!("{} has another owner", path.display())));
         };
         let body = text.rfind("sum ").map_or(text, |at| &text[..at]);
-        if text != sealed(body) {
+        if text != with_checksum(body) {
             return Err(Fault::corrupt(&path, "its checksum is wrong"));
         }
         let number = |name: &str| {
@@ -233,20 +236,20 @@ impl HomeKind {
         match (number("format"), number(self.content)) {
             (Some(format), Some(content)) if format == self.format => Ok(Some(content)),
             (format, _) => {
-                let own = self.format;
+                let supported = self.format;
                 let found = format.map_or_else(|| "unknown".to_string(), |found| found.to_string());
-                Err(foreign(format!("its format is {found}, but this build uses {own}")))
+                Err(foreign(format!("its format is {found}, but this build uses {supported}")))
             }
         }
     }
 }
 
 /// Appends the checksum to the text of a marker.
-fn sealed(body: &str) -> String {
+fn with_checksum(body: &str) -> String {
     format!("{body}sum {:016x}\n", xxh3_64(body.as_bytes()))
 }
 
-fn names(directory: &Path) -> Result<Vec<String>, Fault> {
+fn entry_names(directory: &Path) -> Result<Vec<String>, Fault> {
     let failed = |error| Fault::io("reading", directory, &error);
     let entries = fs::read_dir(directory).map_err(failed)?;
     entries

@@ -1,6 +1,6 @@
 //! A directory that one part has to itself. This crate records the directory's owner, locks it,
 //! determines its current content, and records how much of that content is durable. It also
-//! frees removed files [gradually](free_gradually), and [releases locks](Lockable) when their
+//! frees removed files [gradually](free_gradually), and [releases locks](LockableFile) when their
 //! owner is dropped.
 //!
 //! ```text
@@ -14,7 +14,7 @@
 //! A [`HomeKind`] and a path open a [`Home`], which is locked, and each content has a
 //! [`ContentDir`].
 //!
-//! An engine implements [`Content`]: how a content is created, opened and written to. [`Engine`]
+//! An engine implements [`ContentStore`]: how a content is created, opened and written to. [`Engine`]
 //! turns that into a [`Backend`](backend::Backend) with one writer, which accepts no writes after a
 //! fault and replaces its content by creating the next one. It also returns the space of deleted
 //! records in this way: it copies the remaining records into the next content while writes
@@ -38,8 +38,9 @@
 //!
 //! [`Home`], then [`Engine`]. `testing` (feature `testing`) contains tests for parts.
 
-mod books;
+mod batch_counter;
 mod copy;
+mod defragmenter;
 mod directories;
 mod engine;
 mod fault;
@@ -52,19 +53,19 @@ mod progress;
 mod space;
 #[cfg(feature = "testing")]
 pub mod testing;
-mod tidier;
 mod watermark;
 
-pub use books::BatchCounter;
+pub use batch_counter::BatchCounter;
 pub use directories::{
-    ContentDir, bytes_below, sync_ancestors, sync_below, sync_directory, sync_names, used_bytes,
+    ContentDir, allocated_bytes, disk_usage, fsync_dir, sync_ancestors, sync_directory,
+    sync_recursively,
 };
-pub use engine::{Content, Engine};
+pub use engine::{ContentStore, Engine};
 pub use fault::{Fault, catch_damage, is_damage};
-pub use freeing::{LastName, free_gradually, pace_freeing};
+pub use freeing::{SoleLink, free_gradually, register_freeing_pacer};
 pub use high_water::HighWaterMark;
 pub use home::{Home, HomeKind};
-pub use lock::{Access, Lockable};
+pub use lock::{LockMode, LockableFile};
 pub use priority::lower_priority;
 pub use progress::EngineProgress;
 pub use space::{SpaceDemand, SpaceLimits};

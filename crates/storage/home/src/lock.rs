@@ -8,18 +8,18 @@ use std::ops::Deref;
 /// Closing a [`File`] is not enough, because a lock belongs to all copies of the descriptor. If
 /// another thread starts a child process, the child has a copy until it executes its program.
 #[derive(Debug)]
-pub struct Lockable(File);
+pub struct LockableFile(File);
 
 /// Which other locks a lock excludes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
+pub enum LockMode {
     /// Excludes only exclusive locks. The file must be open for reading.
     Shared,
     /// Excludes all locks. The file must be open for writing.
     Exclusive,
 }
 
-impl Lockable {
+impl LockableFile {
     /// Takes a lock of the open file description, as etcd does for its log. Such a lock does not
     /// conflict with one of [`File::try_lock`]. If the system has no such locks, this function uses
     /// `flock` instead.
@@ -27,13 +27,13 @@ impl Lockable {
     /// # Errors
     ///
     /// [`TryLockError::WouldBlock`] if another handle has a conflicting lock, also in this process.
-    pub fn try_lock_description(&self, access: Access) -> Result<(), TryLockError> {
+    pub fn try_lock_ofd(&self, mode: LockMode) -> Result<(), TryLockError> {
         #[cfg(target_os = "linux")]
         {
             use nix::errno::Errno;
             use nix::libc::{F_RDLCK, F_WRLCK};
 
-            match self.set_lock(if access == Access::Shared { F_RDLCK } else { F_WRLCK }) {
+            match self.set_lock(if mode == LockMode::Shared { F_RDLCK } else { F_WRLCK }) {
                 Ok(()) => return Ok(()),
                 Err(Errno::EAGAIN | Errno::EACCES) => return Err(TryLockError::WouldBlock),
                 // Some sandboxes lack these locks. etcd uses `flock` in that case, too.
@@ -41,9 +41,9 @@ impl Lockable {
                 Err(error) => return Err(TryLockError::Error(error.into())),
             }
         }
-        match access {
-            Access::Shared => self.0.try_lock_shared(),
-            Access::Exclusive => self.0.try_lock(),
+        match mode {
+            LockMode::Shared => self.0.try_lock_shared(),
+            LockMode::Exclusive => self.0.try_lock(),
         }
     }
 
@@ -60,13 +60,13 @@ impl Lockable {
     }
 }
 
-impl From<File> for Lockable {
+impl From<File> for LockableFile {
     fn from(file: File) -> Self {
         Self(file)
     }
 }
 
-impl Deref for Lockable {
+impl Deref for LockableFile {
     type Target = File;
 
     fn deref(&self) -> &File {
@@ -74,12 +74,12 @@ impl Deref for Lockable {
     }
 }
 
-impl Drop for Lockable {
+impl Drop for LockableFile {
     fn drop(&mut self) {
         // After an error, a lock ends when the last copy of the descriptor is closed.
-        let _ends_later = self.0.unlock();
+        let _best_effort = self.0.unlock();
         #[cfg(target_os = "linux")]
-        let _ends_later = self.set_lock(nix::libc::F_UNLCK);
+        let _best_effort = self.set_lock(nix::libc::F_UNLCK);
     }
 }
 
@@ -89,21 +89,18 @@ mod tests {
 
     use super::*;
 
-    type Lock = fn(&Lockable) -> Result<(), TryLockError>;
+    type LockFn = fn(&LockableFile) -> Result<(), TryLockError>;
 
     /// Each kind of lock, in its shared and its exclusive form.
-    const KINDS: [[Lock; 2]; 2] = [
+    const KINDS: [[LockFn; 2]; 2] = [
         [|file| file.try_lock_shared(), |file| file.try_lock()],
-        [
-            |file| file.try_lock_description(Access::Shared),
-            |file| file.try_lock_description(Access::Exclusive),
-        ],
+        [|file| file.try_lock_ofd(LockMode::Shared), |file| file.try_lock_ofd(LockMode::Exclusive)],
     ];
 
     #[test]
-    fn a_copy_of_the_descriptor_does_not_keep_a_lock() -> io::Result<()> {
+    fn a_duplicated_descriptor_does_not_keep_the_lock_after_drop() -> io::Result<()> {
         let file = tempfile::NamedTempFile::new()?;
-        let open = || file.reopen().map(Lockable::from);
+        let open = || file.reopen().map(LockableFile::from);
         for [shared, exclusive] in KINDS {
             for lock in [shared, exclusive] {
                 let owner = open()?;
@@ -119,9 +116,9 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_lock_stays_when_another_one_ends() -> io::Result<()> {
+    fn releasing_one_shared_lock_keeps_the_others() -> io::Result<()> {
         let file = tempfile::NamedTempFile::new()?;
-        let open = || file.reopen().map(Lockable::from);
+        let open = || file.reopen().map(LockableFile::from);
         for [shared, exclusive] in KINDS {
             let owner = open()?;
             shared(&owner)?;

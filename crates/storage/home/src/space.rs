@@ -40,11 +40,11 @@ pub struct SpaceLimits {
     /// flushes, merges and requests that delete.
     pub low: u64,
     /// From this on, a member that has refused them accepts them again.
-    pub ample: u64,
+    pub resume: u64,
     /// Below this, the reserve is removed. Without a reserve, nothing enters the log any more.
     pub full: u64,
     /// What merges leave to other writers, because they can wait.
-    pub beside_merges: u64,
+    pub merge_headroom: u64,
     /// The size of the reserve, a file that the member keeps. It is at least `full`, because
     /// another program may take all other room between two checks.
     pub reserve: u64,
@@ -53,7 +53,7 @@ pub struct SpaceLimits {
 impl SpaceDemand {
     /// The demand of a member with this much data, and without writes.
     #[must_use]
-    pub fn of_data(data_bytes: u64) -> Self {
+    pub fn idle(data_bytes: u64) -> Self {
         Self { data_bytes, recent_bytes: 0 }
     }
 }
@@ -70,16 +70,16 @@ impl SpaceLimits {
         let low = (backlog + LOG_BYTES + merges + writes).min(total_bytes / LOW_DIVISOR);
         Self {
             low,
-            ample: low + low / 4,
+            resume: low + low / 4,
             full: backlog.min(total_bytes / FULL_DIVISOR),
-            beside_merges: (backlog + LOG_BYTES).min(total_bytes / MERGE_DIVISOR),
+            merge_headroom: (backlog + LOG_BYTES).min(total_bytes / MERGE_DIVISOR),
             reserve: backlog.min(total_bytes / RESERVE_DIVISOR),
         }
     }
 
     /// The free bytes that a member without a reserve needs to accept writes.
     #[must_use]
-    pub fn to_begin(self) -> u64 {
+    pub fn required_to_start(self) -> u64 {
         self.low + self.reserve
     }
 }

@@ -20,21 +20,21 @@ mod subject;
 
 pub use contents::{
     RECORDS, a_replaced_content_stays_for_its_views_and_goes_with_them,
-    a_view_keeps_the_lock_of_its_files, corrupt_file, count, filled,
+    a_view_keeps_the_lock_of_its_files, count_records, populated_directory, reported_corrupt_file,
 };
 pub use copies::crash;
 #[cfg(target_os = "linux")]
 pub use full_disks::{
-    Disk, RecordSource, a_defragmentation_without_room_changes_nothing,
-    a_replacement_without_room_leaves_the_old_content, a_write_without_room_ends_the_engine, check,
-    put,
+    RecordSource, TmpfsDisk, a_defragmentation_without_room_changes_nothing,
+    a_replacement_without_room_leaves_the_old_content, a_write_without_room_ends_the_engine,
+    assert_records_exist, put,
 };
 pub use killed::{
     a_killed_defragmentation_loses_nothing, a_killed_process_leaves_a_prefix,
     a_killed_process_leaves_the_old_content_or_the_new,
 };
-pub use power_cuts::{EngineHistory, noise};
-pub use subject::{Open, Subject};
+pub use power_cuts::{EngineHistory, incompressible_value};
+pub use subject::{OpenEngineFn, Subject};
 
 /// Tests with processes that are killed. They need a module of their own at the top of a test
 /// binary.
@@ -71,7 +71,7 @@ macro_rules! full_disks {
         $(
             #[test]
             fn $case() {
-                $crate::testing::$case(&$crate::testing::Disk::mount(), &$open);
+                $crate::testing::$case(&$crate::testing::TmpfsDisk::mount(), &$open);
             }
         )+
     };

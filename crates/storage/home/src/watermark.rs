@@ -13,9 +13,9 @@ use crate::fault::Fault;
 
 /// The distance between the two places for numbers. They share no sector, so a write to one cannot
 /// damage the other.
-const PLACE_STEP: u64 = 4096;
+const SLOT_STRIDE: u64 = 4096;
 const NUMBER_BYTES: usize = 8;
-const SUM_BYTES: usize = 8;
+const CHECKSUM_BYTES: usize = 8;
 
 /// A file with two numbers. The greater one is valid.
 ///
@@ -32,7 +32,7 @@ pub struct Watermark {
 
 #[derive(Clone, Copy, Debug)]
 struct WrittenSlot {
-    nth: u64,
+    slot: u64,
     number: u64,
 }
 
@@ -47,8 +47,8 @@ impl Watermark {
         let file = File::options().read(true).write(true).create_new(true).open(path);
         let file = file.map_err(failed)?;
         // `open` reads both places, so both must exist.
-        file.write_all_at(&vec![0; 2 * place(1)], 0).map_err(failed)?;
-        let newest = Mutex::new(WrittenSlot { nth: 1, number: 0 });
+        file.write_all_at(&vec![0; 2 * slot_offset(1)], 0).map_err(failed)?;
+        let newest = Mutex::new(WrittenSlot { slot: 1, number: 0 });
         let this = Self { path: path.into(), file, newest };
         this.raise(number)?;
         Ok(this)
@@ -72,14 +72,14 @@ impl Watermark {
         let failed = |error: io::Error| Fault::reading(path, &error);
         let file = options.open(path).map_err(failed)?;
         let mut newest: Option<WrittenSlot> = None;
-        for nth in 0..2 {
-            let mut bytes = [0; NUMBER_BYTES + SUM_BYTES];
-            file.read_exact_at(&mut bytes, nth * PLACE_STEP).map_err(failed)?;
-            let (number, sum) = bytes.split_at(NUMBER_BYTES);
-            let is_whole = sum == xxh3_64(number).to_le_bytes();
+        for slot in 0..2 {
+            let mut bytes = [0; NUMBER_BYTES + CHECKSUM_BYTES];
+            file.read_exact_at(&mut bytes, slot * SLOT_STRIDE).map_err(failed)?;
+            let (number, checksum) = bytes.split_at(NUMBER_BYTES);
+            let is_valid = checksum == xxh3_64(number).to_le_bytes();
             let number = u64::from_le_bytes(number.try_into().expect("it has eight bytes"));
-            if is_whole && newest.is_none_or(|newest| newest.number < number) {
-                newest = Some(WrittenSlot { nth, number });
+            if is_valid && newest.is_none_or(|newest| newest.number < number) {
+                newest = Some(WrittenSlot { slot, number });
             }
         }
         match newest {
@@ -141,24 +141,24 @@ impl Watermark {
     /// # Errors
     ///
     /// [`Fault::Full`], [`Fault::Io`]. The recorded number is then unknown.
-    pub fn note(&self, number: u64) -> Result<(), Fault> {
+    pub fn raise_unsynced(&self, number: u64) -> Result<(), Fault> {
         let mut newest = self.newest.lock();
         if number > newest.number { self.write(&mut newest, number) } else { Ok(()) }
     }
 
     fn write(&self, newest: &mut WrittenSlot, number: u64) -> Result<(), Fault> {
-        let nth = 1 - newest.nth;
+        let slot = 1 - newest.slot;
         let bytes = number.to_le_bytes();
         let bytes = [bytes, xxh3_64(&bytes).to_le_bytes()].concat();
-        let written = self.file.write_all_at(&bytes, nth * PLACE_STEP);
+        let written = self.file.write_all_at(&bytes, slot * SLOT_STRIDE);
         written.map_err(|error| Fault::io("writing", &self.path, &error))?;
-        *newest = WrittenSlot { nth, number };
+        *newest = WrittenSlot { slot, number };
         Ok(())
     }
 }
 
-fn place(nth: usize) -> usize {
-    nth * usize::try_from(PLACE_STEP).expect("it is small")
+fn slot_offset(slot: usize) -> usize {
+    slot * usize::try_from(SLOT_STRIDE).expect("it is small")
 }
 
 #[cfg(test)]

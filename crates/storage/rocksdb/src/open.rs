@@ -8,18 +8,18 @@ use rocksdb::{DB, DBRecoveryMode, LogLevel, Options};
 use crate::fault::fault;
 
 /// The most files that are open at once. Other files are opened when they are read.
-const FILES_OPEN_MAX: i32 = 512;
+const OPEN_FILES_MAX: i32 = 512;
 /// The maximum size of RocksDB's own log, in which it describes its work.
-const DIARY_BYTES_MAX: usize = 1 << 20;
+const INFO_LOG_BYTES_MAX: usize = 1 << 20;
 /// The number of such logs that are kept, including the current one.
-const DIARIES: usize = 2;
+const INFO_LOG_FILES: usize = 2;
 /// The size at which the list of files is rewritten.
-const LIST_BYTES_MAX: usize = 4 << 20;
+const MANIFEST_BYTES_MAX: usize = 4 << 20;
 /// The number of threads that write and merge files.
-const JOBS: i32 = 2;
+const BACKGROUND_JOBS: i32 = 2;
 /// Files are written back to the disk after this many bytes, so that a sync has little left to
 /// write.
-const WRITTEN_BACK_BYTES: u64 = 1 << 20;
+const BYTES_PER_SYNC: u64 = 1 << 20;
 
 /// The options that the log and the engine share.
 #[must_use]
@@ -27,13 +27,13 @@ pub fn options() -> Options {
     let mut options = Options::default();
     options.set_paranoid_checks(true);
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-    options.set_max_open_files(FILES_OPEN_MAX);
+    options.set_max_open_files(OPEN_FILES_MAX);
     options.set_log_level(LogLevel::Warn);
-    options.set_max_log_file_size(DIARY_BYTES_MAX);
-    options.set_keep_log_file_num(DIARIES);
-    options.set_max_manifest_file_size(LIST_BYTES_MAX);
-    options.set_max_background_jobs(JOBS);
-    options.set_bytes_per_sync(WRITTEN_BACK_BYTES);
+    options.set_max_log_file_size(INFO_LOG_BYTES_MAX);
+    options.set_keep_log_file_num(INFO_LOG_FILES);
+    options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
+    options.set_max_background_jobs(BACKGROUND_JOBS);
+    options.set_bytes_per_sync(BYTES_PER_SYNC);
     // These statistics are not used.
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);

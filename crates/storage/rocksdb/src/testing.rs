@@ -8,16 +8,16 @@ use std::path::Path;
 /// # Panics
 ///
 /// If the journals are empty, or if they cannot be written.
-pub fn shorten_journals(files: &Path, hundredths: usize) {
-    let mut cut = 0;
-    for entry in fs::read_dir(files).expect("the directory exists") {
+pub fn truncate_wal_files(directory: &Path, percent: usize) {
+    let mut removed_bytes = 0;
+    for entry in fs::read_dir(directory).expect("the directory exists") {
         let path = entry.expect("the directory is readable").path();
-        if path.extension().is_some_and(|is| is == "log") {
+        if path.extension().is_some_and(|extension| extension == "log") {
             let bytes = fs::read(&path).expect("the journal is readable");
-            let rest = bytes.len() * hundredths / 100;
-            fs::write(&path, &bytes[..rest]).expect("the journal is writable");
-            cut += bytes.len() - rest;
+            let kept_bytes = bytes.len() * percent / 100;
+            fs::write(&path, &bytes[..kept_bytes]).expect("the journal is writable");
+            removed_bytes += bytes.len() - kept_bytes;
         }
     }
-    assert!(cut > 0 || hundredths == 100, "the journals are empty");
+    assert!(removed_bytes > 0 || percent == 100, "the journals are empty");
 }

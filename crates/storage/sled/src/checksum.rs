@@ -11,25 +11,25 @@ pub(crate) const KEY: &[u8] = b"checksum";
 
 /// The sum of the hashes of all records, so a change needs only the old and the new value.
 #[derive(Clone, Copy)]
-pub(crate) struct Checksum {
+pub(crate) struct RecordsChecksum {
     sum: u64,
     /// The key of a record that counts the batches.
-    counter: &'static [u8],
+    counter_key: &'static [u8],
     /// The hash of that record. Releases up to 0.1.3 change the record without the checksum.
     counter_hash: u64,
 }
 
-impl Checksum {
+impl RecordsChecksum {
     /// The checksum of an empty database.
-    pub(crate) fn new(counter: &'static [u8]) -> Self {
-        Self { sum: 0, counter, counter_hash: 0 }
+    pub(crate) fn new(counter_key: &'static [u8]) -> Self {
+        Self { sum: 0, counter_key, counter_hash: 0 }
     }
 
-    pub(crate) fn change(&mut self, key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) {
+    pub(crate) fn update(&mut self, key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) {
         let hash = |value: &[u8]| xxh3_64_with_seed(value, xxh3_64(key));
         let (old, new) = (old.map_or(0, hash), new.map_or(0, hash));
         self.sum = self.sum.wrapping_sub(old).wrapping_add(new);
-        if key == self.counter {
+        if key == self.counter_key {
             self.counter_hash = new;
         }
     }

@@ -3,17 +3,17 @@
 //!
 //! # Invariants
 //!
-//! - [`Store::sync`] hands everything to the disk that was written before, including large values,
+//! - [`SledDatabase::sync`] hands everything to the disk that was written before, including large values,
 //!   which `sled` itself does not sync.
 //! - A database opens only if its records are those after some batch. Each batch contains a
-//!   checksum of all records, and [`Store::open`] reads all of them.
-//! - After a [`Store`] has been dropped, its database can be opened again.
+//!   checksum of all records, and [`SledDatabase::open`] reads all of them.
+//! - After a [`SledDatabase`] has been dropped, its database can be opened again.
 //!
 //! # Known limits
 //!
 //! On Linux, `sled` only starts to write pages to the disk (`sync_file_range`). This makes neither
 //! the disk's cache durable nor the positions of the pages in the file. `sled` also overwrites
-//! older pages as if the new ones were durable. [`Store::sync`] makes the current content of the
+//! older pages as if the new ones were durable. [`SledDatabase::sync`] makes the current content of the
 //! file durable, but `sled` can write in any order between two syncs. So a power failure can make
 //! the whole database unreadable.
 //!
@@ -23,9 +23,9 @@
 //!
 //! # Where to start
 //!
-//! [`Store`].
+//! [`SledDatabase`].
 
 mod checksum;
 mod store;
 
-pub use store::{Store, fault};
+pub use store::{SledDatabase, fault};

@@ -7,43 +7,43 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use home::{Fault, Lockable, catch_damage, is_damage, sync_directory};
+use home::{Fault, LockableFile, catch_damage, is_damage, sync_directory};
 use parking_lot::Mutex;
 use sled::{Batch, Config, Db, Error, Tree};
 
-use crate::checksum::{self, Checksum};
+use crate::checksum::{self, RecordsChecksum};
 
 /// The file with `sled`'s log. `sled` also locks it.
 const LOG: &str = "db";
 /// The directory for values that are too large for the log.
 const BLOBS: &str = "blobs";
 /// The longest time that `sled`'s threads may take to close its files.
-const CLOSES_IN: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time between two checks whether they have done so.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// An open database.
 ///
 /// # Invariants
 ///
 /// - After this value has been dropped, the database can be opened again.
-pub struct Store {
+pub struct SledDatabase {
     /// `None` only while this value is dropped.
     database: Option<Db>,
     path: PathBuf,
     /// The large values that are known to be durable. They never change.
-    durable: Mutex<HashSet<OsString>>,
-    checksum: Mutex<Checksum>,
+    synced_blobs: Mutex<HashSet<OsString>>,
+    checksum: Mutex<RecordsChecksum>,
 }
 
-impl Store {
+impl SledDatabase {
     /// Opens a database, or creates an empty one if there is none. Its content is then verified and
-    /// durable. `counter` is the key of a record that counts the batches.
+    /// durable. `counter_key` is the key of a record that counts the batches.
     ///
     /// # Errors
     ///
     /// [`Fault::Locked`] if it is in use, [`Fault::Corrupt`] if it cannot be read, [`Fault::Io`].
-    pub fn open(path: &Path, cache_bytes: u64, counter: &'static [u8]) -> Result<Self, Fault> {
+    pub fn open(path: &Path, cache_bytes: u64, counter_key: &'static [u8]) -> Result<Self, Fault> {
         let database = catch_damage(path, || {
             // The option turns off the thread that flushes periodically. Unsynced data may be lost
             // anyway, and on a full disk a failed flush would stop a database that is only read.
@@ -57,8 +57,9 @@ impl Store {
                 wait_until_closed(path);
             }
         })?;
-        let (durable, checksum) = (Mutex::default(), Mutex::new(Checksum::new(counter)));
-        let this = Self { database: Some(database), path: path.into(), durable, checksum };
+        let (synced_blobs, checksum) =
+            (Mutex::default(), Mutex::new(RecordsChecksum::new(counter_key)));
+        let this = Self { database: Some(database), path: path.into(), synced_blobs, checksum };
         catch_damage(path, || this.verify())?;
         // The last process may have ended before its sync. And `sled` has replaced its snapshot
         // without syncing the new name.
@@ -91,7 +92,7 @@ impl Store {
             let (mut batch, mut checksum) = (Batch::default(), self.checksum.lock());
             for (key, value) in changes {
                 let value = value.as_ref().map(AsRef::as_ref);
-                checksum.change(&key, self.tree().get(&key).map_err(failed)?.as_deref(), value);
+                checksum.update(&key, self.tree().get(&key).map_err(failed)?.as_deref(), value);
                 match value {
                     Some(value) => batch.insert(key, value),
                     None => batch.remove(key),
@@ -126,7 +127,7 @@ impl Store {
             if key == checksum::KEY {
                 stored = Some(value);
             } else {
-                checksum.change(&key, None, Some(&value));
+                checksum.update(&key, None, Some(&value));
             }
         }
         stored.map_or(Ok(()), |stored| checksum.check(&self.path, &stored))
@@ -140,8 +141,8 @@ impl Store {
         let names = names.collect::<Result<HashSet<_>, _>>().map_err(failed)?;
         // A thread that panicked while it held the lock may have recorded too few names, but not
         // too many.
-        let mut durable = self.durable.lock();
-        for name in names.difference(&durable) {
+        let mut synced_blobs = self.synced_blobs.lock();
+        for name in names.difference(&synced_blobs) {
             match File::open(blobs.join(name)) {
                 Ok(blob) => blob.sync_all().map_err(failed)?,
                 // `sled` has removed the value in the meantime.
@@ -149,15 +150,15 @@ impl Store {
                 Err(error) => return Err(failed(error)),
             }
         }
-        if *durable != names {
+        if *synced_blobs != names {
             sync_directory(&blobs)?;
         }
-        *durable = names;
+        *synced_blobs = names;
         Ok(())
     }
 }
 
-impl Drop for Store {
+impl Drop for SledDatabase {
     /// Writes the remaining data, as `sled` does, and waits for its threads.
     fn drop(&mut self) {
         let database = self.database.take();
@@ -173,12 +174,12 @@ impl Drop for Store {
 /// Waits until `sled`'s lock has ended. `sled`'s threads can still have the file open, and so can a
 /// child process that is just starting.
 fn wait_until_closed(directory: &Path) {
-    let begin = Instant::now();
-    while let Ok(log) = File::open(directory.join(LOG)).map(Lockable::from) {
-        if log.try_lock().is_ok() || begin.elapsed() > CLOSES_IN {
+    let started = Instant::now();
+    while let Ok(log) = File::open(directory.join(LOG)).map(LockableFile::from) {
+        if log.try_lock().is_ok() || started.elapsed() > CLOSE_TIMEOUT {
             return;
         }
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -204,9 +205,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_outdated_record_is_damage_and_a_batch_of_an_earlier_release_is_not() {
-        let folder = tempfile::tempdir().unwrap();
-        let open = || Store::open(folder.path(), 1 << 20, b"count");
+    fn a_stale_record_is_corruption_but_a_batch_from_an_older_release_is_not() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let open = || SledDatabase::open(temp_dir.path(), 1 << 20, b"count");
         let batch = |number| ["count", "record"].map(|key| (key.into(), Some([number]))).into();
         let store = open().unwrap();
         store.apply(batch(1)).unwrap();

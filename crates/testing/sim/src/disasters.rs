@@ -22,7 +22,7 @@ mod target;
 use std::collections::BTreeSet;
 
 use lifecycle::Lifecycle;
-use lifecycle::discovery::{ClusterReport, DiscoveryRound, Presence};
+use lifecycle::discovery::{ClusterReport, DiscoveryRound, MachinePresence};
 use lifecycle::fencing::{TimelineRecord, accepts_removal};
 use lifecycle::force::ForceRecord;
 use lifecycle::timeline_monitor::TimelineMonitor;
@@ -247,12 +247,12 @@ impl DisasterRun<'_> {
                 replaced,
                 ..ClusterReport::default()
             };
-            let answers = vec![(peer.to_string(), Ok(Presence::Running(report)))];
+            let answers = vec![(peer.to_string(), Ok(MachinePresence::Running(report)))];
             let round = DiscoveryRound {
                 urls: Vec::new(),
                 timeline: own.timeline.clone(),
-                founders: Vec::new(),
-                answers,
+                bootstrap_urls: Vec::new(),
+                responses: answers,
             };
             let identity = Identity { node: NodeId(at as u64), cluster: ClusterId(CLUSTER) };
             ensure!(!round.excludes(identity), "machine {at} sets its data aside for {peer}");
@@ -280,7 +280,7 @@ impl DisasterRun<'_> {
 
     fn accepts(&self, receiver: usize, sender: usize) -> bool {
         let [own, other] = [receiver, sender].map(|it| TimelineGate::new(&self.disk(it).timeline));
-        !self.disk(receiver).removed.contains(&sender) && own.admits(&[&[1], other.tag()].concat())
+        !self.disk(receiver).removed.contains(&sender) && own.accepts(&[&[1], other.tag()].concat())
     }
 
     /// Whether a machine can connect to the member of another one.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use backend::{Backend, MemBackend, MemDisk};
-use lifecycle::{Contents, RepairNote};
+use lifecycle::{DataDirContents, RepairNote};
 use raftlog::{Identity, Opened};
 use raftlog_wal::Wal;
 use raftlog_wal::files::{Call, Files, HiddenFailures, SimulatedDisk};
@@ -136,11 +136,11 @@ impl Disk {
     }
 
     /// What a start finds.
-    pub(crate) fn contents(&self) -> Result<Contents, MemberStop> {
+    pub(crate) fn contents(&self) -> Result<DataDirContents, MemberStop> {
         let files = Arc::new(self.log.files.clone()) as Arc<dyn Files>;
         let has_log = self.is_engine_lost || fault(Wal::exists(&files, Path::new(DIRECTORY)))?;
         let note = self.has_note.then(|| (RepairNote::Outdated, String::new()));
-        Ok(Contents { has_engine: self.has_engine, has_log, note })
+        Ok(DataDirContents { has_engine: self.has_engine, has_log, note })
     }
 
     pub(crate) fn create_engine(&mut self) {

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use lifecycle::discovery::{ClusterReport, DataDirState, DiscoveryRound, Presence};
+use lifecycle::discovery::{ClusterReport, DataDirState, DiscoveryRound, MachinePresence};
 use lifecycle::{
-    Aside, Cause, Contents, Directory, Effect, Event, Flags, Lifecycle, LogSummary, MemberView,
-    Next, Origin, RepairNote, StopReason,
+    DataDirContents, DataDirKind, Effect, Event, ExitAction, FailureCause, InitialCluster,
+    Lifecycle, LogSummary, MemberView, RepairNote, SetAsideReason, StartFlags, StopReason,
 };
 use raftlog::Identity;
 use recovery::Timeline;
@@ -29,7 +29,7 @@ struct Fleet<'a> {
     random: Random,
     tally: &'a mut Tally,
     log: &'a mut RunLog,
-    flags: Flags,
+    flags: StartFlags,
     machines: Vec<Machine>,
     /// The first machines are the founders.
     founders: usize,
@@ -51,7 +51,7 @@ struct Machine {
     /// The machine of its process, and the effect that comes next.
     process: Option<(Lifecycle, Effect)>,
     /// What the process shows before it runs a member.
-    shown: Option<Presence>,
+    shown: Option<MachinePresence>,
     /// Whether the process runs a member.
     runs: bool,
 }
@@ -74,12 +74,12 @@ pub(crate) fn run(
     let (founders, fault_permille) = (*random.pick(&[1, 3, 3, 3, 5]), *random.pick(&[20, 60, 150]));
     let (restores, learners_max) = (random.permille(700), usize::MAX);
     let mut fleet = Fleet {
-        flags: Flags {
+        flags: StartFlags {
             autopilot: true,
             auto_repair: true,
             restores,
             learners_max,
-            ..Flags::default()
+            ..StartFlags::default()
         },
         machines: (0..founders + 2).map(|_| Machine::default()).collect(),
         founders,
@@ -115,7 +115,7 @@ impl Fleet<'_> {
             self.step(at)?;
         }
         let processes = self.machines.iter().flat_map(|machine| &machine.process);
-        let waits: Vec<_> = processes.map(|(lifecycle, _)| lifecycle.wait()).collect();
+        let waits: Vec<_> = processes.map(|(lifecycle, _)| lifecycle.wait_reason()).collect();
         Err(Violation(format!("healed machines do not form a cluster: {waits:?}")))
     }
 
@@ -185,8 +185,8 @@ impl Fleet<'_> {
         let (machine, flags) = (&mut self.machines[at], self.flags);
         let event = match machine.process.as_ref().map(|(_, effect)| effect.clone()) {
             None => Event::Done,
-            Some(Effect::End { refusal, next }) => {
-                ensure!(next != Next::Retire, "machine {at} ends for good: {refusal:?}");
+            Some(Effect::Exit { refusal, next }) => {
+                ensure!(next != ExitAction::Retire, "machine {at} ends for good: {refusal:?}");
                 machine.end();
                 return Ok(());
             }
@@ -203,9 +203,9 @@ impl Fleet<'_> {
                 self.take_part(at);
                 return Ok(());
             }
-            Some(Effect::Leave | Effect::Serve) => {
+            Some(Effect::StopAsRemoved | Effect::Serve) => {
                 ensure!(self.listed(at).is_none(), "machine {at} leaves, but is a member");
-                Event::Failed(Cause::Stopped(StopReason::Removed))
+                Event::Failed(FailureCause::Stopped(StopReason::Removed))
             }
             Some(effect) => self.carry_out(at, effect)?,
         };
@@ -247,9 +247,9 @@ impl Fleet<'_> {
             last: applied,
             timeline: Arc::default(),
             revision: 1,
-            is_open: false,
+            is_mixed: false,
             is_undecided: false,
-            has_users: false,
+            is_auth_enabled: false,
             has_leader,
             has_joined: has_leader,
             unconnected: Vec::new(),
@@ -273,26 +273,26 @@ impl Fleet<'_> {
             Effect::Inspect => {
                 let (has_engine, has_log) = (files.has_engine, files.log.is_some());
                 let note = files.note.map(|note| (note, String::new()));
-                return Ok(Event::Inspected(Directory::Own(Contents {
+                return Ok(Event::Inspected(DataDirKind::Etcdd(DataDirContents {
                     has_engine,
                     has_log,
                     note,
                 })));
             }
-            Effect::Identify => return Ok(Event::Identified(files.summary().identity)),
+            Effect::ReadIdentity => return Ok(Event::IdentityRead(files.summary().identity)),
             Effect::Open => return Ok(Event::Opened(files.summary())),
             Effect::OpenEngine => return Ok(Event::EngineOpened(files.last().index)),
             Effect::FindCluster(dir_state) => {
                 return Ok(Event::RoundFinished(self.discover(at, dir_state)));
             }
-            Effect::Enlist(_) => return Ok(self.enlist(at)),
+            Effect::RequestJoin(_) => return Ok(self.enlist(at)),
             Effect::ListBackups => return Ok(Event::BackupsListed(self.has_backups)),
             Effect::Probe(..) | Effect::ProbeToJoin(..) => return Ok(Event::Probed(Vec::new())),
             Effect::Repair => return Ok(self.repair(at)),
-            Effect::Draw(founders) => {
+            Effect::GenerateIds(founders) => {
                 ensure!(!self.has_backups, "machine {at} founds an empty cluster despite backups");
                 self.tally.note("fleet: founded");
-                return self.draw(at, founders).map(Event::Drawn);
+                return self.draw(at, founders).map(Event::IdsGenerated);
             }
             Effect::Restore(founders) => {
                 ensure!(self.flags.restores, "machine {at} restores a backup without the flag");
@@ -304,9 +304,9 @@ impl Fleet<'_> {
             Effect::SetAside(why) => self.set_aside(at, why)?,
             Effect::CreateEngine => files.has_engine = true,
             Effect::CreateLog(identity) => files.log = Some(identity),
-            Effect::Found(_) => files.data = Some(self.cluster.clone()),
-            Effect::Note(note) => files.note = Some(note),
-            Effect::NoteEmptied(_) => files.note = Some(RepairNote::Outdated),
+            Effect::Bootstrap(_) => files.data = Some(self.cluster.clone()),
+            Effect::WriteNote(note) => files.note = Some(note),
+            Effect::NoteWiped(_) => files.note = Some(RepairNote::Outdated),
             Effect::MakeDirectory | Effect::Pause(_) | Effect::ServePeers => {}
             effect => unreachable!("no start with the autopilot has {effect:?}"),
         }
@@ -318,26 +318,26 @@ impl Fleet<'_> {
         let founders: Vec<_> = (0..count).map(|founder| founder.to_string()).collect();
         let machine = &mut self.machines[at];
         machine.shown = Some(if dir_state == DataDirState::Nothing && !machine.has_former_data {
-            Presence::Empty { member: member_at(at), founders: founders.clone() }
+            MachinePresence::Empty { member: member_at(at), founders: founders.clone() }
         } else {
-            Presence::Occupied("has data".into())
+            MachinePresence::Occupied("has data".into())
         });
         let answers = (0..self.machines.len()).map(|other| {
             let presence = self.presence(other).filter(|_| self.reaches(at, other));
             (
                 other.to_string(),
-                presence.ok_or_else(|| lifecycle::discovery::NoResponse("timed out".into())),
+                presence.ok_or_else(|| lifecycle::discovery::UnusableResponse("timed out".into())),
             )
         });
         DiscoveryRound {
             urls: vec![at.to_string()],
             timeline: Timeline::default(),
-            founders,
-            answers: answers.collect(),
+            bootstrap_urls: founders,
+            responses: answers.collect(),
         }
     }
 
-    fn presence(&self, at: usize) -> Option<Presence> {
+    fn presence(&self, at: usize) -> Option<MachinePresence> {
         let machine = &self.machines[at];
         if !machine.runs {
             return machine.shown.clone();
@@ -345,18 +345,18 @@ impl Fleet<'_> {
         let has_quorum = self.listed(at).is_some() && self.has_quorum(at);
         let known = if has_quorum { Some(&self.cluster) } else { machine.files.data.as_ref() };
         let (cluster, known) = (machine.files.log?.cluster.0, known.cloned().unwrap_or_default());
-        Some(Presence::Running(ClusterReport { cluster, has_quorum, admits: true, ..known }))
+        Some(MachinePresence::Running(ClusterReport { cluster, has_quorum, admits: true, ..known }))
     }
 
-    fn draw(&mut self, at: usize, mut members: Vec<Member>) -> Result<Origin, Violation> {
+    fn draw(&mut self, at: usize, mut members: Vec<Member>) -> Result<InitialCluster, Violation> {
         let holder = self.machines.iter().position(Machine::has_data);
         ensure!(holder.is_none(), "machine {at} founds a cluster, but {holder:?} has data");
-        self.machines[at].shown = Some(Presence::Occupied("founds the cluster".into()));
+        self.machines[at].shown = Some(MachinePresence::Occupied("founds the cluster".into()));
         members.iter_mut().for_each(|member| member.id = self.random.next());
         let (node, cluster) = (NodeId(members[at].id), self.random.next());
         self.cluster =
             ClusterReport { cluster, members: members.clone(), ..ClusterReport::default() };
-        Ok(Origin { identity: Identity { node, cluster: ClusterId(cluster) }, members })
+        Ok(InitialCluster { identity: Identity { node, cluster: ClusterId(cluster) }, members })
     }
 
     fn enlist(&mut self, at: usize) -> Event {
@@ -374,7 +374,7 @@ impl Fleet<'_> {
 
     fn repair(&mut self, at: usize) -> Event {
         if !self.has_quorum(at) || self.listed(at).is_none() {
-            return Event::Failed(Cause::Other);
+            return Event::Failed(FailureCause::Other);
         }
         self.tally.note("fleet: repaired");
         self.replicate(at);
@@ -383,15 +383,15 @@ impl Fleet<'_> {
         Event::Done
     }
 
-    fn set_aside(&mut self, at: usize, why: Aside) -> Result<(), Violation> {
+    fn set_aside(&mut self, at: usize, why: SetAsideReason) -> Result<(), Violation> {
         let is_needed = match why {
-            Aside::Replaced => self.listed(at).is_some(),
-            Aside::Unused => self.machines[at].files.data.is_some(),
+            SetAsideReason::Replaced => self.listed(at).is_some(),
+            SetAsideReason::Unused => self.machines[at].files.data.is_some(),
         };
         ensure!(!is_needed, "machine {at} sets the data of a member aside as {why:?}");
         self.tally.note("fleet: set aside");
         self.machines[at].files = Files::default();
-        self.machines[at].has_former_data |= why == Aside::Replaced;
+        self.machines[at].has_former_data |= why == SetAsideReason::Replaced;
         Ok(())
     }
 

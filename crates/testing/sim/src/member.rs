@@ -14,8 +14,8 @@ use bytes::Bytes;
 use consensus::{JournalEffect, Misfit};
 use lifecycle::Lifecycle;
 use lifecycle::bootstrap_check::BootstrapCheck;
-use lifecycle::checkpoints::Checkpointing;
-use lifecycle::registration::Registration;
+use lifecycle::checkpoints::CheckpointScheduler;
+use lifecycle::registration::MemberRegistration;
 use node::Lane;
 use raftlog::{Identity, LogReader, Marker, Opened};
 use state::{Command, Common, Completion, Level, Version};
@@ -64,8 +64,8 @@ pub(crate) struct Member {
     /// The machines that its last start has created.
     pub(crate) lifecycle: Option<Lifecycle>,
     pub(crate) bootstrap_check: Option<BootstrapCheck>,
-    pub(crate) registration: Option<Registration>,
-    pub(crate) checkpointing: Option<Checkpointing>,
+    pub(crate) registration: Option<MemberRegistration>,
+    pub(crate) checkpointing: Option<CheckpointScheduler>,
     /// The first member that has used its disks. Only with a journal is that another one.
     pub(crate) place: NodeId,
     /// Whether its directory was emptied without a note, and no repair has followed yet.

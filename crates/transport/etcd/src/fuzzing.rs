@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use bytes::Bytes;
 use units::NodeId;
-use upkeep::question::{Answer, Question};
+use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
 use crate::connection::Reply;
 use crate::stream::{StreamDecoder, StreamKind};
@@ -25,7 +25,7 @@ pub fn frames(chunks: &[&[u8]], from: NodeId, to: NodeId, bytes_max: usize) -> [
 }
 
 /// The answer in the body of etcd's response, if that has either succeeded or failed.
-pub fn answer(question: Question, body: &Bytes) -> Option<Answer> {
+pub fn answer(question: PeerRequest, body: &Bytes) -> Option<PeerResponse> {
     let mut statuses = [StatusCode::OK, StatusCode::NOT_FOUND].into_iter();
     statuses
         .find_map(|status| questions::answer_in(question, &Reply { status, body: body.clone() }))

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use state::Refusal;
 use tracing::{debug, warn};
 use transport::CallError;
-use upkeep::question::{Answer, Hashed, LeaseAsked, LeaseLeft, Question};
+use upkeep::peer_rpc::{Hashed, LeaseTtlQuery, LeaseTtlReply, PeerRequest, PeerResponse};
 use upkeep::{RequestError, TimeoutCause};
 
 use crate::connection::Reply;
@@ -38,7 +38,7 @@ pub(crate) async fn ask(
     question: Bytes,
     token: Option<String>,
 ) -> Result<Bytes, CallError> {
-    let question = Question::from_wire(&question).ok_or(CallError::NoAnswer)?;
+    let question = PeerRequest::from_wire(&question).ok_or(CallError::NoAnswer)?;
     let (request, body) = request_for(question, token.as_deref()).ok_or(CallError::NoAnswer)?;
     let request = link::introduced(&line, request).map_err(|_| CallError::Unreachable)?;
     let connections = line.kept();
@@ -63,28 +63,28 @@ pub(crate) async fn ask(
 }
 
 /// The request and its body, or `None` if etcd does not know the question.
-fn request_for(question: Question, token: Option<&str>) -> Option<(Builder, Bytes)> {
+fn request_for(question: PeerRequest, token: Option<&str>) -> Option<(Builder, Bytes)> {
     let protobuf = |path: &str, body: Vec<u8>| {
         (Request::post(path).header(header::CONTENT_TYPE, PROTOBUF), Bytes::from(body))
     };
     Some(match question {
-        Question::KeepAlive(id) => {
+        PeerRequest::KeepAlive(id) => {
             protobuf(KEEP_ALIVE_PATH, LeaseKeepAliveRequest { id }.encode_to_vec())
         }
-        Question::TimeToLive(LeaseAsked { id, keys }) => {
+        PeerRequest::TimeToLive(LeaseTtlQuery { id, keys }) => {
             let lease_time_to_live_request = Some(LeaseTimeToLiveRequest { id, keys });
             let request = LeaseInternalRequest { lease_time_to_live_request };
             protobuf(TIME_TO_LIVE_PATH, request.encode_to_vec())
         }
-        Question::Promote(id) => {
+        PeerRequest::Promote(id) => {
             let mut request = Request::post(format!("{PROMOTE_PREFIX}{id}"));
             if let Some(token) = token {
                 request = request.header(header::AUTHORIZATION, token);
             }
             (request, Bytes::new())
         }
-        Question::Version(()) => (Request::get(VERSION_PATH), Bytes::new()),
-        Question::Hash(revision) => {
+        PeerRequest::Version(()) => (Request::get(VERSION_PATH), Bytes::new()),
+        PeerRequest::Hash(revision) => {
             let body = json!({ "revision": revision }).to_string();
             (Request::get(HASH_PATH).header(header::CONTENT_TYPE, JSON), Bytes::from(body))
         }
@@ -93,47 +93,49 @@ fn request_for(question: Question, token: Option<&str>) -> Option<(Builder, Byte
 }
 
 /// The answer in etcd's response, or `None` if the response has none.
-pub(crate) fn answer_in(question: Question, reply: &Reply) -> Option<Answer> {
+pub(crate) fn answer_in(question: PeerRequest, reply: &Reply) -> Option<PeerResponse> {
     if reply.status != StatusCode::OK {
         return refusal_in(question, reply);
     }
     let body = reply.body.clone();
     match question {
-        Question::KeepAlive(id) => {
+        PeerRequest::KeepAlive(id) => {
             let renewed = LeaseKeepAliveResponse::decode(body).ok()?;
-            (renewed.id == id).then_some(Answer::Renewed(renewed.ttl))
+            (renewed.id == id).then_some(PeerResponse::Renewed(renewed.ttl))
         }
-        Question::TimeToLive(asked) => {
+        PeerRequest::TimeToLive(asked) => {
             let left = LeaseInternalResponse::decode(body).ok()?.lease_time_to_live_response?;
             let LeaseTimeToLiveResponse { id, ttl, granted_ttl, keys, .. } = left;
-            let left = LeaseLeft { known: true, remaining_s: ttl, ttl_s: granted_ttl, keys };
-            (id == asked.id).then_some(Answer::Left(left))
+            let left = LeaseTtlReply { exists: true, remaining_s: ttl, ttl_s: granted_ttl, keys };
+            (id == asked.id).then_some(PeerResponse::TimeToLive(left))
         }
-        Question::Promote(_) => Some(Answer::Done(())),
-        Question::Version(()) => {
-            Some(Answer::Version(wire::version_text(wire::read_versions(&body)?.server)))
+        PeerRequest::Promote(_) => Some(PeerResponse::Done(())),
+        PeerRequest::Version(()) => {
+            Some(PeerResponse::Version(wire::version_text(wire::read_versions(&body)?.server)))
         }
-        Question::Hash(revision) => read_hash(&body, revision).map(Answer::Hashed),
+        PeerRequest::Hash(revision) => read_hash(&body, revision).map(PeerResponse::Hashed),
         _ => None,
     }
 }
 
-fn refusal_in(question: Question, reply: &Reply) -> Option<Answer> {
+fn refusal_in(question: PeerRequest, reply: &Reply) -> Option<PeerResponse> {
     let text = reply.text();
     let error = match question {
         // The status does not suffice, because a server without this path answers 404, too.
-        Question::KeepAlive(_) if text == LEASE_NOT_FOUND => return Some(Answer::Renewed(0)),
-        Question::TimeToLive(_) if text == LEASE_NOT_FOUND => {
-            return Some(Answer::Left(LeaseLeft::default()));
+        PeerRequest::KeepAlive(_) if text == LEASE_NOT_FOUND => {
+            return Some(PeerResponse::Renewed(0));
         }
-        Question::KeepAlive(_) | Question::TimeToLive(_) => match reply.status {
+        PeerRequest::TimeToLive(_) if text == LEASE_NOT_FOUND => {
+            return Some(PeerResponse::TimeToLive(LeaseTtlReply::default()));
+        }
+        PeerRequest::KeepAlive(_) | PeerRequest::TimeToLive(_) => match reply.status {
             StatusCode::REQUEST_TIMEOUT => RequestError::TimedOut(TimeoutCause::Applying),
             StatusCode::BAD_REQUEST | StatusCode::INTERNAL_SERVER_ERROR => RequestError::NotPrimary,
             _ => return None,
         },
         _ => error_named(&text)?,
     };
-    Some(Answer::from(error))
+    Some(PeerResponse::from(error))
 }
 
 fn error_named(text: &str) -> Option<RequestError> {
@@ -170,28 +172,32 @@ fn read_hash(page: &[u8], asked: i64) -> Option<Hashed> {
 }
 
 /// The question in a request to one of the two paths for leases.
-pub(crate) fn lease_question(path: &str, body: Bytes) -> Option<Question> {
+pub(crate) fn lease_question(path: &str, body: Bytes) -> Option<PeerRequest> {
     if path == KEEP_ALIVE_PATH {
-        return Some(Question::KeepAlive(LeaseKeepAliveRequest::decode(body).ok()?.id));
+        return Some(PeerRequest::KeepAlive(LeaseKeepAliveRequest::decode(body).ok()?.id));
     }
     let asked = LeaseInternalRequest::decode(body).ok()?.lease_time_to_live_request?;
-    Some(Question::TimeToLive(LeaseAsked { id: asked.id, keys: asked.keys }))
+    Some(PeerRequest::TimeToLive(LeaseTtlQuery { id: asked.id, keys: asked.keys }))
 }
 
 /// The body of the response to a question about a lease, or the status and text of its failure.
 /// etcd tells its client that the lease has ended if the status is 404, and otherwise retries.
 pub(crate) fn lease_response(
-    question: Question,
-    answer: Answer,
+    question: PeerRequest,
+    answer: PeerResponse,
 ) -> Result<Vec<u8>, (StatusCode, String)> {
     match (question, answer.into_result()) {
-        (_, Ok(Answer::Renewed(0) | Answer::Left(LeaseLeft { known: false, .. }))) => {
-            Err((StatusCode::NOT_FOUND, LEASE_NOT_FOUND.to_owned()))
-        }
-        (Question::KeepAlive(id), Ok(Answer::Renewed(ttl))) => {
+        (
+            _,
+            Ok(
+                PeerResponse::Renewed(0)
+                | PeerResponse::TimeToLive(LeaseTtlReply { exists: false, .. }),
+            ),
+        ) => Err((StatusCode::NOT_FOUND, LEASE_NOT_FOUND.to_owned())),
+        (PeerRequest::KeepAlive(id), Ok(PeerResponse::Renewed(ttl))) => {
             Ok(LeaseKeepAliveResponse { header: None, id, ttl }.encode_to_vec())
         }
-        (Question::TimeToLive(asked), Ok(Answer::Left(left))) => {
+        (PeerRequest::TimeToLive(asked), Ok(PeerResponse::TimeToLive(left))) => {
             let lease_time_to_live_response = Some(LeaseTimeToLiveResponse {
                 // The member that has asked fills it in.
                 header: Some(ResponseHeader::default()),
@@ -205,7 +211,9 @@ pub(crate) fn lease_response(
         (_, Err(error @ RequestError::TimedOut(_))) => {
             Err((StatusCode::REQUEST_TIMEOUT, error.to_string()))
         }
-        (Question::KeepAlive(_), Err(error)) => Err((StatusCode::BAD_REQUEST, error.to_string())),
+        (PeerRequest::KeepAlive(_), Err(error)) => {
+            Err((StatusCode::BAD_REQUEST, error.to_string()))
+        }
         (_, Err(error)) => Err((StatusCode::INTERNAL_SERVER_ERROR, error.to_string())),
         (_, Ok(_)) => {
             let why = "the answer does not fit the question";

@@ -19,7 +19,7 @@ use tokio::time;
 use tracing::warn;
 use transport::PeerProgram;
 use units::NodeId;
-use upkeep::question::Answer;
+use upkeep::peer_rpc::PeerResponse;
 
 use crate::link::{Dialer, Peers};
 use crate::receiving::{self, TO_MISMATCH};
@@ -251,7 +251,7 @@ async fn lease(
     let question = questions::lease_question(head.uri.path(), body)
         .ok_or_else(|| Rejection::bad_request("error unmarshalling request"))?;
     let answer = links::answer(local, ANONYMOUS, question.into_wire()).await;
-    let answer = answer.ok().and_then(|answer| Answer::from_wire(&answer));
+    let answer = answer.ok().and_then(|answer| PeerResponse::from_wire(&answer));
     let answer = answer
         .ok_or_else(|| Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "there is no answer"))?;
     let body = questions::lease_response(question, answer)

@@ -30,7 +30,7 @@ pub(crate) fn export(call: &Call) -> Result<(), Failure> {
         return Err(Failure::feature("export writes only JSON lines"));
     }
     let target = Path::new(call.flags.string("output"));
-    let file = (target != Path::new("-")).then(|| PendingFile::beside(target)).transpose()?;
+    let file = (target != Path::new("-")).then(|| PendingFile::for_target(target)).transpose()?;
     let write = |lines: &str| match file.as_ref() {
         Some(mut file) => Ok(file.write_all(lines.as_bytes())?),
         None => write_out(lines.as_bytes()),

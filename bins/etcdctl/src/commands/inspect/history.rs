@@ -4,7 +4,7 @@ use bytes::Bytes;
 use client::Client;
 use go::format_size;
 use proto::mvccpb::KeyValue;
-use recovery::times::{Ambiguity, RevisionTimes, TimeMap};
+use recovery::times::{AmbiguityCause, RevisionTimes, TimeMap};
 use tools::inspect::{Cell, History, HistoryItem, KeyScope, View, describe, escape};
 
 use super::{if_inspect, number, read};
@@ -85,7 +85,7 @@ fn history(call: &Call) -> Result<(), Failure> {
 /// The first revision that was written at or after a time.
 fn first_since(call: &Call, client: &Client, time: TimeFlag) -> Result<i64, Failure> {
     let lookup = time.in_cluster(call, client)?;
-    if lookup.revision.as_ref().is_err_and(|it| it.cause == Ambiguity::BeforeStart) {
+    if lookup.revision.as_ref().is_err_and(|it| it.cause == AmbiguityCause::BeforeStart) {
         eprintln!("--from-time is before the first recorded time, so all changes are listed");
         return Ok(0);
     }

@@ -201,7 +201,7 @@ fn save(plan: &mut Plan, wanted: Option<&Path>) -> Result<PathBuf, Failure> {
         wanted.map(Path::to_owned).or_else(|| names.find(|it| it.symlink_metadata().is_err()));
     let path = path::absolute(path.expect("some name is unused"))?;
     let saved =
-        plan.save(&path).and_then(|()| Ok(home::sync_names(path.parent().unwrap_or(&path))?));
+        plan.save(&path).and_then(|()| Ok(home::fsync_dir(path.parent().unwrap_or(&path))?));
     let what = format!("no key was changed; pass a --plan-file other than {path:?}");
     saved.map_err(|error| explained(&what, failure_of(error)))?;
     eprintln!("Saved the plan, which contains the values, to {path:?}");

@@ -5,7 +5,7 @@ use tempfile::NamedTempFile;
 use super::*;
 
 fn open(file: &NamedTempFile) -> io::Result<Pages> {
-    Pages::over(Box::new(Lockable::from(file.reopen()?)))
+    Pages::over(Box::new(LockableFile::from(file.reopen()?)))
 }
 
 fn bytes(file: &NamedTempFile) -> Vec<u8> {

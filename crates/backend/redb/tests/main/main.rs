@@ -15,7 +15,7 @@ fn open_small(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
 mod directories {
     use std::fs;
 
-    use home::testing::{corrupt_file, filled};
+    use home::testing::{populated_directory, reported_corrupt_file};
 
     use crate::open_small;
 
@@ -24,13 +24,13 @@ mod directories {
     #[test]
     fn a_fault_names_the_file() {
         for is_there in [true, false] {
-            let (_holder, directory) = filled(&open_small);
+            let (_holder, directory) = populated_directory(&open_small);
             let file = directory.join("content-1/redb");
             fs::remove_file(&file).expect("the file exists");
             if is_there {
                 fs::write(&file, "").expect("the directory is the test's");
             }
-            assert_eq!(corrupt_file(&open_small, &directory), file);
+            assert_eq!(reported_corrupt_file(&open_small, &directory), file);
         }
     }
 }
@@ -43,7 +43,7 @@ mod full_disks {
 
     use backend::{Backend, Fault};
     use backend_redb::{Options, RedbBackend};
-    use home::testing::{Disk, check, put};
+    use home::testing::{TmpfsDisk, assert_records_exist, put};
 
     const OPTIONS: Options = Options { cache_bytes: 8 << 20 };
 
@@ -53,7 +53,7 @@ mod full_disks {
 
     #[test]
     fn a_sync_without_room_is_not_begun() {
-        let disk = Disk::mount();
+        let disk = TmpfsDisk::mount();
         let engine = disk.open(&open);
         put(&*engine, 0..1000);
         engine.sync().expect("there is room");
@@ -64,12 +64,12 @@ mod full_disks {
             assert!(matches!(engine.sync(), Err(Fault::Full { .. })));
             assert!(engine.stats().cramped);
         }
-        check(&*engine, 1200);
-        disk.make_room();
+        assert_records_exist(&*engine, 1200);
+        disk.free_space();
         engine.sync().expect("there is room");
         assert!(!engine.stats().cramped);
         drop(engine);
-        check(&*disk.open(&open), 1200);
+        assert_records_exist(&*disk.open(&open), 1200);
     }
 
     home::full_disks!(open; a_replacement_without_room_leaves_the_old_content);

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use backend::{Backend, Batch, Fault, Table};
 use backend_rocksdb::{Options, RocksdbBackend};
-use home::testing::{RECORDS, corrupt_file, count, filled};
-use store_rocksdb::testing::shorten_journals;
+use home::testing::{RECORDS, count_records, populated_directory, reported_corrupt_file};
+use store_rocksdb::testing::truncate_wal_files;
 use tempfile::TempDir;
 
 /// The memtable is larger than all written data, so the data is only in the journal.
@@ -29,7 +29,7 @@ home::contents!(open);
 /// without a journal, so RocksDB wrote them to files when it was closed. The batches that were
 /// written and synced after the engine was reopened are only in the journal.
 fn journaled() -> (TempDir, PathBuf, PathBuf) {
-    let (holder, directory) = filled(&open);
+    let (holder, directory) = populated_directory(&open);
     let engine = open(&directory).expect("the engine opens");
     for number in 0..BATCHES {
         let mut batch = Batch::new();
@@ -55,12 +55,12 @@ fn a_removed_file_is_reported_as_corruption() {
             }
         }
         assert!(gone > 0, "no data was in {name}");
-        assert_eq!(corrupt_file(&open, &directory), files, "without {name}");
+        assert_eq!(reported_corrupt_file(&open, &directory), files, "without {name}");
     }
     let (_holder, directory, _files) = journaled();
     let synced = directory.join("content-1/synced");
     fs::write(&synced, [7; 5000]).expect("the file is writable");
-    assert_eq!(corrupt_file(&open, &directory), synced);
+    assert_eq!(reported_corrupt_file(&open, &directory), synced);
 }
 
 /// RocksDB itself would silently continue with the remaining data.
@@ -68,13 +68,13 @@ fn a_removed_file_is_reported_as_corruption() {
 fn a_journal_that_lost_what_was_synced_is_damage() {
     for part in [0, 50, 95] {
         let (_holder, directory, files) = journaled();
-        shorten_journals(&files, part);
-        assert_eq!(corrupt_file(&open, &directory), files, "with {part} percent");
+        truncate_wal_files(&files, part);
+        assert_eq!(reported_corrupt_file(&open, &directory), files, "with {part} percent");
     }
     let (_holder, directory, files) = journaled();
-    shorten_journals(&files, 100);
+    truncate_wal_files(&files, 100);
     let engine = open(&directory).expect("no data is missing");
-    assert_eq!(count(&*engine), Ok(RECORDS));
+    assert_eq!(count_records(&*engine), Ok(RECORDS));
     let last = engine.view().get(LATER, &[BATCHES - 1]).expect("it is readable");
     assert_eq!(last.as_deref(), Some(&[5; 100][..]));
 }

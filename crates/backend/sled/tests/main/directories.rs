@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use home::testing::{corrupt_file, filled};
+use home::testing::{populated_directory, reported_corrupt_file};
 
 use crate::open_small;
 
@@ -11,17 +11,17 @@ home::contents!(open_small);
 
 #[test]
 fn a_fault_names_the_file() {
-    let (_holder, directory) = filled(&open_small);
+    let (_holder, directory) = populated_directory(&open_small);
     let synced = directory.join("content-1/synced");
     fs::write(&synced, [7; 5000]).expect("the file is writable");
-    assert_eq!(corrupt_file(&open_small, &directory), synced);
+    assert_eq!(reported_corrupt_file(&open_small, &directory), synced);
 }
 
 /// `sled` itself would silently continue with the remaining data.
 #[test]
 fn a_log_that_lost_what_was_synced_is_damage() {
     for rest in [0, 3000] {
-        let (_holder, directory) = filled(&open_small);
+        let (_holder, directory) = populated_directory(&open_small);
         let files = directory.join("content-1/sled");
         for name in fs::read_dir(&files).expect("the directory exists") {
             let path = name.expect("the directory is readable").path();
@@ -31,6 +31,6 @@ fn a_log_that_lost_what_was_synced_is_damage() {
         }
         let log = fs::read(files.join("db")).expect("the file exists");
         fs::write(files.join("db"), &log[..rest]).expect("the file is writable");
-        assert_eq!(corrupt_file(&open_small, &directory), files);
+        assert_eq!(reported_corrupt_file(&open_small, &directory), files);
     }
 }

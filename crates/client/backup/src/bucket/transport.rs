@@ -34,16 +34,16 @@ use crate::store::MANIFEST_BYTES_MAX;
 /// Allows for three lost packets.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of one attempt. It is enough for a piece at 70 kB/s.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The attempts to reach a server that has never been reached. A wrong address fails quickly.
-const FIRST_ATTEMPTS_MAX: usize = 3;
+const INITIAL_CONNECTS_MAX: usize = 3;
 /// The errors of S3 that are temporary although their status is not.
-const TEMPORARY_CODES: [&str; 3] =
+const RETRYABLE_CODES: [&str; 3] =
     ["ConditionalRequestConflict", "OperationAborted", "RequestTimeout"];
 
 /// Creates the HTTP clients for a bucket and for its credentials. They follow no redirects.
 #[derive(Clone, Debug)]
-pub(super) struct Transport {
+pub(super) struct BucketTransport {
     pub(super) connector: Connector,
     pub(super) proxies: Arc<Matcher>,
     /// Whether uploads get the header `Content-MD5`. A bucket with Object Lock requires a checksum,
@@ -51,7 +51,7 @@ pub(super) struct Transport {
     pub(super) adds_checksums: bool,
 }
 
-impl HttpConnector for Transport {
+impl HttpConnector for BucketTransport {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         // The timeout is shorter for a metadata service, because most machines have none.
         let limit = options.get_config_value(&ClientConfigKey::ConnectTimeout);
@@ -59,7 +59,7 @@ impl HttpConnector for Transport {
         let connector =
             self.connector.clone().with_connect_timeout(limit.unwrap_or(CONNECT_TIMEOUT));
         let allows_http = options.get_config_value(&ClientConfigKey::AllowHttp);
-        Ok(HttpClient::new(Sender {
+        Ok(HttpClient::new(BucketHttpClient {
             transport: Self { connector, ..self.clone() },
             allows_http: allows_http.is_some_and(|text| text == "true"),
             has_connected: AtomicBool::new(false),
@@ -71,64 +71,64 @@ impl HttpConnector for Transport {
 /// Why a request failed. It contains neither the URL nor the whole answer, because both can
 /// contain credentials.
 #[derive(Debug, thiserror::Error)]
-#[error("{why}")]
-pub(super) struct Failure {
+#[error("{message}")]
+pub(super) struct HttpFailure {
     /// The status, if the server has answered.
     pub(super) status: Option<StatusCode>,
     /// The code in the server's error document, or an empty string.
     pub(super) code: String,
-    why: String,
+    message: String,
 }
 
-impl Failure {
-    pub(super) fn within<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Self> {
+impl HttpFailure {
+    pub(super) fn find_in<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Self> {
         iter::successors(Some(error), |&error| error.source()).find_map(|it| it.downcast_ref())
     }
 }
 
 /// `object_store` repeats a request after an error of this kind. All requests of this crate can be
 /// repeated.
-const TEMPORARY: HttpErrorKind = HttpErrorKind::Request;
-const FINAL: HttpErrorKind = HttpErrorKind::Unknown;
+const RETRYABLE: HttpErrorKind = HttpErrorKind::Request;
+const FATAL: HttpErrorKind = HttpErrorKind::Unknown;
 
-fn failure(kind: HttpErrorKind, why: String) -> HttpError {
-    HttpError::new(kind, Failure { status: None, code: String::new(), why })
+fn failure(kind: HttpErrorKind, message: String) -> HttpError {
+    HttpError::new(kind, HttpFailure { status: None, code: String::new(), message })
 }
 
 /// The HTTP client for one service.
 #[derive(Debug)]
-struct Sender {
-    transport: Transport,
+struct BucketHttpClient {
+    transport: BucketTransport,
     allows_http: bool,
     has_connected: AtomicBool,
     failed_connections: AtomicUsize,
 }
 
 #[async_trait]
-impl HttpService for Sender {
+impl HttpService for BucketHttpClient {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (head, body) = request.into_parts();
         let url = head.uri.clone();
         let mut request = Request::from_parts(head, body.collect().await?.to_bytes());
         if url.scheme() != Some(&Scheme::HTTPS) && !self.allows_http && !is_loopback(&url) {
-            return Err(failure(FINAL, format!("the URL of {} must use https", host(&url))));
+            return Err(failure(FATAL, format!("the URL of {} must use https", host(&url))));
         }
-        self.complete(&mut request).map_err(|error| failure(FINAL, error.to_string()))?;
-        let answer = timeout(TIMEOUT, async {
-            let stream = self.open(&url).await.map_err(|error| self.unreachable(&error))?;
+        self.add_headers(&mut request).map_err(|error| failure(FATAL, error.to_string()))?;
+        let response = timeout(ATTEMPT_TIMEOUT, async {
+            let stream = self.open(&url).await.map_err(|error| self.connect_error(&error))?;
             self.has_connected.store(true, Ordering::Relaxed);
-            exchange(stream, request).await.map_err(|it| failure(TEMPORARY, tls::innermost(&*it)))
+            exchange(stream, request).await.map_err(|it| failure(RETRYABLE, tls::innermost(&*it)))
         });
-        let silence = |_| failure(TEMPORARY, format!("no answer within {TIMEOUT:?}"));
-        let answer = answer.await.map_err(silence)??;
-        check(&url, &answer)?;
-        Ok(answer.map(Into::into))
+        let timed_out = |_| failure(RETRYABLE, format!("no answer within {ATTEMPT_TIMEOUT:?}"));
+        let response = response.await.map_err(timed_out)??;
+        check_response(&url, &response)?;
+        Ok(response.map(Into::into))
     }
 }
 
-impl Sender {
+impl BucketHttpClient {
     /// Adds the headers that no signature needs to cover, and removes the host from the URL.
-    fn complete(&self, request: &mut Request<Bytes>) -> http::Result<()> {
+    fn add_headers(&self, request: &mut Request<Bytes>) -> http::Result<()> {
         let url = request.uri().clone();
         *request.uri_mut() = url.path_and_query().map_or("/", |it| it.as_str()).parse()?;
         let mut added = vec![
@@ -149,7 +149,7 @@ impl Sender {
     }
 
     async fn open(&self, url: &Uri) -> io::Result<TokioIo<Box<dyn Stream>>> {
-        let Transport { connector, proxies, .. } = &self.transport;
+        let BucketTransport { connector, proxies, .. } = &self.transport;
         let Some(proxy) = proxies.intercept(url) else {
             return connector.clone().call(url.clone()).await;
         };
@@ -163,11 +163,11 @@ impl Sender {
         Ok(TokioIo::new(Box::new(connector.over(stream.into_inner(), host(url)).await?)))
     }
 
-    fn unreachable(&self, error: &io::Error) -> HttpError {
+    fn connect_error(&self, error: &io::Error) -> HttpError {
         let attempts = self.failed_connections.fetch_add(1, Ordering::Relaxed) + 1;
-        let is_temporary =
-            self.has_connected.load(Ordering::Relaxed) || attempts < FIRST_ATTEMPTS_MAX;
-        failure(if is_temporary { TEMPORARY } else { FINAL }, tls::innermost(error))
+        let is_retryable =
+            self.has_connected.load(Ordering::Relaxed) || attempts < INITIAL_CONNECTS_MAX;
+        failure(if is_retryable { RETRYABLE } else { FATAL }, tls::innermost(error))
     }
 }
 
@@ -180,35 +180,35 @@ async fn exchange(
 }
 
 /// Converts the answers that report a failure.
-fn check(url: &Uri, answer: &Response<Bytes>) -> Result<(), HttpError> {
-    let status = answer.status();
+fn check_response(url: &Uri, response: &Response<Bytes>) -> Result<(), HttpError> {
+    let status = response.status();
     let is_listing = url.query().is_some_and(|query| query.contains("list-type=2"));
     if status.is_success() && !is_listing {
         return Ok(());
     }
-    let xml = String::from_utf8_lossy(answer.body());
+    let xml = String::from_utf8_lossy(response.body());
     if status.is_success() {
         // `object_store` takes any document for a listing, and a missing token for its end. Backups
         // would be overlooked.
-        let is_cut = element(&xml, "IsTruncated") == "true"
-            && element(&xml, "NextContinuationToken").is_empty();
-        if is_cut || !xml.contains("ListBucket") {
-            return Err(failure(FINAL, "the answer is not a complete listing".to_owned()));
+        let is_truncated = xml_element(&xml, "IsTruncated") == "true"
+            && xml_element(&xml, "NextContinuationToken").is_empty();
+        if is_truncated || !xml.contains("ListBucket") {
+            return Err(failure(FATAL, "the answer is not a complete listing".to_owned()));
         }
         return Ok(());
     }
-    let [code, message] = ["Code", "Message"].map(|name| element(&xml, name));
-    let is_temporary = TEMPORARY_CODES.contains(&code)
+    let [code, message] = ["Code", "Message"].map(|name| xml_element(&xml, name));
+    let is_retryable = RETRYABLE_CODES.contains(&code)
         || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS)
         || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED);
     let texts = [code, message].into_iter().filter(|text| !text.is_empty());
     let why = texts.fold(status.to_string(), |why, text| format!("{why}: {}", text.escape_debug()));
-    let failure = Failure { status: Some(status), code: code.to_owned(), why };
-    Err(HttpError::new(if is_temporary { TEMPORARY } else { FINAL }, failure))
+    let failure = HttpFailure { status: Some(status), code: code.to_owned(), message: why };
+    Err(HttpError::new(if is_retryable { RETRYABLE } else { FATAL }, failure))
 }
 
 /// The text of the first element with this name, or an empty string.
-fn element<'a>(xml: &'a str, name: &str) -> &'a str {
+fn xml_element<'a>(xml: &'a str, name: &str) -> &'a str {
     let rest = xml.split_once(&format!("<{name}>")).map_or("", |(_, rest)| rest);
     rest.split_once('<').map_or("", |(text, _)| text.trim())
 }
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn only_a_complete_listing_is_accepted() {
         let url = Uri::from_static("/bucket?list-type=2");
-        let accepts = |xml: &'static str| check(&url, &Response::new(xml.into())).is_ok();
+        let accepts = |xml: &'static str| check_response(&url, &Response::new(xml.into())).is_ok();
         assert!(accepts("<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>"));
         assert!(!accepts("<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>"));
         assert!(!accepts("<html><body>Sign in</body></html>"));

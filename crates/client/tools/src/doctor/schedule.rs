@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use proto::autopilotpb::BackupProblem;
-use recovery::succession::ProblemReason;
+use recovery::succession::BackupProblemKind;
 
 use super::member_states::{Member, MemberId, Survey};
 use super::metrics::Metrics;
@@ -54,7 +54,7 @@ pub(super) async fn problems(
 }
 
 /// Whether a member's metrics show a problem with this reason.
-pub(super) fn is_blocked(page: &Metrics, reason: ProblemReason) -> bool {
+pub(super) fn is_blocked(page: &Metrics, reason: BackupProblemKind) -> bool {
     page.labeled("etcdd_backup_blocked", "reason", reason.name()) > Some(0.0)
 }
 
@@ -62,7 +62,7 @@ async fn problems_of(
     member: &Member,
 ) -> Option<(MemberId, Result<Vec<BackupProblem>, QueryError>)> {
     let page = member.metrics.as_ref()?;
-    ProblemReason::ALL.into_iter().find(|reason| is_blocked(page, *reason))?;
+    BackupProblemKind::ALL.into_iter().find(|reason| is_blocked(page, *reason))?;
     let facts = member.contact.as_ref()?.client.backup_facts(Default::default()).await;
     Some((member.id, facts.map(|facts| facts.problems).map_err(QueryError::Client)))
 }

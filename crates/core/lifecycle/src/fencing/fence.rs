@@ -9,7 +9,7 @@ use units::{Index, Term};
 
 /// Why a member is fenced. Release 0.1.4 has stored only the URL and the successor.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-pub struct Fence {
+pub struct FenceReason {
     url: String,
     successor: TimelineId,
     /// The timeline that a restore or a forced learner has begun; `None` for a forced voter.
@@ -52,8 +52,8 @@ enum UnsharedWrites {
     AtLeast(u64),
 }
 
-impl Fence {
-    pub(super) fn of_force(
+impl FenceReason {
+    pub(super) fn for_force(
         url: String,
         successor: TimelineId,
         revision: i64,
@@ -73,22 +73,22 @@ impl Fence {
     }
 
     /// Every history begins with revision 1, so all later revisions count as unshared writes.
-    pub(super) fn of_second_bootstrap(url: String, original: TimelineId) -> Self {
-        Self { is_second_bootstrap: true, ..Self::of_force(url, original, 1, None, None) }
+    pub(super) fn for_second_bootstrap(url: String, original: TimelineId) -> Self {
+        Self { is_second_bootstrap: true, ..Self::for_force(url, original, 1, None, None) }
     }
 
-    pub(super) fn of_restore(
+    pub(super) fn for_restore(
         url: String,
         successor: TimelineId,
         revision: i64,
         branch: TimelineId,
     ) -> Self {
-        Self { is_forced: false, ..Self::of_force(url, successor, revision, None, Some(branch)) }
+        Self { is_forced: false, ..Self::for_force(url, successor, revision, None, Some(branch)) }
     }
 
     /// The fence of a restore by `etcdd init` whose timeline does not show its origin.
-    pub(super) fn of_machine(url: String, successor: TimelineId) -> Self {
-        Self { fork_revision: None, ..Self::of_restore(url, successor, 0, successor) }
+    pub(super) fn for_machine_restore(url: String, successor: TimelineId) -> Self {
+        Self { fork_revision: None, ..Self::for_restore(url, successor, 0, successor) }
     }
 
     /// The peer URL of the successor.
@@ -133,7 +133,7 @@ impl Fence {
     }
 }
 
-impl fmt::Display for Fence {
+impl fmt::Display for FenceReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cause = match (self.is_forced, self.restore) {
             (true, _) => "forced",

@@ -27,13 +27,13 @@ fn report(url: &str, timeline: &str) -> (String, TimelineReport) {
     (url.into(), TimelineReport { cluster: 1, timeline, peer_urls, ..TimelineReport::default() })
 }
 
-fn removing(id: u64, timeline: &str) -> [(String, TimelineReport); 1] {
+fn report_with_removed(id: u64, timeline: &str) -> [(String, TimelineReport); 1] {
     let (url, report) = report("voter", timeline);
     [(url, TimelineReport { removed: Some(vec![id]), ..report })]
 }
 
-fn fence_at(url: &str, timeline: &str) -> Option<Fence> {
-    record().examine(&[report(url, timeline)], None)
+fn fence_at(url: &str, timeline: &str) -> Option<FenceReason> {
+    record().evaluate_reports(&[report(url, timeline)], None)
 }
 
 #[test]
@@ -66,82 +66,91 @@ fn a_forced_learner_counts_as_a_restore_at_any_url() {
     for url in ["learner", "voter"] {
         let (mut record, mut forced) = (record(), [report(url, "c,b@5+0,a@1")]);
         forced[0].1.forks.forced_after.push((TimelineId(0xb), 3, 9));
-        let fence = record.examine(&forced, None).unwrap();
+        let fence = record.evaluate_reports(&forced, None).unwrap();
         assert_eq!(fence.restore(), Some(TimelineId(0xc)));
         assert!(fence.to_string().contains("was forced from"), "{fence}");
-        record.note_coexisting(record.restore_ids(&forced[0].1, RestoreSites::Voters));
-        assert_eq!(record.examine(&forced, None), None);
+        record.record_coexisting(record.restore_ids(&forced[0].1, RestoreScope::Voters));
+        assert_eq!(record.evaluate_reports(&forced, None), None);
     }
 }
 
 #[test]
 fn a_copy_that_only_listens_at_a_voters_url_does_not_fence() {
     let (_, copy) = report("elsewhere", "c,b@5,a@1");
-    assert_eq!(record().examine(&[("voter".into(), copy)], None), None);
+    assert_eq!(record().evaluate_reports(&[("voter".into(), copy)], None), None);
 }
 
 #[test]
 fn a_copy_at_the_url_of_a_member_that_has_never_run_does_not_fence() {
     let mut record = TimelineRecord { unstarted: vec!["learner".into()], ..record() };
-    assert_eq!(record.examine(&[report("learner", "c,b@5,a@1")], None), None);
+    assert_eq!(record.evaluate_reports(&[report("learner", "c,b@5,a@1")], None), None);
 }
 
 #[test]
 fn a_force_that_has_not_removed_the_member_counts_as_a_restore() {
-    let restore = |id| record().examine(&removing(id, "c,b@5,a@1"), None).map(|it| it.restore());
+    let restore = |id| {
+        record()
+            .evaluate_reports(&report_with_removed(id, "c,b@5,a@1"), None)
+            .map(|it| it.restore())
+    };
     assert_eq!([restore(OWN), restore(8)], [Some(None), Some(Some(TimelineId(0xc)))]);
 }
 
 #[test]
 fn a_forced_voter_fences_a_member_that_has_bootstrapped_again_with_a_removed_id() {
-    let emptied = || TimelineRecord { timeline: "e".parse().unwrap(), ..record() };
-    let forced = removing(OWN, "c,b@5,a@1+0");
-    let mut fence = emptied().examine(&forced, None).unwrap();
+    let wiped = || TimelineRecord { timeline: "e".parse().unwrap(), ..record() };
+    let forced = report_with_removed(OWN, "c,b@5,a@1+0");
+    let mut fence = wiped().evaluate_reports(&forced, None).unwrap();
     let (last_term, term_at_index) = (Term(2), None);
     fence.count_writes(DataExtent { revision: 3, unapplied_writes: 0, last_term, term_at_index });
     assert!(fence.to_string().contains("without its data; this member has 2 writes"), "{fence}");
     assert_eq!(fence.restore(), None);
 
     for (id, timeline) in [(OWN, "c"), (OWN, "c,b@5+0,a@1"), (8, "c,b@5")] {
-        assert_eq!(emptied().examine(&removing(id, timeline), None), None, "{id} {timeline}");
+        assert_eq!(
+            wiped().evaluate_reports(&report_with_removed(id, timeline), None),
+            None,
+            "{id} {timeline}"
+        );
     }
     for mut spared in [
-        TimelineRecord { cluster: 2, ..emptied() },
-        TimelineRecord { timeline: "e,d@9+0".parse().unwrap(), ..emptied() },
+        TimelineRecord { cluster: 2, ..wiped() },
+        TimelineRecord { timeline: "e,d@9+0".parse().unwrap(), ..wiped() },
     ] {
-        assert_eq!(spared.examine(&forced, None), None, "{spared:?}");
+        assert_eq!(spared.evaluate_reports(&forced, None), None, "{spared:?}");
     }
 }
 
 #[test]
 fn a_rejected_successor_does_not_fence_but_its_next_force_does() {
     let (mut record, forced) = (record(), [report("voter", "c,b@5,a@1")]);
-    let fence = record.examine(&forced, None).unwrap();
+    let fence = record.evaluate_reports(&forced, None).unwrap();
     record.set_fence(fence);
     assert_eq!(record.unfence(), Some(TimelineId(0xc)));
-    assert_eq!(record.examine(&forced, None), None);
-    assert!(record.examine(&[report("voter", "d,c@6,b@5,a@1")], None).is_some());
+    assert_eq!(record.evaluate_reports(&forced, None), None);
+    assert!(record.evaluate_reports(&[report("voter", "d,c@6,b@5,a@1")], None).is_some());
 }
 
 #[test]
-fn a_restore_that_anyone_knows_to_coexist_neither_fences_nor_keeps_a_fence() {
-    for teller in 0..2 {
+fn a_restore_reported_as_coexisting_does_not_fence_and_lifts_its_fence() {
+    for reporter in 0..2 {
         let mut reports = [report("voter", "d,c@7,b@5+0,a@1"), report("learner", "b,a@1")];
         let mut record = record();
-        let fence = record.examine(&reports, None).unwrap();
+        let fence = record.evaluate_reports(&reports, None).unwrap();
         record.set_fence(fence);
-        reports[teller].1.forks.coexisting.push(TimelineId(0xc));
-        assert_eq!(record.examine(&reports, None), None);
+        reports[reporter].1.forks.coexisting.push(TimelineId(0xc));
+        assert_eq!(record.evaluate_reports(&reports, None), None);
         record.lift_if_coexisting();
         assert_eq!(record.fence(), None);
     }
 }
 
 #[test]
-fn a_peer_with_a_leader_postpones_only_the_fence_of_a_restore() {
+fn a_peer_with_a_leader_postpones_fencing_by_a_restore_but_not_by_a_force() {
     let mut own_side = report("learner", "b,a@1");
     own_side.1.has_leader = true;
-    let fence = |timeline| record().examine(&[report("voter", timeline), own_side.clone()], None);
+    let fence =
+        |timeline| record().evaluate_reports(&[report("voter", timeline), own_side.clone()], None);
     assert!(fence("c,b@5+0,a@1").is_none() && fence("c,b@5,a@1").is_some());
 }
 
@@ -162,7 +171,7 @@ fn the_fence_says_whether_the_member_has_writes_that_the_successor_lacks() {
         if !timeline.contains('+') {
             successor.1.forks.forced_after.push((TimelineId(0xb), 3, 20));
         }
-        let mut fence = record().examine(&[successor], None).unwrap();
+        let mut fence = record().evaluate_reports(&[successor], None).unwrap();
         let (last_term, term_at_index) = (Term(terms.0), terms.1.map(Term));
         fence.count_writes(DataExtent { revision, unapplied_writes, last_term, term_at_index });
         assert!(fence.to_string().contains(expected), "{fence}");

@@ -2,16 +2,16 @@
 
 use alloc::vec;
 
-use super::ForceTiming::{AtOnce, IfAlone, Never};
+use super::ForceTiming::{IfAlone, Immediately, Never};
 use super::*;
 
 /// A member with data and another voter. An earlier start has stored this text.
-fn facts(flag: Option<ForceFlag>, stored: Option<&str>) -> RecoveryFacts {
+fn inputs(flag: Option<ForceFlag>, stored: Option<&str>) -> RecoveryInputs {
     let mut timeline = TimelineRecord::default();
     timeline.voters.push("other".into());
     let force = ForceRecord { last_start: LastStart::parse(stored), used_ids: vec!["used".into()] };
     let peer_urls = "own".into();
-    RecoveryFacts {
+    RecoveryInputs {
         flag,
         force,
         timeline,
@@ -30,24 +30,24 @@ fn the_flag_and_the_last_start_decide_when_a_member_forces() {
     let overridden = Some(ForceFlag { token: "t1".into(), ..once() });
     for (flag, stored, timing, next) in [
         (None, Some("t1 own"), Never, None),
-        (plain(), None, AtOnce, Some("t2 own")),
-        (plain(), Some("unfinished"), AtOnce, Some("t2 own")),
+        (plain(), None, Immediately, Some("t2 own")),
+        (plain(), Some("unfinished"), Immediately, Some("t2 own")),
         (plain(), Some("t1 own"), IfAlone, Some("t1 own")),
         (Some(once()), Some("t1 own"), Never, Some("t1 own")),
-        (overridden, Some("t1 own"), AtOnce, Some("t2 own")),
-        (with_id("new"), None, AtOnce, Some("t2 own")),
+        (overridden, Some("t1 own"), Immediately, Some("t2 own")),
+        (with_id("new"), None, Immediately, Some("t2 own")),
         (with_id("used"), None, Never, Some("t2 own")),
     ] {
-        let (decided, record) = facts(flag.clone(), stored).decide(false).unwrap();
-        assert_eq!((decided, record.last_start.text().as_deref()), (timing, next), "{flag:?}");
+        let (decided, record) = inputs(flag.clone(), stored).decide(false).unwrap();
+        assert_eq!((decided, record.last_start.to_text().as_deref()), (timing, next), "{flag:?}");
     }
 }
 
 #[test]
-fn an_interrupted_force_and_another_peer_url_are_refused() {
-    assert_eq!(facts(None, Some("unfinished")).decide(false), Err(ForceRefusal::Interrupted));
-    let mut moved = facts(Some(ForceFlag::default()), Some("t1 elsewhere"));
+fn a_start_is_refused_after_an_interrupted_force_or_at_another_peer_url() {
+    assert_eq!(inputs(None, Some("unfinished")).decide(false), Err(ForceRefusal::Interrupted));
+    let mut moved = inputs(Some(ForceFlag::default()), Some("t1 elsewhere"));
     assert_eq!(moved.decide(false), Err(ForceRefusal::OtherPeerUrl("t1".into())));
     moved.timeline.voters.clear();
-    assert_eq!(moved.decide(false).unwrap().0, AtOnce);
+    assert_eq!(moved.decide(false).unwrap().0, Immediately);
 }

@@ -9,120 +9,131 @@ use transport::{PeerProgram, Standing};
 use units::NodeId;
 
 use super::{
-    Finding, Others, ProbedPeer, converting, founding, joining, outdated_etcd, remember_opening,
+    ConversionPeers, ProbeOutcome, ProbedPeer, decide_bootstrap, decide_conversion, decide_join,
+    keep_converting_status, outdated_etcd_error,
 };
-use crate::facts::Flags;
+use crate::facts::StartFlags;
 
-fn others(findings: impl IntoIterator<Item = Finding>) -> Vec<ProbedPeer> {
-    let peer = |(finding, id): (Finding, u64)| {
+fn peers(outcomes: impl IntoIterator<Item = ProbeOutcome>) -> Vec<ProbedPeer> {
+    let peer = |(outcome, id): (ProbeOutcome, u64)| {
         let (peer_urls, name) = (vec![format!("http://127.0.0.1:{id}")], String::new());
         let member = Member { id, peer_urls, is_learner: false, name, client_urls: Vec::new() };
-        ProbedPeer { member, finding }
+        ProbedPeer { member, outcome }
     };
-    findings.into_iter().zip(1..).map(peer).collect()
+    outcomes.into_iter().zip(1..).map(peer).collect()
 }
 
-fn etcd(minor: u16, patch: u16) -> Finding {
-    Finding::Runs(PeerProgram::Etcd([3, minor, patch]), Some([3, minor, 0]))
+fn etcd(minor: u16, patch: u16) -> ProbeOutcome {
+    ProbeOutcome::Runs(PeerProgram::Etcd([3, minor, patch]), Some([3, minor, 0]))
 }
 
-fn etcdd(open_at: Option<[u16; 3]>, level: u16) -> Finding {
-    let mut standing = Standing::default();
-    (standing.open_at, standing.level, standing.can_reopen) = (open_at, level, level >= 7);
-    Finding::Runs(PeerProgram::Etcdd(standing), Some([3, 7, 0]))
+fn etcdd(mixed_version: Option<[u16; 3]>, level: u16) -> ProbeOutcome {
+    let mut status = Standing::default();
+    (status.open_at, status.level, status.can_reopen) = (mixed_version, level, level >= 7);
+    ProbeOutcome::Runs(PeerProgram::Etcdd(status), Some([3, 7, 0]))
 }
 
-fn released() -> Finding {
-    Finding::Runs(PeerProgram::EtcddWithoutOpenClusters, Some([3, 7, 0]))
+fn etcdd_without_mixed_mode() -> ProbeOutcome {
+    ProbeOutcome::Runs(PeerProgram::EtcddWithoutOpenClusters, Some([3, 7, 0]))
 }
 
-fn absent() -> Finding {
-    Finding::Absent("connection refused".to_owned())
+fn absent() -> ProbeOutcome {
+    ProbeOutcome::Absent("connection refused".to_owned())
 }
 
-fn failed() -> Finding {
-    Finding::Failed("bad certificate".to_owned())
+fn failed() -> ProbeOutcome {
+    ProbeOutcome::Failed("bad certificate".to_owned())
 }
 
-fn out_of_reach() -> Finding {
-    Finding::OutOfReach("3.6.14".to_owned())
+fn needs_etcd_protocol() -> ProbeOutcome {
+    ProbeOutcome::NeedsEtcdProtocol("3.6.14".to_owned())
 }
 
 #[test]
-fn a_member_joins_an_open_cluster_at_the_highest_reported_version() {
+fn a_member_joins_a_mixed_cluster_at_the_highest_reported_version() {
     let at = |minor| Ok(Some(Version { major: 3, minor, patch: 0 }));
-    assert_eq!(joining(&others([failed(), etcd(4, 45)])), at(4));
-    assert_eq!(joining(&others([etcd(5, 33), etcdd(Some([3, 6, 0]), 0)])), at(6));
-    let upgraded = Finding::Runs(PeerProgram::Etcd([3, 6, 14]), Some([3, 5, 0]));
-    assert_eq!(joining(&others([upgraded, etcd(5, 33)])), at(5));
+    assert_eq!(decide_join(&peers([failed(), etcd(4, 45)])), at(4));
+    assert_eq!(decide_join(&peers([etcd(5, 33), etcdd(Some([3, 6, 0]), 0)])), at(6));
+    let upgraded = ProbeOutcome::Runs(PeerProgram::Etcd([3, 6, 14]), Some([3, 5, 0]));
+    assert_eq!(decide_join(&peers([upgraded, etcd(5, 33)])), at(5));
 }
 
 #[test]
-fn failed_probes_do_not_keep_a_member_out_of_a_closed_cluster() {
-    for closed in [etcdd(None, 7), etcdd(None, 2), released(), Finding::NotProbed] {
-        assert_eq!(joining(&others([failed(), absent(), closed])), Ok(None));
+fn failed_probes_do_not_prevent_joining_an_etcdd_only_cluster() {
+    for etcdd_only in
+        [etcdd(None, 7), etcdd(None, 2), etcdd_without_mixed_mode(), ProbeOutcome::NotProbed]
+    {
+        assert_eq!(decide_join(&peers([failed(), absent(), etcdd_only])), Ok(None));
     }
 }
 
 #[test]
-fn a_member_that_cannot_join_names_the_program_of_its_peer() {
-    let undecided = Finding::Runs(PeerProgram::Etcd([3, 5, 33]), None);
-    let behind = Finding::Runs(PeerProgram::Etcd([3, 4, 45]), Some([3, 3, 0]));
-    for (finding, words) in [
+fn a_join_error_names_the_version_that_the_peer_runs() {
+    let undecided = ProbeOutcome::Runs(PeerProgram::Etcd([3, 5, 33]), None);
+    let behind = ProbeOutcome::Runs(PeerProgram::Etcd([3, 4, 45]), Some([3, 3, 0]));
+    for (outcome, words) in [
         (etcd(3, 27), "runs etcd 3.3.27: etcdd can run only beside etcd 3.4 to 3.7"),
         (etcd(8, 0), "runs etcd 3.8.0: etcdd can run only beside"),
         (behind, "runs etcd 3.4.45 with the cluster version 3.3"),
         (undecided, "runs etcd 3.5.33, but its cluster has no version yet"),
-        (out_of_reach(), "runs etcd 3.6.14, or etcdd beside it: running beside etcd needs"),
+        (needs_etcd_protocol(), "runs etcd 3.6.14, or etcdd beside it: running beside etcd needs"),
         (failed(), "cannot be probed (bad certificate)"),
     ] {
-        let refusal = joining(&others([finding, absent()])).expect_err("it cannot join");
+        let refusal = decide_join(&peers([outcome, absent()])).expect_err("it cannot join");
         assert!(
             refusal.to_string().contains(&format!("member 1 at http://127.0.0.1:1 {words}")),
             "{refusal}"
         );
     }
-    let mut with_quic = others([etcd(6, 14), absent()]);
+    let mut with_quic = peers([etcd(6, 14), absent()]);
     with_quic[1].member.peer_urls = vec!["quic://127.0.0.1:2".to_owned()];
     assert!(
-        joining(&with_quic).is_err_and(|refusal| refusal.to_string().contains("without quic://"))
+        decide_join(&with_quic)
+            .is_err_and(|refusal| refusal.to_string().contains("without quic://"))
     );
 }
 
 #[test]
-fn a_cluster_is_founded_for_the_lowest_version_of_etcd_among_its_founders() {
-    assert_eq!(founding(&others([absent(), failed(), released(), etcdd(None, 0)])), Ok(None));
+fn a_cluster_is_bootstrapped_at_the_lowest_etcd_version_of_its_members() {
+    assert_eq!(
+        decide_bootstrap(&peers([absent(), failed(), etcdd_without_mixed_mode(), etcdd(None, 0)])),
+        Ok(None)
+    );
     let at = |minor| Ok(Some(Version { major: 3, minor, patch: 0 }));
-    let undecided = |minor, version| Finding::Runs(PeerProgram::Etcd([3, minor, 9]), version);
-    assert_eq!(founding(&others([undecided(7, None), undecided(6, Some([3, 0, 0]))])), at(6));
-    assert_eq!(founding(&others([absent(), etcdd(Some([3, 5, 0]), 0)])), at(5));
+    let undecided = |minor, version| ProbeOutcome::Runs(PeerProgram::Etcd([3, minor, 9]), version);
+    assert_eq!(
+        decide_bootstrap(&peers([undecided(7, None), undecided(6, Some([3, 0, 0]))])),
+        at(6)
+    );
+    assert_eq!(decide_bootstrap(&peers([absent(), etcdd(Some([3, 5, 0]), 0)])), at(5));
     assert!(
-        founding(&others([out_of_reach()]))
+        decide_bootstrap(&peers([needs_etcd_protocol()]))
             .is_err_and(|why| why.to_string().contains("transport-etcd"))
     );
 }
 
 #[test]
-fn the_conversion_is_open_only_beside_suitable_members() {
-    let decide = |findings: [Finding; 2]| converting(&others(findings), Flags::default());
+fn a_member_converts_for_a_mixed_cluster_only_with_compatible_peers() {
+    let decide =
+        |outcomes: [ProbeOutcome; 2]| decide_conversion(&peers(outcomes), StartFlags::default());
     for running in [etcd(6, 14), etcdd(Some([3, 5, 0]), 0), etcdd(None, 7)] {
         assert!(matches!(
             decide([failed(), running]),
-            Ok(Some(Others::Running { outdated: None }))
+            Ok(Some(ConversionPeers::Running { outdated: None }))
         ));
     }
     for stopped in [
-        [absent(), Finding::Closing],
-        [Finding::NotProbed, Finding::NotProbed],
-        [etcd(6, 14), released()],
+        [absent(), ProbeOutcome::ToEtcddOnly],
+        [ProbeOutcome::NotProbed, ProbeOutcome::NotProbed],
+        [etcd(6, 14), etcdd_without_mixed_mode()],
         [etcd(6, 14), etcdd(None, 2)],
     ] {
-        assert!(matches!(decide(stopped), Ok(Some(Others::Stopped))));
+        assert!(matches!(decide(stopped), Ok(Some(ConversionPeers::Stopped))));
     }
     assert!(
         decide([absent(), etcd(3, 27)]).is_err_and(|why| why.to_string().contains("etcd 3.3.27"))
     );
-    let refusal = decide([out_of_reach(), Finding::NotProbed]).expect_err("etcd runs");
+    let refusal = decide([needs_etcd_protocol(), ProbeOutcome::NotProbed]).expect_err("etcd runs");
     assert!(
         refusal.to_string().contains("needs a build with the feature transport-etcd"),
         "{refusal}"
@@ -131,66 +142,74 @@ fn the_conversion_is_open_only_beside_suitable_members() {
 
 #[test]
 fn the_conversion_waits_until_a_member_runs_or_a_majority_has_left_etcd() {
-    let decide =
-        |others: &[ProbedPeer]| converting(others, Flags::default()).expect("none is refused");
-    assert_eq!(decide(&others([absent(), absent()])), None);
-    assert_eq!(decide(&others([absent(), failed()])), None);
-    assert_eq!(decide(&others([Finding::Waiting, absent(), absent()])), None);
-    assert_eq!(decide(&others([Finding::Waiting, failed()])), Some(Others::Stopped));
-    let running = Some(Others::Running { outdated: None });
-    assert_eq!(decide(&others([Finding::Waiting, etcd(6, 14)])), running);
+    let decide = |peers: &[ProbedPeer]| {
+        decide_conversion(peers, StartFlags::default()).expect("none is refused")
+    };
+    assert_eq!(decide(&peers([absent(), absent()])), None);
+    assert_eq!(decide(&peers([absent(), failed()])), None);
+    assert_eq!(decide(&peers([ProbeOutcome::Waiting, absent(), absent()])), None);
+    assert_eq!(decide(&peers([ProbeOutcome::Waiting, failed()])), Some(ConversionPeers::Stopped));
+    let running = Some(ConversionPeers::Running { outdated: None });
+    assert_eq!(decide(&peers([ProbeOutcome::Waiting, etcd(6, 14)])), running);
 
-    let mut with_learner = others([Finding::Waiting, absent()]);
+    let mut with_learner = peers([ProbeOutcome::Waiting, absent()]);
     with_learner[0].member.is_learner = true;
     assert_eq!(decide(&with_learner), None);
-    let mut only_voter = others([absent()]);
+    let mut only_voter = peers([absent()]);
     only_voter[0].member.is_learner = true;
-    assert_eq!(decide(&only_voter), Some(Others::Stopped));
+    assert_eq!(decide(&only_voter), Some(ConversionPeers::Stopped));
 }
 
 #[test]
-fn no_majority_closes_the_cluster_while_a_member_converts_for_an_open_one() {
-    let decide = |findings: [Finding; 2]| converting(&others(findings), Flags::default());
-    assert_eq!(decide([Finding::Opening, Finding::Waiting]), Ok(None));
+fn no_majority_goes_etcdd_only_while_a_member_converts_for_a_mixed_cluster() {
+    let decide =
+        |outcomes: [ProbeOutcome; 2]| decide_conversion(&peers(outcomes), StartFlags::default());
+    assert_eq!(decide([ProbeOutcome::ToMixed, ProbeOutcome::Waiting]), Ok(None));
     for running in [etcd(6, 14), etcdd(Some([3, 6, 0]), 0)] {
-        let open = Ok(Some(Others::Running { outdated: None }));
-        assert_eq!(decide([Finding::Opening, running]), open);
+        let mixed = Ok(Some(ConversionPeers::Running { outdated: None }));
+        assert_eq!(decide([ProbeOutcome::ToMixed, running]), mixed);
     }
-    assert!(joining(&others([Finding::Opening, absent()])).is_err());
+    assert!(decide_join(&peers([ProbeOutcome::ToMixed, absent()])).is_err());
 }
 
 #[test]
-fn a_member_counts_as_opening_until_it_answers_again() {
-    let earlier = others([Finding::Opening, Finding::Waiting]);
-    for (finding, is_opening) in
-        [(absent(), true), (failed(), true), (Finding::Waiting, false), (etcd(6, 14), false)]
+fn a_peer_counts_as_converting_for_a_mixed_cluster_until_it_responds_again() {
+    let earlier = peers([ProbeOutcome::ToMixed, ProbeOutcome::Waiting]);
+    for (outcome, is_converting) in
+        [(absent(), true), (failed(), true), (ProbeOutcome::Waiting, false), (etcd(6, 14), false)]
     {
-        let mut later = others([finding, absent()]);
-        remember_opening(&mut later, &earlier);
-        assert_eq!((later[0].is_opening(), later[1].is_opening()), (is_opening, false));
+        let mut later = peers([outcome, absent()]);
+        keep_converting_status(&mut later, &earlier);
+        assert_eq!(
+            (later[0].is_converting_to_mixed(), later[1].is_converting_to_mixed()),
+            (is_converting, false)
+        );
     }
 }
 
 #[test]
-fn a_member_that_forces_a_new_cluster_is_converted_whatever_the_others_do() {
-    let forced = Flags { force_new: true, ..Flags::default() };
-    for finding in [etcd(6, 14), etcd(3, 27), failed()] {
-        assert!(matches!(converting(&others([finding]), forced), Ok(Some(Others::Stopped))));
+fn a_member_that_forces_a_new_cluster_converts_regardless_of_its_peers() {
+    let forced = StartFlags { force_new: true, ..StartFlags::default() };
+    for outcome in [etcd(6, 14), etcd(3, 27), failed()] {
+        assert!(matches!(
+            decide_conversion(&peers([outcome]), forced),
+            Ok(Some(ConversionPeers::Stopped))
+        ));
     }
 }
 
 #[test]
 fn an_outdated_etcd_is_named_unless_it_is_allowed() {
-    let others = others([etcd(5, 33), etcd(5, 1)]);
-    let outdated = |flags: Flags| match converting(&others, flags) {
-        Ok(Some(Others::Running { outdated })) => outdated,
+    let peers = peers([etcd(5, 33), etcd(5, 1)]);
+    let outdated = |flags: StartFlags| match decide_conversion(&peers, flags) {
+        Ok(Some(ConversionPeers::Running { outdated })) => outdated,
         _ => panic!("the other members run"),
     };
     let named = "member 2 at http://127.0.0.1:2 runs etcd 3.5.1";
-    assert_eq!(outdated(Flags::default()).as_deref(), Some(named));
-    assert_eq!(outdated(Flags { allows_outdated_etcd: true, ..Flags::default() }), None);
-    let releases: Vec<_> = others.iter().map(ProbedPeer::outdated_release).collect();
+    assert_eq!(outdated(StartFlags::default()).as_deref(), Some(named));
+    assert_eq!(outdated(StartFlags { allows_outdated_etcd: true, ..StartFlags::default() }), None);
+    let releases: Vec<_> = peers.iter().map(ProbedPeer::outdated_release).collect();
     assert_eq!(releases, [None, Some([3, 5, 1])]);
     let remedy = "upgrade it to etcd 3.5.30 or later, or set --unsafe-allow-outdated-etcd";
-    assert!(outdated_etcd(NodeId(2), [3, 5, 1]).ends_with(remedy));
+    assert!(outdated_etcd_error(NodeId(2), [3, 5, 1]).ends_with(remedy));
 }

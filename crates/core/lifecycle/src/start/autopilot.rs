@@ -8,24 +8,24 @@ use core::time::Duration;
 
 use tracing::info;
 
-use super::{Decision, Lifecycle, Stage, end};
+use super::{Lifecycle, StartDecision, StartStage, exit};
 use crate::discovery::{DataDirState, DiscoveryRound, JoinDecision};
-use crate::effect::{Aside, Effect, Next, StartRefusal};
-use crate::facts::{Contents, MemberView, RepairNote};
-use crate::wait::Wait;
+use crate::effect::{Effect, ExitAction, SetAsideReason, StartRefusal};
+use crate::facts::{DataDirContents, MemberView, RepairNote};
+use crate::wait::WaitReason;
 
 /// The pause between two rounds. It adds less to a founding than an election takes.
-const PAUSE: Duration = Duration::from_millis(500);
+const DISCOVERY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The observations without a leader between two rounds. They take longer than a few elections.
-const DOUBT_EVERY: u32 = 20;
+const REMOVAL_CHECK_EVERY: u32 = 20;
 
 const HAS_BACKUPS: &str = "an operator: all founders are empty, but --backup-target has backups; \
      set --autopilot-restore to continue from them, or choose another target for a new cluster";
 
 impl Lifecycle {
     /// Whether the member may have been replaced. A repair would then wait for peers in vain.
-    pub(super) fn must_ask_first(&self, contents: &Contents) -> bool {
+    pub(super) fn needs_discovery(&self, contents: &DataDirContents) -> bool {
         self.flags.autopilot
             && contents.has_log
             && !matches!(contents.note, Some((RepairNote::Forked, _)))
@@ -36,97 +36,97 @@ impl Lifecycle {
     pub(super) fn first_start(&mut self) -> Vec<Effect> {
         if !self.flags.autopilot {
             vec![Effect::Discover]
-        } else if self.contents == Contents::default() {
+        } else if self.contents == DataDirContents::default() {
             self.discover(DataDirState::Nothing)
         } else {
-            self.set_aside(Aside::Unused)
+            self.set_aside(SetAsideReason::Unused)
         }
     }
 
     pub(super) fn discover(&mut self, dir_state: DataDirState) -> Vec<Effect> {
-        self.stage = Stage::Discovering(dir_state, Vec::new());
+        self.stage = StartStage::Discovering(dir_state, Vec::new());
         vec![Effect::FindCluster(dir_state)]
     }
 
     /// Like a member without a quorum, this one waits without a limit.
-    pub(super) fn discover_later(&mut self, missing: String) -> Vec<Effect> {
-        self.wait = Some(Wait::Autopilot(missing));
+    pub(super) fn retry_discovery(&mut self, reason: String) -> Vec<Effect> {
+        self.wait_reason = Some(WaitReason::Autopilot(reason));
         self.steps.clear();
-        vec![Effect::Pause(PAUSE), Effect::FindCluster(self.dir_state())]
+        vec![Effect::Pause(DISCOVERY_INTERVAL), Effect::FindCluster(self.dir_state())]
     }
 
     /// A member that knows no present member never hears of its removal, so it asks.
-    pub(super) fn doubt(&mut self, view: &MemberView) -> Option<Effect> {
+    pub(super) fn check_removal(&mut self, view: &MemberView) -> Option<Effect> {
         let (count, identity) = self.leaderless.get_or_insert((0, view.identity));
-        *count = if view.has_leader { 0 } else { *count % DOUBT_EVERY + 1 };
-        (self.flags.autopilot && *count == DOUBT_EVERY)
+        *count = if view.has_leader { 0 } else { *count % REMOVAL_CHECK_EVERY + 1 };
+        (self.flags.autopilot && *count == REMOVAL_CHECK_EVERY)
             .then_some(Effect::FindCluster(DataDirState::Log(*identity)))
     }
 
-    pub(super) fn discovered(&mut self, round: &DiscoveryRound) -> Decision {
+    pub(super) fn on_round_finished(&mut self, round: &DiscoveryRound) -> StartDecision {
         if let Some((_, identity)) = self.leaderless {
-            return Ok(Vec::from_iter(round.excludes(identity).then_some(Effect::Leave)));
+            return Ok(Vec::from_iter(round.excludes(identity).then_some(Effect::StopAsRemoved)));
         }
         let (dir_state, note) =
             (self.dir_state(), self.contents.note.as_ref().map(|(note, _)| *note));
         Ok(match round.decide(dir_state) {
-            JoinDecision::Continue => return self.inspected(self.contents.clone()),
+            JoinDecision::Continue => return self.on_inspected(self.contents.clone()),
             // After a repair that fails, the member tries its old engine. A quorum may need it.
             JoinDecision::Wait(_)
                 if note == Some(RepairNote::Damaged) && dir_state != DataDirState::Engine =>
             {
-                return self.inspected(self.contents.clone());
+                return self.on_inspected(self.contents.clone());
             }
-            JoinDecision::Wait(missing) => self.discover_later(missing),
+            JoinDecision::Wait(reason) => self.retry_discovery(reason),
             JoinDecision::Enlist(address) => {
-                vec![Effect::Enlist(address), Effect::FindCluster(dir_state)]
+                vec![Effect::RequestJoin(address), Effect::FindCluster(dir_state)]
             }
-            JoinDecision::Found(founders) => {
-                self.stage = Stage::Discovering(dir_state, founders);
+            JoinDecision::Bootstrap(members) => {
+                self.stage = StartStage::Discovering(dir_state, members);
                 vec![Effect::ListBackups]
             }
             // A force has removed this emptied member before it received any data.
             JoinDecision::Retire
                 if note == Some(RepairNote::Outdated) && round.has_missed_recovery() =>
             {
-                self.set_aside(Aside::Replaced)
+                self.set_aside(SetAsideReason::Replaced)
             }
-            JoinDecision::Retire => vec![end(Some(StartRefusal::Removed), Next::Retire)],
-            JoinDecision::SetAside => self.set_aside(Aside::Replaced),
+            JoinDecision::Retire => vec![exit(Some(StartRefusal::Removed), ExitAction::Retire)],
+            JoinDecision::SetAside => self.set_aside(SetAsideReason::Replaced),
             JoinDecision::TakePlace(known, own) => {
                 info!("cluster-id" = %known.cluster, "local-member-id" = %own, "joining a cluster");
                 self.flags.joins = true;
-                return self.matched(known, Some(own), None);
+                return self.on_matched(known, Some(own), None);
             }
         })
     }
 
-    pub(super) fn found_unless(&mut self, has_backups: bool) -> Vec<Effect> {
-        let Stage::Discovering(_, founders) = &mut self.stage else {
+    pub(super) fn bootstrap_or_restore(&mut self, has_backups: bool) -> Vec<Effect> {
+        let StartStage::Discovering(_, members) = &mut self.stage else {
             unreachable!("all are empty")
         };
-        let founders = mem::take(founders);
+        let members = mem::take(members);
         if !has_backups {
             info!(
                 "reason" = "all founders are empty, and there is no backup",
                 "founding a cluster"
             );
-            vec![Effect::Draw(founders)]
+            vec![Effect::GenerateIds(members)]
         } else if self.flags.restores {
             info!("reason" = "all founders are empty", "restoring a backup");
-            vec![Effect::Restore(founders), Effect::Inspect]
+            vec![Effect::Restore(members), Effect::Inspect]
         } else {
-            self.discover_later(HAS_BACKUPS.into())
+            self.retry_discovery(HAS_BACKUPS.into())
         }
     }
 
-    pub(super) fn set_aside(&mut self, why: Aside) -> Vec<Effect> {
+    pub(super) fn set_aside(&mut self, why: SetAsideReason) -> Vec<Effect> {
         self.log = None;
         vec![Effect::SetAside(why), Effect::Inspect]
     }
 
     fn dir_state(&self) -> DataDirState {
-        let Stage::Discovering(dir_state, _) = self.stage else {
+        let StartStage::Discovering(dir_state, _) = self.stage else {
             unreachable!("no round has begun")
         };
         dir_state

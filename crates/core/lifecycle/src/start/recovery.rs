@@ -8,59 +8,64 @@ use alloc::{format, vec};
 
 use recovery::TimelineId;
 
-use super::{Lifecycle, end};
-use crate::effect::{Cause, Effect, Next, StartRefusal};
+use super::{Lifecycle, exit};
+use crate::effect::{Effect, ExitAction, FailureCause, StartRefusal};
 use crate::facts::{LogSummary, MemberView};
 use crate::fencing::{DataExtent, TimelineRecord, TimelineReport, log_conflict};
-use crate::force::{ForcePlan, ForceRecord, ForceRefusal, ForceTiming, LastStart, RecoveryFacts};
+use crate::force::{ForcePlan, ForceRecord, ForceRefusal, ForceTiming, LastStart, RecoveryInputs};
 use crate::stop::StopReason;
 
 impl Lifecycle {
     /// The machine of a member that can be forced or fenced. These facts decide
-    /// [`Flags::force_new`](crate::Flags::force_new).
+    /// [`StartFlags::force_new`](crate::StartFlags::force_new).
     #[must_use]
-    pub fn with_recovery(mut self, facts: RecoveryFacts) -> Self {
+    pub fn with_recovery(mut self, inputs: RecoveryInputs) -> Self {
         // A journal decides the history of its members.
         if self.flags.has_journal {
             return self;
         }
         let has_autopilot = self.flags.autopilot;
-        let (timing, next_record) = match facts.decide(has_autopilot) {
+        let (timing, next_record) = match inputs.decide(has_autopilot) {
             Ok(decided) => decided,
             Err(refusal) => {
-                self.steps = [end(Some(StartRefusal::Force(refusal)), Next::Fail)].into();
+                self.steps = [exit(Some(StartRefusal::Force(refusal)), ExitAction::Fail)].into();
                 return self;
             }
         };
-        self.flags.force_new = timing == ForceTiming::AtOnce;
+        self.flags.force_new = timing == ForceTiming::Immediately;
         self.flags.autopilot &= !self.flags.force_new;
-        self.recovery =
-            Some(ForcePlan { facts, timing, next_record, is_forcing: false, has_autopilot });
-        let steps = self.look_for_successors();
+        self.recovery = Some(ForcePlan {
+            facts: inputs,
+            timing,
+            next_record,
+            is_forcing: false,
+            has_autopilot,
+        });
+        let steps = self.check_for_successors();
         steps.into_iter().rev().for_each(|step| self.steps.push_front(step));
         self
     }
 
     /// A member that is told to force looks too, because all members may share that flag.
-    fn look_for_successors(&mut self) -> Vec<Effect> {
+    fn check_for_successors(&mut self) -> Vec<Effect> {
         let is_forced = self.flags.force_new;
-        let facts = &self.recovery().facts;
-        let record = facts.timeline.clone();
-        if !facts.has_log {
+        let inputs = &self.recovery().facts;
+        let record = inputs.timeline.clone();
+        if !inputs.has_log {
             return self.check_quorum();
         }
         // Only the fence of a restore can end without an operator.
         if record.fence().is_some_and(|fence| fence.restore().is_none()) {
-            return self.stay_out(record);
+            return self.exit_fenced(record);
         }
         let mut urls = Vec::from_iter(record.member_urls().cloned());
         if is_forced && record.timeline.is_unknown() {
-            urls.extend_from_slice(&facts.initial_peers);
+            urls.extend_from_slice(&inputs.initial_peers);
         }
         vec![Effect::FindTimelines(urls)]
     }
 
-    pub(super) fn timelines_found(
+    pub(super) fn on_timelines_found(
         &mut self,
         reports: &[(String, TimelineReport)],
         restored: Option<(String, TimelineId)>,
@@ -70,7 +75,7 @@ impl Lifecycle {
         for (url, report) in reports.iter().filter(|(url, it)| record.conflicts_with(url, it)) {
             log_conflict(&record.timeline, url, report);
         }
-        let fence = record.examine(reports, restored);
+        let fence = record.evaluate_reports(reports, restored);
         record.lift_if_coexisting();
         if let Some(fence) = fence.filter(|it| record.fence().is_none() || it.restore().is_none()) {
             record.set_fence(fence);
@@ -84,7 +89,7 @@ impl Lifecycle {
             reports.iter().find(|(_, it)| it.has_leader && !it.timeline.ancestors.is_empty());
         let recovered = recovered.filter(|_| self.flags.force_new && record.timeline.is_unknown());
         steps.extend(match recovered {
-            _ if record.fence().is_some() => self.stay_out(record),
+            _ if record.fence().is_some() => self.exit_fenced(record),
             Some((url, _)) => self.refuse_force(format!(
                 "a restored or forced cluster works at {url}; omit --force-new-cluster, or stop \
                  that cluster first"
@@ -98,23 +103,24 @@ impl Lifecycle {
     }
 
     fn check_quorum(&mut self) -> Vec<Effect> {
-        let must_ask = self.flags.force_new && self.recovery().has_autopilot;
-        Vec::from_iter(must_ask.then_some(Effect::CheckQuorumLost))
+        let must_check = self.flags.force_new && self.recovery().has_autopilot;
+        Vec::from_iter(must_check.then_some(Effect::CheckQuorumLost))
     }
 
     /// Uses up a flag that is refused because the cluster works. Otherwise a supervisor would
     /// restart the member until the next outage, and its stale data would replace the cluster's.
     pub(super) fn refuse_force(&mut self, why: String) -> Vec<Effect> {
-        let ForcePlan { facts, next_record, .. } = &*self.recovery();
-        let refuse =
-            |why| end(Some(StartRefusal::Force(ForceRefusal::ClusterWorks(why))), Next::Fail);
+        let ForcePlan { facts: inputs, next_record, .. } = &*self.recovery();
+        let refuse = |why| {
+            exit(Some(StartRefusal::Force(ForceRefusal::ClusterIsAlive(why))), ExitAction::Fail)
+        };
         let LastStart::WithFlag { token, .. } = &next_record.last_start else {
             return vec![refuse(why)];
         };
-        if facts.force.last_start == LastStart::Unfinished {
+        if inputs.force.last_start == LastStart::Unfinished {
             return vec![refuse(why)];
         }
-        let later = if facts.flag.as_ref().is_some_and(|flag| flag.acts_once) {
+        let later = if inputs.flag.as_ref().is_some_and(|flag| flag.acts_once) {
             format!("later starts ignore it without --force-new-cluster-again={token}")
         } else {
             "later starts force only if no voter on this member's timeline responds".into()
@@ -123,28 +129,33 @@ impl Lifecycle {
     }
 
     /// Ends a fenced member. Its data is measured once, for this message and all later ones.
-    fn stay_out(&mut self, record: TimelineRecord) -> Vec<Effect> {
+    fn exit_fenced(&mut self, record: TimelineRecord) -> Vec<Effect> {
         let fence = record.fence().expect("the member is fenced").clone();
         self.recovery().facts.timeline = record;
         vec![match fence.index_to_measure() {
             Some(index) => Effect::MeasureData(index),
-            None => end(Some(StartRefusal::Fenced(Box::new(fence))), Next::Fail),
+            None => exit(Some(StartRefusal::Fenced(Box::new(fence))), ExitAction::Fail),
         }]
     }
 
-    pub(super) fn measured(&mut self, extent: Option<DataExtent>) -> Vec<Effect> {
+    pub(super) fn on_measured(&mut self, extent: Option<DataExtent>) -> Vec<Effect> {
         let mut record = self.recovery().facts.timeline.clone();
         let mut fence = record.fence().expect("only a fenced member is measured").clone();
         extent.into_iter().for_each(|extent| fence.count_writes(extent));
         record.set_fence(fence.clone());
         let refusal = StartRefusal::Fenced(Box::new(fence));
-        vec![Effect::SaveTimeline(Box::new(record)), end(Some(refusal), Next::Fail)]
+        vec![Effect::SaveTimeline(Box::new(record)), exit(Some(refusal), ExitAction::Fail)]
     }
 
     /// The steps that run a member with data.
-    pub(super) fn restart(&mut self, distrusts: bool) -> Vec<Effect> {
+    pub(super) fn restart(&mut self, ignores_peers: bool) -> Vec<Effect> {
         let forces = self.flags.force_new;
-        let run = Effect::Run { peers: Vec::new(), is_restarted: true, distrusts, forces };
+        let run = Effect::Run {
+            peers: Vec::new(),
+            is_restarted: true,
+            ignores_peers,
+            forces_cluster: forces,
+        };
         let Some(recovery) = self.recovery.as_mut().filter(|_| forces) else { return vec![run] };
         recovery.is_forcing = true;
         let used_ids = recovery.facts.force.used_ids.clone();
@@ -164,7 +175,7 @@ impl Lifecycle {
         record.update(view, recovery.facts.restore_sites);
         // The log of an interrupted force may end with entries that the old cluster never had.
         if recovery.facts.force.last_start != LastStart::Unfinished {
-            record.note_force(log.last);
+            record.record_force(log.last);
         }
         vec![Effect::FinishForce(Box::new(record)), save, Effect::LogForce(log.hard_state.commit)]
     }
@@ -181,7 +192,8 @@ impl Lifecycle {
             _ => return None,
         };
         record.forks.first_revision = Some(view.revision);
-        (!view.was_led() && record != *stored).then(|| Effect::SaveTimeline(Box::new(record)))
+        (!view.has_leader_entry() && record != *stored)
+            .then(|| Effect::SaveTimeline(Box::new(record)))
     }
 
     /// Whether an earlier start has recorded that the member is a bootstrap member.
@@ -194,28 +206,28 @@ impl Lifecycle {
     }
 
     /// The last steps of a member that its monitor has stopped.
-    pub(super) fn stopped_by_monitor(&mut self, cause: &Cause) -> Option<Vec<Effect>> {
+    pub(super) fn on_monitor_stop(&mut self, cause: &FailureCause) -> Option<Vec<Effect>> {
         match cause {
-            Cause::Stopped(StopReason::Fenced(record)) => {
-                Some(self.stay_out(TimelineRecord::clone(record)))
+            FailureCause::Stopped(StopReason::Fenced(record)) => {
+                Some(self.exit_fenced(TimelineRecord::clone(record)))
             }
             // Without a token, the flag is new to the next start. Without the flag, that start is
             // an ordinary one, because nothing else has changed.
-            Cause::Stopped(StopReason::ForceDue) => {
+            FailureCause::Stopped(StopReason::ForceDue) => {
                 let used_ids = self.recovery().next_record.used_ids.clone();
                 let record = ForceRecord { last_start: LastStart::WithoutFlag, used_ids };
-                Some(vec![Effect::SaveForce(record), end(None, Next::Force)])
+                Some(vec![Effect::SaveForce(record), exit(None, ExitAction::Force)])
             }
             _ => None,
         }
     }
 
     /// Takes back the mark of an unfinished force, if the failure has left no force half done.
-    pub(super) fn undo_force(&mut self, cause: &Cause) -> Option<Effect> {
+    pub(super) fn undo_force(&mut self, cause: &FailureCause) -> Option<Effect> {
         let recovery = self.recovery.as_mut()?;
         let is_refused = matches!(
             cause,
-            Cause::Stopped(
+            FailureCause::Stopped(
                 StopReason::Unfit(_) | StopReason::LogAndEngineMismatch(_) | StopReason::Removed
             )
         );

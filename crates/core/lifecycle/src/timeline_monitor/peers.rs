@@ -10,7 +10,7 @@ use crate::facts::MemberView;
 
 /// What a running member knows without asking its peers.
 #[derive(Clone, Debug)]
-pub struct Observation {
+pub struct MonitorObservation {
     /// Its state and its connections.
     pub view: MemberView,
     /// Its leader, unless it has lost the connection to that.
@@ -21,22 +21,22 @@ pub struct Observation {
 
 /// A request that is repeated, one at a time.
 #[derive(Debug, Default)]
-pub(super) struct Probe<T> {
+pub(super) struct PeriodicRequest<T> {
     /// When the running request began.
-    running: Option<Duration>,
+    in_flight_since: Option<Duration>,
     /// When the last finished request began, and its result.
     last: Option<(Duration, T)>,
 }
 
-impl Observation {
+impl MonitorObservation {
     /// The other members that this one checks. A follower leaves the learners to its leader,
     /// because there can be many.
-    pub(super) fn checked_peers(&self) -> Vec<NodeId> {
+    pub(super) fn monitored_peers(&self) -> Vec<NodeId> {
         let own = self.view.identity.node;
         let is_follower = self.leader.is_some_and(|leader| leader != own);
         let members = self.view.members.current.iter();
-        let checked = members.filter(|(id, it)| **id != own && !(is_follower && it.is_learner));
-        checked.map(|(id, _)| *id).collect()
+        let monitored = members.filter(|(id, it)| **id != own && !(is_follower && it.is_learner));
+        monitored.map(|(id, _)| *id).collect()
     }
 
     pub(super) fn urls_of(&self, peer: NodeId) -> &[String] {
@@ -44,32 +44,32 @@ impl Observation {
     }
 }
 
-impl<T> Probe<T> {
-    /// Begins a request, unless one runs, or the last one began less than `pause` ago.
-    pub(super) fn begin(&mut self, now: Duration, pause: Duration) -> bool {
-        let is_due = self.running.is_none()
-            && self.last.as_ref().is_none_or(|(began, _)| now >= *began + pause);
+impl<T> PeriodicRequest<T> {
+    /// Begins a request, unless one runs, or the last one began less than `interval` ago.
+    pub(super) fn try_start(&mut self, now: Duration, interval: Duration) -> bool {
+        let is_due = self.in_flight_since.is_none()
+            && self.last.as_ref().is_none_or(|(started_at, _)| now >= *started_at + interval);
         if is_due {
-            self.running = Some(now);
+            self.in_flight_since = Some(now);
         }
         is_due
     }
 
     pub(super) fn finish(&mut self, result: T) {
-        self.last = self.running.take().map(|began| (began, result));
+        self.last = self.in_flight_since.take().map(|started_at| (started_at, result));
     }
 
-    pub(super) fn is_running(&self) -> bool {
-        self.running.is_some()
+    pub(super) fn is_in_flight(&self) -> bool {
+        self.in_flight_since.is_some()
     }
 
     /// The last result.
     pub(super) fn result(&self) -> Option<&T> {
-        self.since(Duration::ZERO)
+        self.result_since(Duration::ZERO)
     }
 
     /// The last result, if its request began at this time or later.
-    pub(super) fn since(&self, time: Duration) -> Option<&T> {
-        self.last.as_ref().filter(|(began, _)| *began >= time).map(|(_, result)| result)
+    pub(super) fn result_since(&self, time: Duration) -> Option<&T> {
+        self.last.as_ref().filter(|(started_at, _)| *started_at >= time).map(|(_, result)| result)
     }
 }

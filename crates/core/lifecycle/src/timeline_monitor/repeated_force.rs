@@ -9,9 +9,9 @@ use state::Member;
 use tracing::warn;
 use units::NodeId;
 
-use super::peers::{Observation, Probe};
+use super::peers::{MonitorObservation, PeriodicRequest};
 use crate::fencing::TimelineRecord;
-use crate::force::WAIT;
+use crate::force::REPEAT_TIMEOUT;
 
 /// What a repeated flag does at present.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,14 +44,14 @@ impl RepeatedForce {
     pub(super) fn progress(
         &mut self,
         now: Duration,
-        observed: &Observation,
-        pings: &BTreeMap<NodeId, Probe<bool>>,
+        observed: &MonitorObservation,
+        pings: &BTreeMap<NodeId, PeriodicRequest<bool>>,
     ) -> ForceProgress {
         let members = &observed.view.members.current;
         let first = self.first_members.get_or_insert_with(|| members.keys().copied().collect());
         let responding = pings.iter().filter(|(_, it)| it.result() == Some(&true));
         self.responded.extend(responding.map(|(peer, _)| *peer).chain(observed.leader));
-        let mut voters = observed.view.others();
+        let mut voters = observed.view.peers();
         voters.retain(|member| !member.is_learner);
         let is_new = |voter: &Member| {
             !first.contains(&NodeId(voter.id))
@@ -59,12 +59,14 @@ impl RepeatedForce {
         };
         // A paused process must ask once more, so the last ping begins after the wait.
         let is_silent = |voter: &Member| {
-            pings.get(&NodeId(voter.id)).is_some_and(|ping| ping.since(WAIT).is_some())
+            pings
+                .get(&NodeId(voter.id))
+                .is_some_and(|ping| ping.result_since(REPEAT_TIMEOUT).is_some())
         };
         let is_learner = members.get(&observed.view.identity.node).is_some_and(|it| it.is_learner);
         let reason = if voters.iter().any(|voter| self.responded.contains(&NodeId(voter.id))) {
             "another voter responds"
-        } else if now < WAIT {
+        } else if now < REPEAT_TIMEOUT {
             return ForceProgress::Waiting;
         } else if is_learner {
             "this member is a learner"

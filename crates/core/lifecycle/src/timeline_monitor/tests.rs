@@ -12,7 +12,7 @@ use super::*;
 use crate::facts::MemberView;
 
 fn monitor(force: ForceTiming) -> TimelineMonitor {
-    let (election_timeout, restore_sites) = (Duration::from_secs(1), RestoreSites::Voters);
+    let (election_timeout, restore_sites) = (Duration::from_secs(1), RestoreScope::Voters);
     let config = MonitorConfig { election_timeout, has_autopilot: false, restore_sites, force };
     TimelineMonitor::new(config, TimelineRecord::default())
 }
@@ -32,9 +32,9 @@ fn observed(others: &[u64], leader: Option<u64>) -> Event {
         last: Position::default(),
         timeline: Arc::new("a".parse().unwrap()),
         revision: 1,
-        is_open: false,
+        is_mixed: false,
         is_undecided: false,
-        has_users: false,
+        is_auth_enabled: false,
         has_leader: leader.is_some(),
         has_joined: false,
         unconnected: others.iter().copied().map(NodeId).collect(),
@@ -42,7 +42,7 @@ fn observed(others: &[u64], leader: Option<u64>) -> Event {
         journal_fault: None,
         is_disk_full: false,
     };
-    Event::Observed(Box::new(Observation {
+    Event::Observed(Box::new(MonitorObservation {
         view,
         leader: leader.map(NodeId),
         machine_urls: vec![],
@@ -55,7 +55,7 @@ fn dialed(timeline: &str) -> Event {
 }
 
 /// The second of the first event that ends the member, and its last effect.
-fn end(force: ForceTiming, events: Vec<(u64, Event)>) -> Option<(u64, Effect)> {
+fn first_stop(force: ForceTiming, events: Vec<(u64, Event)>) -> Option<(u64, Effect)> {
     let mut monitor = monitor(force);
     events.into_iter().find_map(|(second, event)| {
         let last = monitor.handle(Duration::from_secs(second), event).pop();
@@ -65,10 +65,10 @@ fn end(force: ForceTiming, events: Vec<(u64, Event)>) -> Option<(u64, Effect)> {
 }
 
 #[test]
-fn a_forced_successor_stops_a_leader_although_another_dial_has_not_ended() {
+fn a_forced_successor_fences_a_leader_while_another_dial_is_in_flight() {
     let events = vec![(0, observed(&[2, 3], Some(1))), (0, dialed("b,a@5"))];
     assert!(matches!(
-        end(ForceTiming::Never, events),
+        first_stop(ForceTiming::Never, events),
         Some((0, Effect::Stop(StopReason::Fenced(_))))
     ));
 }
@@ -80,7 +80,7 @@ fn a_member_that_has_missed_the_first_start_of_a_bootstrap_member_is_fenced_by_i
         let peer = Arc::make_mut(&mut stale.view.members).current.get_mut(&NodeId(2)).unwrap();
         (peer.name, peer.client_urls) = (name.into(), Vec::new());
         let events = vec![(0, Event::Observed(stale)), (0, dialed("b,a@5"))];
-        assert_eq!(end(ForceTiming::Never, events).is_some(), is_fenced, "{name}");
+        assert_eq!(first_stop(ForceTiming::Never, events).is_some(), is_fenced, "{name}");
     }
 }
 
@@ -95,26 +95,29 @@ fn a_restore_coexists_only_if_a_quorum_confirms_a_read_after_the_report() {
         events.extend(
             (1..20).flat_map(|at| [(at, observed(&[2, 3], None)), (at, dialed("b,a@5+0"))]),
         );
-        assert_eq!(end(ForceTiming::Never, events).map(|it| it.0), (!has_quorum).then_some(7));
+        assert_eq!(
+            first_stop(ForceTiming::Never, events).map(|it| it.0),
+            (!has_quorum).then_some(7)
+        );
     }
 }
 
 #[test]
-fn a_paused_member_asks_again_before_it_forces() {
-    let silence = || Event::Pinged(NodeId(2), false);
-    let paused = || vec![(0, observed(&[2], None)), (30, silence())];
-    let then = |event| end(ForceTiming::IfAlone, [paused(), vec![(31, event)]].concat());
-    assert_eq!(then(silence()), Some((31, Effect::Stop(StopReason::ForceDue))));
+fn a_paused_member_pings_again_before_it_forces() {
+    let no_response = || Event::Pinged(NodeId(2), false);
+    let paused = || vec![(0, observed(&[2], None)), (30, no_response())];
+    let then = |event| first_stop(ForceTiming::IfAlone, [paused(), vec![(31, event)]].concat());
+    assert_eq!(then(no_response()), Some((31, Effect::Stop(StopReason::ForceDue))));
     assert_eq!(then(Event::Pinged(NodeId(2), true)), None);
 }
 
 #[test]
-fn a_learner_ignores_a_repeated_flag() {
+fn a_learner_ignores_a_repeated_force_new_cluster_flag() {
     let Event::Observed(mut learner) = observed(&[2], None) else { unreachable!() };
     Arc::make_mut(&mut learner.view.members).current.get_mut(&NodeId(1)).unwrap().is_learner = true;
-    let second =
+    let at_second =
         |at| [(at, Event::Observed(learner.clone())), (at, Event::Pinged(NodeId(2), false))];
-    assert_eq!(end(ForceTiming::IfAlone, (0..20).flat_map(second).collect()), None);
+    assert_eq!(first_stop(ForceTiming::IfAlone, (0..20).flat_map(at_second).collect()), None);
 }
 
 #[test]
@@ -123,23 +126,23 @@ fn a_voter_that_is_added_during_the_wait_is_not_removed() {
     events.extend(
         (1..20).flat_map(|at| [(at, observed(&[2], None)), (at, Event::Pinged(NodeId(2), false))]),
     );
-    assert_eq!(end(ForceTiming::IfAlone, events), None);
+    assert_eq!(first_stop(ForceTiming::IfAlone, events), None);
 }
 
 #[test]
 fn a_removal_needs_a_peer_on_the_same_timeline_or_a_lost_quorum() {
-    let claimed = |result: Event, has_quorum| {
+    let after_claim = |result: Event, has_quorum| {
         let claim = Event::RemovalClaimed([NodeId(2)].into());
         let mut events = vec![(0, observed(&[2], Some(1))), (0, claim), (0, result)];
         let rounds = |at| [(at, observed(&[2], Some(1))), (at, Event::QuorumChecked(has_quorum))];
         events.extend((1..20).flat_map(rounds));
-        end(ForceTiming::Never, events)
+        first_stop(ForceTiming::Never, events)
     };
-    let silence = || Event::Dialed("2".into(), None);
-    assert_eq!(claimed(dialed("a"), true), Some((0, Effect::AcceptRemoval)));
-    assert_eq!(claimed(dialed("c"), false), None);
-    assert_eq!(claimed(silence(), true), None);
-    assert_eq!(claimed(silence(), false), Some((6, Effect::AcceptRemoval)));
+    let no_response = || Event::Dialed("2".into(), None);
+    assert_eq!(after_claim(dialed("a"), true), Some((0, Effect::AcceptRemoval)));
+    assert_eq!(after_claim(dialed("c"), false), None);
+    assert_eq!(after_claim(no_response(), true), None);
+    assert_eq!(after_claim(no_response(), false), Some((6, Effect::AcceptRemoval)));
 }
 
 #[test]
@@ -147,11 +150,11 @@ fn a_restore_that_is_copied_over_a_forced_member_is_not_reported_as_forced() {
     let Event::Observed(mut observed) = observed(&[], Some(1)) else { unreachable!() };
     let mut record = TimelineRecord::default();
     record.timeline = "b,a@5".parse().unwrap();
-    record.note_force(Position::default());
+    record.record_force(Position::default());
     let forced = record.forks.clone();
     for (timeline, expected) in [("c,b@6,a@5", forced), ("d,a@5+0", Default::default())] {
         observed.view.timeline = Arc::new(timeline.parse().unwrap());
-        record.update(&observed.view, RestoreSites::Voters);
+        record.update(&observed.view, RestoreScope::Voters);
         assert_eq!(record.forks, expected, "{timeline}");
     }
 }

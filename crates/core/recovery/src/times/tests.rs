@@ -6,7 +6,7 @@ fn map(samples: &[(i64, i64)]) -> TimeMap {
     samples.iter().map(|(second, revision)| TimeSample::new(*second, *revision)).collect()
 }
 
-fn offered(result: Result<i64, AmbiguousTime>) -> (Ambiguity, Vec<i64>) {
+fn candidates(result: Result<i64, AmbiguousTime>) -> (AmbiguityCause, Vec<i64>) {
     let AmbiguousTime { cause, nearest } = result.expect_err("the time is ambiguous");
     (cause, nearest.iter().map(|sample| sample.revision).collect())
 }
@@ -21,28 +21,31 @@ fn the_time_of_a_change_selects_the_revision_before_it() {
 }
 
 #[test]
-fn a_time_without_samples_offers_its_neighbors() {
+fn a_time_without_samples_fails_with_its_neighbors_as_candidates() {
     let map = map(&[(100, 1), (101, 5), (200, 9), (201, 10)]);
-    assert_eq!(offered(map.revision_at(150)), (Ambiguity::Gap, vec![5, 9]));
-    assert_eq!(offered(map.revision_at(99)), (Ambiguity::BeforeStart, vec![1]));
-    assert_eq!(offered(map.revision_at(201)), (Ambiguity::AfterEnd, vec![10]));
+    assert_eq!(candidates(map.revision_at(150)), (AmbiguityCause::Gap, vec![5, 9]));
+    assert_eq!(candidates(map.revision_at(99)), (AmbiguityCause::BeforeStart, vec![1]));
+    assert_eq!(candidates(map.revision_at(201)), (AmbiguityCause::AfterEnd, vec![10]));
     assert_eq!(RevisionTimes::new(&map).second_of(7), None);
 }
 
 #[test]
-fn a_repeated_time_offers_both_revisions() {
+fn a_repeated_time_has_both_revisions_as_candidates() {
     let map = map(&[(100, 1), (200, 1), (150, 7), (300, 7)]);
-    assert_eq!(offered(map.revision_at(160)), (Ambiguity::ClockJump, vec![1, 7]));
+    assert_eq!(candidates(map.revision_at(160)), (AmbiguityCause::ClockJump, vec![1, 7]));
     assert_eq!([120, 250].map(|at| map.revision_at(at)), [1, 7].map(Ok));
     assert_eq!(map.revision_by_current_clock(160), Ok(7));
-    assert_eq!(offered(map.revision_by_current_clock(120)), (Ambiguity::ClockJump, vec![1, 7]));
+    assert_eq!(
+        candidates(map.revision_by_current_clock(120)),
+        (AmbiguityCause::ClockJump, vec![1, 7])
+    );
 }
 
 #[test]
 fn a_skipped_time_is_ambiguous_until_the_corrected_clock_reaches_it() {
     let mut map = map(&[(100, 1), (101, 2)]);
     map.record(TimeSample { follows_jump: true, ..TimeSample::new(9_000, 3) });
-    assert_eq!(offered(map.revision_at(200)), (Ambiguity::ClockJump, vec![2, 3]));
+    assert_eq!(candidates(map.revision_at(200)), (AmbiguityCause::ClockJump, vec![2, 3]));
     map.record(TimeSample::new(110, 4));
     map.record(TimeSample::new(300, 4));
     assert_eq!(map.revision_at(200), Ok(4));
@@ -89,13 +92,13 @@ fn damage_only_shortens_the_map() {
 fn slices_join_to_the_whole_map() {
     let whole = map(&[(100, 1), (101, 5), (500, 5), (501, 9), (300, 12), (301, 20)]);
     for cut in 1..20 {
-        let joined = TimeMap::joined(&[whole.slice(1..=cut), whole.slice(cut + 1..=20)]);
+        let joined = TimeMap::join(&[whole.slice(1..=cut), whole.slice(cut + 1..=20)]);
         assert!(joined.samples().eq(whole.samples()), "{cut}");
     }
 }
 
 #[test]
-fn a_later_slice_completes_a_second() {
+fn a_later_slice_supersedes_the_sample_of_a_partial_second() {
     let slices = [map(&[(100, 1), (101, 2)]), map(&[(100, 1), (101, 3), (102, 4)])];
-    assert_eq!(TimeMap::joined(&slices).revision_at(101), Ok(3));
+    assert_eq!(TimeMap::join(&slices).revision_at(101), Ok(3));
 }

@@ -12,14 +12,16 @@ use state::{Members, Refusal};
 use tracing::{info, warn};
 use units::{NodeId, Revision};
 
-use super::raising::Raising;
-use super::verdict::{Content, Contents, Moment, differing, hashes, take_etcd};
-use crate::broadcast::{Answers, Broadcast};
+use super::alarms::PendingAlarms;
+use super::verdict::{
+    Fingerprint, Fingerprints, LeaderPosition, collect_hashes, find_outliers, take_etcd_members,
+};
+use crate::broadcast::{Broadcast, PeerResponses};
 use crate::effect::{Task, TaskId};
 use crate::error::TaskError;
-use crate::facts::{Facts, Pause};
-use crate::io::Io;
-use crate::question::{Answer, Hashed, Question, Sample};
+use crate::facts::{LeaderTimer, UpkeepFacts};
+use crate::io::TaskIo;
+use crate::peer_rpc::{CheckHashRequest, Hashed, PeerRequest, PeerResponse};
 use crate::request_error::RequestError;
 
 /// How many hashes of compactions a member keeps. The oldest one is dropped first. etcd's number.
@@ -28,23 +30,23 @@ pub const COMPACTION_HASHES_MAX: usize = 10;
 /// The regular checks of compactions.
 #[derive(Default)]
 pub(crate) struct CompactionChecks {
-    pause: Pause,
+    timer: LeaderTimer,
     /// The compactions that this member has a hash of, and that are not verified.
     unverified: BTreeSet<Revision>,
     /// How many compactions this round has compared.
     checked: usize,
-    phase: Phase,
+    phase: CompactionCheckPhase,
 }
 
 #[derive(Default)]
-enum Phase {
+enum CompactionCheckPhase {
     #[default]
-    Pausing,
+    Idle,
     /// The newest compaction below this revision is compared next.
     ReadingState(Revision, TaskId),
-    Hashing(Revision, Moment, Arc<Members>, Broadcast),
-    AskingEtcd(Revision, Moment, Arc<Members>, Contents, Broadcast),
-    Raising(Raising),
+    Hashing(Revision, LeaderPosition, Arc<Members>, Broadcast),
+    QueryingEtcd(Revision, LeaderPosition, Arc<Members>, Fingerprints, Broadcast),
+    RaisingAlarms(PendingAlarms),
 }
 
 impl CompactionChecks {
@@ -61,46 +63,71 @@ impl CompactionChecks {
         self.unverified.clear();
     }
 
-    pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
+    pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         let next = match &mut self.phase {
-            Phase::Pausing => {
-                self.pause.wait(io, facts, facts.config.checks.compactions)?;
+            CompactionCheckPhase::Idle => {
+                self.timer.wait(io, facts, facts.config.checks.compactions)?;
                 info!("local-member-id" = %io.node, "starting compact hash check");
                 self.checked = 0;
-                Some(Phase::ReadingState(Revision(i64::MAX), io.run(Task::ReportState)))
+                Some(CompactionCheckPhase::ReadingState(
+                    Revision(i64::MAX),
+                    io.run(Task::ReportState),
+                ))
             }
-            Phase::ReadingState(below, task) => {
+            CompactionCheckPhase::ReadingState(below, task) => {
                 let newest = self.unverified.range(..*below).next_back();
                 io.result(*task)?.ok().and(newest).map(|&at| {
                     self.checked += 1;
-                    let (check, index) = (io.draw_id(), facts.state.applied.index.0);
-                    let sample = Sample { check, index, revision: at.0, of_compaction: true };
-                    let broadcast = Broadcast::begin(io, facts.members(), Question::Sample(sample));
-                    Phase::Hashing(
+                    let (check, index) = (io.next_id(), facts.state.applied.index.0);
+                    let request = CheckHashRequest {
+                        check_id: check,
+                        index,
+                        revision: at.0,
+                        is_compaction: true,
+                    };
+                    let broadcast =
+                        Broadcast::start(io, facts.members(), PeerRequest::CheckHash(request));
+                    CompactionCheckPhase::Hashing(
                         at,
-                        Moment::of(facts),
+                        LeaderPosition::of(facts),
                         Arc::clone(&facts.state.members),
                         broadcast,
                     )
                 })
             }
-            Phase::Hashing(at, before, members, broadcast) => {
-                let mut answers = broadcast.wait(io)?;
-                let broadcast =
-                    Broadcast::begin(io, take_etcd(facts, &mut answers), Question::Hash(at.0));
-                let hashes = hashes(io.node, at.0, answers).into_iter();
-                let contents: Contents = hashes.map(|(id, one)| (id, Content::of(one))).collect();
-                Some(Phase::AskingEtcd(*at, *before, Arc::clone(members), contents, broadcast))
+            CompactionCheckPhase::Hashing(at, before, members, broadcast) => {
+                let mut responses = broadcast.wait(io)?;
+                let broadcast = Broadcast::start(
+                    io,
+                    take_etcd_members(facts, &mut responses),
+                    PeerRequest::Hash(at.0),
+                );
+                let hashes = collect_hashes(io.node, at.0, responses).into_iter();
+                let contents: Fingerprints =
+                    hashes.map(|(id, one)| (id, Fingerprint::of(one))).collect();
+                Some(CompactionCheckPhase::QueryingEtcd(
+                    *at,
+                    *before,
+                    Arc::clone(members),
+                    contents,
+                    broadcast,
+                ))
             }
-            Phase::AskingEtcd(at, before, members, contents, broadcast) => {
-                let answers = broadcast.wait(io)?;
-                let (contents, lacking) = with_etcd(contents.clone(), io.node, *at, answers);
-                let (named, peers) = (differing(&contents, members), contents.len().max(1) - 1);
-                if !named.is_empty() {
+            CompactionCheckPhase::QueryingEtcd(at, before, members, contents, broadcast) => {
+                let responses = broadcast.wait(io)?;
+                let (contents, lacking) =
+                    add_etcd_hashes(contents.clone(), io.node, *at, responses);
+                let (corrupt, peers) =
+                    (find_outliers(&contents, members), contents.len().max(1) - 1);
+                if !corrupt.is_empty() {
                     let message = "Detected compaction hash mismatch";
-                    Some(Phase::Raising(Raising::new(*before, (contents, named), message)))
+                    Some(CompactionCheckPhase::RaisingAlarms(PendingAlarms::new(
+                        *before,
+                        (contents, corrupt),
+                        message,
+                    )))
                 } else if contents.len() + lacking == members.current.len() {
-                    log_equal(*at, peers, lacking);
+                    log_match(*at, peers, lacking);
                     self.unverified.retain(|revision| revision > at);
                     None
                 } else {
@@ -109,11 +136,11 @@ impl CompactionChecks {
                         "revision" = at.0,
                         "skipped revision in compaction hash check; was not able to check all peers"
                     );
-                    Some(Phase::ReadingState(*at, io.run(Task::ReportState)))
+                    Some(CompactionCheckPhase::ReadingState(*at, io.run(Task::ReportState)))
                 }
             }
-            Phase::Raising(raising) => {
-                raising.finish(io, facts)?;
+            CompactionCheckPhase::RaisingAlarms(alarms) => {
+                alarms.raise_all(io, facts)?;
                 None
             }
         };
@@ -127,27 +154,27 @@ impl CompactionChecks {
 
 /// Adds the answers of etcd to the samples. Also returns how many of its members lack the hash of
 /// this compaction: etcd forgets it when it restarts, and older releases keep none.
-fn with_etcd(
-    mut contents: Contents,
+fn add_etcd_hashes(
+    mut contents: Fingerprints,
     node: NodeId,
     at: Revision,
-    mut answers: Answers,
-) -> (Contents, usize) {
-    let (own, asked) = (contents.get(&node).map(|own| own.compacted), answers.len());
-    answers.retain(|_, answer| match answer {
-        Ok(Answer::Hashed(hashed)) => Some(hashed.compacted) == own,
+    mut responses: PeerResponses,
+) -> (Fingerprints, usize) {
+    let (own, queried) = (contents.get(&node).map(|own| own.compacted), responses.len());
+    responses.retain(|_, response| match response {
+        Ok(PeerResponse::Hashed(hashed)) => Some(hashed.compacted) == own,
         Err(TaskError::Request(RequestError::Refused(Refusal::Compacted))) => false,
         _ => true,
     });
-    let lacking = asked - answers.len();
-    for (id, hashed) in hashes(node, at.0, answers) {
+    let lacking = queried - responses.len();
+    for (id, hashed) in collect_hashes(node, at.0, responses) {
         // Before 3.6, etcd does not name the revision.
-        contents.insert(id, Content::of(Hashed { revision: at.0, ..hashed }));
+        contents.insert(id, Fingerprint::of(Hashed { revision: at.0, ..hashed }));
     }
     (contents, lacking)
 }
 
-fn log_equal(at: Revision, peers: usize, lacking: usize) {
+fn log_match(at: Revision, peers: usize, lacking: usize) {
     let checked = if lacking == 0 { "whole cluster" } else { "all members that have it" };
     info!(
         "number-of-peers-checked" = peers,
@@ -163,13 +190,15 @@ mod tests {
     #[test]
     fn etcd_counts_only_if_it_has_the_hash_of_the_compaction() {
         let own = Hashed { hash: 1, revision: 10, compacted: 3, newest: 12 };
-        let answer = |compacted| Ok(Answer::Hashed(Hashed { revision: 0, compacted, ..own }));
+        let response =
+            |compacted| Ok(PeerResponse::Hashed(Hashed { revision: 0, compacted, ..own }));
         let refused = |refusal| Err(TaskError::Request(RequestError::Refused(refusal)));
-        let answers =
-            [answer(3), answer(10), refused(Refusal::Compacted), refused(Refusal::Future)];
-        let answers: Answers = (2..).map(NodeId).zip(answers).collect();
-        let of = |id| (NodeId(id), Content::of(own));
-        let found = with_etcd(Contents::from([of(1)]), NodeId(1), Revision(10), answers);
-        assert_eq!(found, (Contents::from([of(1), of(2)]), 2));
+        let responses =
+            [response(3), response(10), refused(Refusal::Compacted), refused(Refusal::Future)];
+        let responses: PeerResponses = (2..).map(NodeId).zip(responses).collect();
+        let of = |id| (NodeId(id), Fingerprint::of(own));
+        let found =
+            add_etcd_hashes(Fingerprints::from([of(1)]), NodeId(1), Revision(10), responses);
+        assert_eq!(found, (Fingerprints::from([of(1), of(2)]), 2));
     }
 }

@@ -13,20 +13,20 @@ use proto::autopilotpb::Registry;
 use state::{Member, Members};
 use units::{NodeId, Time};
 
-use crate::question::Candidacy;
+use crate::peer_rpc::ReconcilerSettings;
 
 /// The rounds for which a voter must be healthy before its priority gives it the leadership.
-const PROVEN_ROUNDS: u32 = 5;
+const STABLE_ROUNDS: u32 = 5;
 
 /// The replaced members that are remembered. An earlier one counts as removed by an operator.
 const REPLACED_MAX: usize = 1_000;
 
 /// What the leader has seen of a member.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Health {
-    pub(super) candidacy: Candidacy,
+pub(super) struct MemberHealth {
+    pub(super) settings: ReconcilerSettings,
     /// For how many rounds it has answered, and has kept up with the log.
-    pub(super) good_rounds: u32,
+    pub(super) healthy_rounds: u32,
     pub(super) silent_since: Option<Time>,
     /// Whether it has been silent for too long.
     pub(super) is_dead: bool,
@@ -34,14 +34,14 @@ pub(super) struct Health {
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) enum Step {
-    Record(Box<Registry>),
+pub(super) enum ReconcileAction {
+    SetRegistry(Box<Registry>),
     Remove(NodeId),
     Transfer(NodeId),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Reason {
+pub(super) enum ActionReason {
     #[error("all live members have the autopilot, so it keeps the present number of voters")]
     Adopted,
     #[error("the replica has been silent for --autopilot-replace-after")]
@@ -63,124 +63,153 @@ pub(super) enum Reason {
 }
 
 /// All that a step depends on.
-pub(super) struct Situation<'a> {
+pub(super) struct ActionPlanner<'a> {
     pub(super) leader: NodeId,
     /// Whether the leader may change the members.
     pub(super) has_autopilot: bool,
     /// Whether the alarm CORRUPT is raised. No replica is promoted then, and a repair needs voters.
-    pub(super) is_suspect: bool,
+    pub(super) has_corrupt_alarm: bool,
     pub(super) members: &'a Members,
     pub(super) registry: &'a Registry,
-    pub(super) health: &'a BTreeMap<NodeId, Health>,
+    pub(super) health: &'a BTreeMap<NodeId, MemberHealth>,
 }
 
-impl Situation<'_> {
-    pub(super) fn next_step(&self) -> Option<(Step, Reason)> {
-        let change = || self.revocation().or_else(|| self.adoption()).or_else(|| self.removal());
-        self.has_autopilot.then(change).flatten().or_else(|| self.hand_over())
+impl ActionPlanner<'_> {
+    pub(super) fn next_action(&self) -> Option<(ReconcileAction, ActionReason)> {
+        let change = || {
+            self.plan_revocation()
+                .or_else(|| self.plan_voter_target())
+                .or_else(|| self.plan_removal())
+        };
+        self.has_autopilot.then(change).flatten().or_else(|| self.plan_transfer())
     }
 
     pub(super) fn may_promote(&self, id: NodeId) -> bool {
-        self.vacancies() > 0 && self.members.current.get(&id).is_some_and(|it| self.is_spare(it))
+        self.vacancies() > 0
+            && self.members.current.get(&id).is_some_and(|it| self.is_promotable(it))
     }
 
-    fn revocation(&self) -> Option<(Step, Reason)> {
-        let is_barred = |id: u64| {
+    fn plan_revocation(&self) -> Option<(ReconcileAction, ActionReason)> {
+        let was_removed_by_operator = |id: u64| {
             self.members.removed.contains(&NodeId(id)) && !self.registry.replaced.contains(&id)
         };
         let mut machines = self.registry.machines.iter();
-        let at = machines.position(|machine| !machine.is_revoked && is_barred(machine.member))?;
-        Some((self.record(|registry| registry.machines[at].is_revoked = true), Reason::Revoked))
+        let at = machines
+            .position(|machine| !machine.is_revoked && was_removed_by_operator(machine.member))?;
+        Some((
+            self.update_registry(|registry| registry.machines[at].is_revoked = true),
+            ActionReason::Revoked,
+        ))
     }
 
-    fn adoption(&self) -> Option<(Step, Reason)> {
-        let mut health = self.all().map(|member| self.health(member));
-        let is_ready = health.all(|it| it.candidacy.has_autopilot || it.is_dead);
+    fn plan_voter_target(&self) -> Option<(ReconcileAction, ActionReason)> {
+        let mut health = self.all_members().map(|member| self.health(member));
+        let is_ready = health.all(|it| it.settings.has_autopilot || it.is_dead);
         let voters = u32::try_from(self.members.voters()).ok()?;
-        (is_ready && self.registry.voters == 0)
-            .then(|| (self.record(|registry| registry.voters = voters), Reason::Adopted))
+        (is_ready && self.registry.voters == 0).then(|| {
+            (self.update_registry(|registry| registry.voters = voters), ActionReason::Adopted)
+        })
     }
 
-    fn removal(&self) -> Option<(Step, Reason)> {
-        (self.registry.voters > 0 && !self.is_suspect).then_some(())?;
-        self.dispensable().into_iter().flatten().find_map(|(member, why)| self.remove(member, why))
+    fn plan_removal(&self) -> Option<(ReconcileAction, ActionReason)> {
+        (self.registry.voters > 0 && !self.has_corrupt_alarm).then_some(())?;
+        self.removal_candidates()
+            .into_iter()
+            .flatten()
+            .find_map(|(member, reason)| self.remove(member, reason))
     }
 
     /// The next step toward the removal of this member, if that is safe.
-    fn remove(&self, member: &Member, reason: Reason) -> Option<(Step, Reason)> {
+    fn remove(
+        &self,
+        member: &Member,
+        reason: ActionReason,
+    ) -> Option<(ReconcileAction, ActionReason)> {
         let (id, health) = (NodeId(member.id), self.health(member));
         let healthy = self.voters().filter(|it| it.id != id.0 && self.is_healthy(it)).count();
         let keeps_quorum = member.is_learner || 2 * healthy >= self.members.voters();
         // Without the autopilot, a running member would exit for good.
-        let can_return = health.candidacy.has_autopilot || health.silent_since.is_some();
-        if !keeps_quorum || !can_return {
+        let can_rejoin = health.settings.has_autopilot || health.silent_since.is_some();
+        if !keeps_quorum || !can_rejoin {
             return None;
         }
         if id == self.leader {
-            return Some((Step::Transfer(self.successor(|_| true)?), Reason::Leaving));
+            return Some((
+                ReconcileAction::Transfer(self.successor(|_| true)?),
+                ActionReason::Leaving,
+            ));
         }
         if self.registry.replaced.contains(&id.0) {
-            return Some((Step::Remove(id), reason));
+            return Some((ReconcileAction::Remove(id), reason));
         }
-        let record = self.record(|registry| {
+        let update = self.update_registry(|registry| {
             registry.replaced.drain(..registry.replaced.len().saturating_sub(REPLACED_MAX - 1));
             registry.replaced.push(id.0);
             registry.replaced_urls.extend(member.peer_urls.first().map(|url| (id.0, url.clone())));
             registry.replaced_urls.retain(|id, _| registry.replaced.contains(id));
         });
-        Some((record, reason))
+        Some((update, reason))
     }
 
     /// The members that should go, in their order.
-    fn dispensable(&self) -> [Option<(&Member, Reason)>; 4] {
+    fn removal_candidates(&self) -> [Option<(&Member, ActionReason)>; 4] {
         let is_dead = |member: &&Member| self.health(member).is_dead;
-        let learners = || self.all().filter(|member| member.is_learner);
-        let has_spare = learners().filter(|it| self.is_spare(it)).count() > self.vacancies();
+        let learners = || self.all_members().filter(|member| member.is_learner);
+        let has_spare = learners().filter(|it| self.is_promotable(it)).count() > self.vacancies();
         let dead = self.voters().find(is_dead).filter(|_| has_spare);
         [
-            self.surplus(),
-            dead.map(|voter| (voter, Reason::DeadVoter)),
-            learners().find(|it| !self.is_wanted(it)).map(|it| (it, Reason::Unwanted)),
-            learners().find(is_dead).map(|it| (it, Reason::DeadReplica)),
+            self.surplus_voter(),
+            dead.map(|voter| (voter, ActionReason::DeadVoter)),
+            learners().find(|it| !self.is_wanted(it)).map(|it| (it, ActionReason::Unwanted)),
+            learners().find(is_dead).map(|it| (it, ActionReason::DeadReplica)),
         ]
     }
 
-    fn surplus(&self) -> Option<(&Member, Reason)> {
+    fn surplus_voter(&self) -> Option<(&Member, ActionReason)> {
         // An operator who has just added a voter is about to start it, and to remove another one.
-        let is_awaited = |voter: &Member| voter.name.is_empty() && !self.health(voter).is_dead;
-        if self.members.voters() <= self.registry.voters as usize || self.voters().any(is_awaited) {
+        let is_unstarted = |voter: &Member| voter.name.is_empty() && !self.health(voter).is_dead;
+        if self.members.voters() <= self.registry.voters as usize || self.voters().any(is_unstarted)
+        {
             return None;
         }
         // By this order of names, `etcdd-10` goes before `etcdd-9`.
         let voter = self.voters().min_by_key(|voter| {
-            let (priority, name) = (self.health(voter).candidacy.priority, &voter.name);
-            let worth =
-                (!self.health(voter).is_dead, self.is_wanted(voter), self.is_healthy(voter));
-            (worth, priority, Reverse((name.len(), name)))
+            let (priority, name) = (self.health(voter).settings.priority, &voter.name);
+            let rank = (!self.health(voter).is_dead, self.is_wanted(voter), self.is_healthy(voter));
+            (rank, priority, Reverse((name.len(), name)))
         })?;
-        Some((voter, if self.is_wanted(voter) { Reason::Surplus } else { Reason::Unwanted }))
+        Some((
+            voter,
+            if self.is_wanted(voter) { ActionReason::Surplus } else { ActionReason::Unwanted },
+        ))
     }
 
-    fn hand_over(&self) -> Option<(Step, Reason)> {
+    fn plan_transfer(&self) -> Option<(ReconcileAction, ActionReason)> {
         if self.registry.drained.contains(&self.leader.0) {
-            return Some((Step::Transfer(self.successor(|_| true)?), Reason::Drained));
+            return Some((
+                ReconcileAction::Transfer(self.successor(|_| true)?),
+                ActionReason::Drained,
+            ));
         }
         // A new leader would start the transfer again.
         if self.health.values().any(|health| health.receives_snapshot) {
             return None;
         }
-        let own = self.health.get(&self.leader)?.candidacy.priority;
-        let claims = |Health { candidacy, good_rounds, .. }| {
-            candidacy.priority > own && !candidacy.yields && good_rounds >= PROVEN_ROUNDS
+        let own = self.health.get(&self.leader)?.settings.priority;
+        let is_preferred = |MemberHealth { settings, healthy_rounds, .. }| {
+            settings.priority > own
+                && !settings.declines_leadership
+                && healthy_rounds >= STABLE_ROUNDS
         };
-        Some((Step::Transfer(self.successor(claims)?), Reason::Preferred))
+        Some((ReconcileAction::Transfer(self.successor(is_preferred)?), ActionReason::Preferred))
     }
 
-    fn successor(&self, fits: impl Fn(Health) -> bool) -> Option<NodeId> {
+    fn successor(&self, is_eligible: impl Fn(MemberHealth) -> bool) -> Option<NodeId> {
         let others = self.voters().filter(|it| it.id != self.leader.0 && self.is_healthy(it));
-        let best = others.filter(|it| fits(self.health(it))).max_by_key(|voter| {
-            let Candidacy { priority, yields, .. } = self.health(voter).candidacy;
-            (self.is_wanted(voter), !yields, priority, Reverse(&voter.name))
+        let best = others.filter(|it| is_eligible(self.health(it))).max_by_key(|voter| {
+            let ReconcilerSettings { priority, declines_leadership, .. } =
+                self.health(voter).settings;
+            (self.is_wanted(voter), !declines_leadership, priority, Reverse(&voter.name))
         });
         best.map(|voter| NodeId(voter.id))
     }
@@ -190,15 +219,15 @@ impl Situation<'_> {
         (self.registry.voters as usize).saturating_sub(present)
     }
 
-    fn is_spare(&self, member: &Member) -> bool {
-        let Candidacy { has_autopilot, is_replica, .. } = self.health(member).candidacy;
+    fn is_promotable(&self, member: &Member) -> bool {
+        let ReconcilerSettings { has_autopilot, is_replica, .. } = self.health(member).settings;
         let may_vote = has_autopilot && !is_replica && self.is_wanted(member);
         member.is_learner && may_vote && self.is_healthy(member)
     }
 
     /// A drained member is about to stop, so no quorum may depend on it.
     fn is_healthy(&self, member: &Member) -> bool {
-        self.health(member).good_rounds > 0 && !self.registry.drained.contains(&member.id)
+        self.health(member).healthy_rounds > 0 && !self.registry.drained.contains(&member.id)
     }
 
     /// A member has no name until it has started.
@@ -206,22 +235,22 @@ impl Situation<'_> {
         member.name.is_empty() || self.registry.wants(&member.name)
     }
 
-    fn health(&self, member: &Member) -> Health {
+    fn health(&self, member: &Member) -> MemberHealth {
         self.health.get(&NodeId(member.id)).copied().unwrap_or_default()
     }
 
-    fn all(&self) -> impl Iterator<Item = &Member> {
+    fn all_members(&self) -> impl Iterator<Item = &Member> {
         self.members.current.values()
     }
 
     fn voters(&self) -> impl Iterator<Item = &Member> {
-        self.all().filter(|member| !member.is_learner)
+        self.all_members().filter(|member| !member.is_learner)
     }
 
-    fn record(&self, change: impl FnOnce(&mut Registry)) -> Step {
+    fn update_registry(&self, change: impl FnOnce(&mut Registry)) -> ReconcileAction {
         let mut registry = Box::new(self.registry.clone());
         change(&mut registry);
-        Step::Record(registry)
+        ReconcileAction::SetRegistry(registry)
     }
 }
 
@@ -235,7 +264,7 @@ mod tests {
     /// The step of the leader 1. A word describes a member: `v`oter or `l`earner, and `s`ilent,
     /// `d`ead, `u`nwanted, d`r`ained, `p`referred, `y`ielding, `m`anual (without the autopilot), or
     /// `c`atching up from a snapshot.
-    fn step(voters: u32, words: &str) -> String {
+    fn planned_action(voters: u32, words: &str) -> String {
         let (mut members, mut health) = (Members::default(), BTreeMap::new());
         let mut registry = proto::message!(Registry { voters: voters, replaced: (1..9).collect() });
         for (id, word) in (1..).zip(words.split(' ')) {
@@ -247,14 +276,18 @@ mod tests {
             members.current.insert(NodeId(id), member);
             let silent_since = (has('s') || has('d')).then_some(Time::ZERO);
             let (has_autopilot, priority) = (!has('m'), has('p').into());
-            let candidacy =
-                Candidacy { has_autopilot, priority, yields: has('y'), ..Candidacy::default() };
-            let good_rounds = silent_since.map_or(PROVEN_ROUNDS, |_| 0);
+            let settings = ReconcilerSettings {
+                has_autopilot,
+                priority,
+                declines_leadership: has('y'),
+                ..ReconcilerSettings::default()
+            };
+            let healthy_rounds = silent_since.map_or(STABLE_ROUNDS, |_| 0);
             health.insert(
                 NodeId(id),
-                Health {
-                    candidacy,
-                    good_rounds,
+                MemberHealth {
+                    settings,
+                    healthy_rounds,
                     silent_since,
                     is_dead: has('d'),
                     receives_snapshot: has('c'),
@@ -262,25 +295,27 @@ mod tests {
             );
         }
         let (members, registry, health) = (&members, &registry, &health);
-        let situation = Situation {
+        let planner = ActionPlanner {
             leader: NodeId(1),
             has_autopilot: true,
-            is_suspect: false,
+            has_corrupt_alarm: false,
             members,
             registry,
             health,
         };
-        let promoted = members.current.keys().find(|id| situation.may_promote(**id));
-        match situation.next_step() {
-            Some((Step::Record(registry), _)) => format!("want {}", registry.voters),
-            Some((Step::Remove(id), _)) => format!("remove {id}"),
-            Some((Step::Transfer(id), _)) => format!("transfer {id}"),
+        let promoted = members.current.keys().find(|id| planner.may_promote(**id));
+        match planner.next_action() {
+            Some((ReconcileAction::SetRegistry(registry), _)) => {
+                format!("want {}", registry.voters)
+            }
+            Some((ReconcileAction::Remove(id), _)) => format!("remove {id}"),
+            Some((ReconcileAction::Transfer(id), _)) => format!("transfer {id}"),
             None => promoted.map_or("wait".to_string(), |id| format!("promote {id}")),
         }
     }
 
     #[test]
-    fn a_leader_takes_the_step_that_keeps_the_quorum() {
+    fn the_leader_picks_an_action_that_keeps_the_quorum() {
         for (voters, members, expected) in [
             (0, "v v vm l", "wait"),
             (0, "v v vms", "wait"),
@@ -309,7 +344,7 @@ mod tests {
             (3, "v vps vpy", "wait"),
             (3, "vr vs v", "transfer 3"),
         ] {
-            assert_eq!(step(voters, members), expected, "{voters} voters of {members}");
+            assert_eq!(planned_action(voters, members), expected, "{voters} voters of {members}");
         }
     }
 }

@@ -7,16 +7,16 @@ use tracing::info;
 use transport::CallError;
 use units::{NodeId, planted};
 
-use super::step::{Attempt, SentStep};
+use super::step::{RepairAttempt, SentStep};
 use crate::digest::Digest;
-use crate::effect::{Output, ReceivedCopy, Task, TaskId};
+use crate::effect::{ReceivedCopy, Task, TaskId, TaskOutput};
 use crate::error::{RepairError, TaskError};
-use crate::io::Io;
-use crate::question::{Answer, RepairAction, copy_header};
+use crate::io::TaskIo;
+use crate::peer_rpc::{PeerResponse, RepairAction, copy_header};
 
 /// A copy on its way into the second engine.
-pub(super) struct Download {
-    attempt: Attempt,
+pub(super) struct CopyDownload {
+    attempt: RepairAttempt,
     sender: NodeId,
     confirmed: Digest,
     receiving: TaskId,
@@ -25,25 +25,25 @@ pub(super) struct Download {
     /// The chunk that is stored, if the sender answers with chunks.
     storing: Option<TaskId>,
     /// Whether the sender has shown that it knows `Send`.
-    is_sending: bool,
+    supports_send: bool,
     /// The error of the sender.
-    failure: Option<RepairError>,
+    sender_error: Option<RepairError>,
 }
 
-impl Download {
+impl CopyDownload {
     /// Prepares the second engine for the snapshot, and then asks a member to send it.
-    pub(super) fn begin(
-        io: &mut Io,
-        attempt: Attempt,
+    pub(super) fn start(
+        io: &mut TaskIo,
+        attempt: RepairAttempt,
         confirmed: Digest,
         majority: &[NodeId],
     ) -> Self {
-        let sender = attempt.choose(majority);
+        let sender = attempt.choose_member(majority);
         info!("remote-peer-id" = %sender, "content" = %confirmed, "fetching a copy for a repair");
         let receiving = io.run(Task::ReceiveCopy { from: sender, header: copy_header(attempt.id) });
-        let step = Some(attempt.ask(io, sender, RepairAction::Send));
-        let (storing, is_sending, failure) = (None, false, None);
-        Self { attempt, sender, confirmed, receiving, step, storing, is_sending, failure }
+        let step = Some(attempt.send(io, sender, RepairAction::Send));
+        let (storing, supports_send, sender_error) = (None, false, None);
+        Self { attempt, sender, confirmed, receiving, step, storing, supports_send, sender_error }
     }
 
     /// Checks the digest that this member has computed from the stored copy. The voters in the copy
@@ -65,43 +65,46 @@ impl Download {
     }
 
     /// Waits until the copy is stored.
-    pub(super) fn wait(&mut self, io: &mut Io) -> Option<Result<ReceivedCopy, RepairError>> {
-        self.follow_sender(io);
-        Some(match (io.result(self.receiving)?, self.failure.take()) {
-            (Ok(Output::Copy(copy)), _) => Ok(copy),
+    pub(super) fn wait(&mut self, io: &mut TaskIo) -> Option<Result<ReceivedCopy, RepairError>> {
+        self.poll_sender(io);
+        Some(match (io.result(self.receiving)?, self.sender_error.take()) {
+            (Ok(TaskOutput::Copy(copy)), _) => Ok(copy),
             (Ok(output), _) => unreachable!("expected a copy, got {output:?}"),
             // The content has ended early because of the sender. After any other error of the
             // engine, the sender fails because of that.
-            (Err(TaskError::Engine(Fault::Corrupt { .. })), Some(failure)) => Err(failure),
+            (Err(TaskError::Engine(Fault::Corrupt { .. })), Some(sender_error)) => {
+                Err(sender_error)
+            }
             (Err(error), _) => Err(error.into()),
         })
     }
 
     /// Repeats the question to the sender until it has sent everything or has failed. An older
     /// version does not answer `Send`. It answers `Chunk` with the next bytes of the copy.
-    fn follow_sender(&mut self, io: &mut Io) -> Option<()> {
+    fn poll_sender(&mut self, io: &mut TaskIo) -> Option<()> {
         let (attempt, sender) = (self.attempt, self.sender);
         if self.storing.and_then(|task| io.result(task)).is_some_and(|stored| stored.is_ok()) {
-            self.step = Some(attempt.ask(io, sender, RepairAction::Chunk));
+            self.step = Some(attempt.send(io, sender, RepairAction::Chunk));
         }
         let step = self.step?;
-        let may_be_older = step.action == RepairAction::Send && !self.is_sending;
-        let no_answer = TaskError::Call(CallError::NoAnswer).into();
-        self.step = match step.answer(io)? {
-            Ok(Answer::Pending(())) => {
-                self.is_sending = true;
-                Some(attempt.ask(io, sender, step.action))
+        let may_be_older = step.action == RepairAction::Send && !self.supports_send;
+        let unsupported = TaskError::Call(CallError::NoAnswer).into();
+        self.step = match step.response(io)? {
+            Ok(PeerResponse::Pending(())) => {
+                self.supports_send = true;
+                Some(attempt.send(io, sender, step.action))
             }
-            Err(RepairError::Member(_, error)) if may_be_older && *error == no_answer => {
-                Some(attempt.ask(io, sender, RepairAction::Chunk))
+            Err(RepairError::Member(_, error)) if may_be_older && *error == unsupported => {
+                Some(attempt.send(io, sender, RepairAction::Chunk))
             }
-            Ok(Answer::Chunk(chunk)) if !chunk.is_empty() => {
+            Ok(PeerResponse::Chunk(chunk)) if !chunk.is_empty() => {
                 self.storing = Some(io.run(Task::StoreChunk(chunk)));
                 None
             }
             last => {
-                if !matches!(last, Ok(Answer::Done(()) | Answer::Chunk(_))) {
-                    self.failure = Some(last.err().unwrap_or_else(|| step.unexpected()));
+                if !matches!(last, Ok(PeerResponse::Done(()) | PeerResponse::Chunk(_))) {
+                    self.sender_error =
+                        Some(last.err().unwrap_or_else(|| step.unexpected_response()));
                 }
                 // This ends the content, so `receiving` ends even if some of it is missing.
                 io.run(Task::StoreChunk(Bytes::new()));

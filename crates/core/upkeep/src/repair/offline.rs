@@ -18,36 +18,36 @@ use tracing::warn;
 use transport::Peer;
 use units::{NodeId, Time};
 
-use super::fetch::Fetch;
-use super::step::{Attempt, SentStep};
-use crate::effect::{Effect, Output, Task, TaskId};
+use super::fetch::CopyFetch;
+use super::step::{RepairAttempt, SentStep};
+use crate::effect::{Effect, Task, TaskId, TaskOutput};
 use crate::error::{RepairError, TaskError};
-use crate::io::Io;
-use crate::question::{Answer, Question, RepairAction, Roster};
+use crate::io::TaskIo;
+use crate::peer_rpc::{PeerRequest, PeerResponse, RepairAction, VoterList};
 
 /// No attempt begins after this time. It is enough for peers that start together with this member.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pause between attempts: about the time of an election.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The machine of a member that fetches a copy before it starts. Its only effects are
 /// [`Effect::SetPeers`], and the tasks `Ask`, `ReceiveCopy`, `StoreChunk` and `DiscardCopy`.
 pub struct OfflineRepair {
-    io: Io,
+    io: TaskIo,
     until: Time,
     /// The peer that has last sent a frame or a question.
     contact: Option<NodeId>,
     /// The voters that the attempts have found.
     peers: BTreeMap<u64, Peer>,
-    phase: Phase,
+    phase: OfflinePhase,
 }
 
-enum Phase {
+enum OfflinePhase {
     /// The member waits until this time, and for a peer.
     Waiting(Time),
-    AskingForVoters(SentStep),
-    Fetching(Fetch),
+    ListingVoters(SentStep),
+    Fetching(CopyFetch),
     /// An attempt has failed.
     Discarding(RepairError, TaskId),
     Ended(Result<Marker, RepairError>),
@@ -57,8 +57,8 @@ impl OfflineRepair {
     /// Begins the repair of this member. `seed` is an unpredictable number.
     #[must_use]
     pub fn new(now: Time, node: NodeId, seed: u64) -> Self {
-        let (io, until) = (Io::new(now, node, seed), now + PATIENCE);
-        let (peers, phase) = (BTreeMap::new(), Phase::Waiting(now));
+        let (io, until) = (TaskIo::new(now, node, seed), now + RETRY_TIMEOUT);
+        let (peers, phase) = (BTreeMap::new(), OfflinePhase::Waiting(now));
         let mut repair = Self { io, until, contact: None, peers, phase };
         repair.handle_timeout(now);
         repair
@@ -66,19 +66,19 @@ impl OfflineRepair {
 
     /// The answer of such a member to a question; `None` if it gives none.
     #[must_use]
-    pub fn answer(question: Question) -> Option<Answer> {
-        let is_step = matches!(question, Question::Repair(_));
-        is_step.then(|| Answer::RepairFailed(RepairError::NoEngine.to_string()))
+    pub fn respond(request: PeerRequest) -> Option<PeerResponse> {
+        let is_step = matches!(request, PeerRequest::Repair(_));
+        is_step.then(|| PeerResponse::RepairFailed(RepairError::NoEngine.to_string()))
     }
 
     /// Reports that a peer has sent a frame or a question.
-    pub fn contacted(&mut self, now: Time, by: NodeId) {
+    pub fn peer_seen(&mut self, now: Time, by: NodeId) {
         self.contact = Some(by);
         self.handle_timeout(now);
     }
 
     /// Reports the result of a task.
-    pub fn finished(&mut self, now: Time, id: TaskId, result: Result<Output, TaskError>) {
+    pub fn task_finished(&mut self, now: Time, id: TaskId, result: Result<TaskOutput, TaskError>) {
         self.io.finished = Some((id, result));
         self.handle_timeout(now);
     }
@@ -87,8 +87,9 @@ impl OfflineRepair {
     pub fn handle_timeout(&mut self, now: Time) {
         (self.io.now, self.io.deadline) = (now, None);
         while let Some(next) = self.next() {
-            self.phase = next
-                .unwrap_or_else(|error| Phase::Discarding(error, self.io.run(Task::DiscardCopy)));
+            self.phase = next.unwrap_or_else(|error| {
+                OfflinePhase::Discarding(error, self.io.run(Task::DiscardCopy))
+            });
         }
     }
 
@@ -107,49 +108,51 @@ impl OfflineRepair {
     /// `None` until the repair has ended.
     #[must_use]
     pub fn outcome(&self) -> Option<&Result<Marker, RepairError>> {
-        if let Phase::Ended(outcome) = &self.phase { Some(outcome) } else { None }
+        if let OfflinePhase::Ended(outcome) = &self.phase { Some(outcome) } else { None }
     }
 
-    fn next(&mut self) -> Option<Result<Phase, RepairError>> {
+    fn next(&mut self) -> Option<Result<OfflinePhase, RepairError>> {
         let io = &mut self.io;
         Some(match &mut self.phase {
-            Phase::Waiting(until) => Ok(match self.contact {
+            OfflinePhase::Waiting(until) => Ok(match self.contact {
                 Some(contact) => {
                     io.wait_until(*until)?;
-                    let attempt = Attempt::new(io, io.node);
-                    Phase::AskingForVoters(attempt.ask(io, contact, RepairAction::Roster))
+                    let attempt = RepairAttempt::new(io, io.node);
+                    OfflinePhase::ListingVoters(attempt.send(io, contact, RepairAction::ListVoters))
                 }
                 None => {
                     io.wait_until(self.until)?;
-                    Phase::Ended(Err(RepairError::NoContact))
+                    OfflinePhase::Ended(Err(RepairError::NoContact))
                 }
             }),
-            Phase::AskingForVoters(step) => match step.answer(io)? {
-                Ok(Answer::Roster(roster)) => Ok(self.fetch(roster)),
-                other => Err(other.err().unwrap_or_else(|| step.unexpected())),
+            OfflinePhase::ListingVoters(step) => match step.response(io)? {
+                Ok(PeerResponse::Voters(list)) => Ok(self.start_fetch(list)),
+                other => Err(other.err().unwrap_or_else(|| step.unexpected_response())),
             },
-            Phase::Fetching(fetch) => fetch.wait(io)?.map(|copy| Phase::Ended(Ok(copy))),
-            Phase::Discarding(error, task) => {
+            OfflinePhase::Fetching(fetch) => {
+                fetch.wait(io)?.map(|copy| OfflinePhase::Ended(Ok(copy)))
+            }
+            OfflinePhase::Discarding(error, task) => {
                 // The next attempt removes what is left, or fails with the reason.
                 drop(io.result(*task)?);
                 if io.now >= self.until {
-                    return Some(Ok(Phase::Ended(Err(error.clone()))));
+                    return Some(Ok(OfflinePhase::Ended(Err(error.clone()))));
                 }
                 warn!("local-member-id" = %io.node, "error" = %error, "failed to repair");
-                Ok(Phase::Waiting(io.now + PAUSE))
+                Ok(OfflinePhase::Waiting(io.now + RETRY_DELAY))
             }
-            Phase::Ended(_) => return None,
+            OfflinePhase::Ended(_) => return None,
         })
     }
 
-    fn fetch(&mut self, roster: Roster) -> Phase {
-        let voters = roster.ids();
+    fn start_fetch(&mut self, list: VoterList) -> OfflinePhase {
+        let voters = list.ids();
         // Peers are only added. The list can come from a member that lags, and the transport would
         // tell a peer that is left out that it was removed from the cluster.
-        for voter in roster.voters.into_iter().filter(|voter| voter.id != self.io.node.0) {
+        for voter in list.voters.into_iter().filter(|voter| voter.id != self.io.node.0) {
             self.peers.insert(voter.id, Peer { id: NodeId(voter.id), urls: voter.urls });
         }
         self.io.effects.push_back(Effect::SetPeers(self.peers.values().cloned().collect()));
-        Phase::Fetching(Fetch::begin(&mut self.io, voters))
+        OfflinePhase::Fetching(CopyFetch::start(&mut self.io, voters))
     }
 }

@@ -9,24 +9,24 @@ use alloc::boxed::Box;
 use tracing::{info, warn};
 use units::{Index, Time};
 
-use super::fetch::Fetch;
+use super::fetch::CopyFetch;
 use crate::effect::{Effect, Task, TaskId};
 use crate::error::RepairError;
-use crate::facts::Facts;
-use crate::io::Io;
-use crate::mark::Mark;
-use crate::question::Roster;
+use crate::facts::UpkeepFacts;
+use crate::io::TaskIo;
+use crate::mark::RepairMark;
+use crate::peer_rpc::VoterList;
 use crate::request_error::{RequestError, TimeoutCause};
 
 /// How often a repaired member proposes to clear its alarm. An election can lose a proposal.
 const PROPOSALS_MAX: usize = 3;
 
-type Outcome = Result<(), RepairError>;
+type RepairResult = Result<(), RepairError>;
 
 /// The repair of this member. It goes through these states from top to bottom.
 pub(crate) enum OnlineRepair {
     /// The member gets a verified copy.
-    Fetching(Box<Fetch>),
+    Fetching(Box<CopyFetch>),
     /// The member applies its log up to the mark, at most until this time.
     ReachingMark(Index, Time),
     /// The copy applies most of the later entries, while the state machine continues.
@@ -38,76 +38,76 @@ pub(crate) enum OnlineRepair {
     /// The member clears its alarm, with the number of this proposal.
     ClearingAlarm(usize, TaskId),
     /// That proposal has failed, and the member waits for an election.
-    Pausing(usize, Time),
+    BackingOff(usize, Time),
     /// The copy is removed. An error in any state leads here.
-    Discarding(Outcome, TaskId),
+    Discarding(RepairResult, TaskId),
     /// No repair runs. This is the outcome of the last one.
-    Idle(Outcome),
+    Idle(RepairResult),
 }
 
 impl OnlineRepair {
     /// The outcome is asked for only after a repair has begun.
-    pub(crate) const AT_START: Self = Self::Idle(Err(RepairError::Restarted));
+    pub(crate) const INITIAL: Self = Self::Idle(Err(RepairError::Restarted));
 
     /// Begins a repair, unless one runs.
-    pub(crate) fn begin(&mut self, io: &mut Io, facts: &Facts) -> Outcome {
-        if !facts.config.has_second_engine {
+    pub(crate) fn start(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> RepairResult {
+        if !facts.config.supports_second_engine {
             return Err(RequestError::NotCapable.into());
         }
         if self.outcome().is_some() {
             info!("local-member-id" = %io.node, "starting a repair");
             // The copy needs the entries after the mark, which is proposed after this.
-            io.effects.push_back(Effect::HoldLog);
-            let voters = Roster::of(&facts.state.members).ids();
-            *self = Self::Fetching(Box::new(Fetch::begin(io, voters)));
+            io.effects.push_back(Effect::PinLog);
+            let voters = VoterList::of(&facts.state.members).ids();
+            *self = Self::Fetching(Box::new(CopyFetch::start(io, voters)));
         }
         Ok(())
     }
 
     /// The outcome of the last repair; `None` while it runs.
-    pub(crate) fn outcome(&self) -> Option<&Outcome> {
+    pub(crate) fn outcome(&self) -> Option<&RepairResult> {
         if let Self::Idle(outcome) = self { Some(outcome) } else { None }
     }
 
-    pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
+    pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         *self = self.next(io, facts)?.unwrap_or_else(|error| discard(io, Err(error)));
         Some(())
     }
 
-    fn next(&mut self, io: &mut Io, facts: &Facts) -> Option<Result<Self, RepairError>> {
+    fn next(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<Result<Self, RepairError>> {
         Some(match *self {
             Self::Fetching(ref mut fetch) => fetch.wait(io)?.map(|copy| {
                 Self::ReachingMark(copy.position.index, io.now + facts.config.request_timeout)
             }),
             Self::ReachingMark(index, _) if io.has_reached(facts.state.applied.index, index) => {
-                Ok(Self::ReplayingOnCopy(io.run(Task::Replay)))
+                Ok(Self::ReplayingOnCopy(io.run(Task::ReplayOnCopy)))
             }
-            Self::ReachingMark(_, until) => {
-                io.wait_until(until)?;
+            Self::ReachingMark(_, deadline) => {
+                io.wait_until(deadline)?;
                 Err(RequestError::TimedOut(TimeoutCause::Applying).into())
             }
             Self::ReplayingOnCopy(task) => match (io.result(task)?, facts.successor_if_leading()) {
-                (Ok(_), Some(to)) => Ok(Self::Transferring(io.run(Task::Transfer(to)))),
-                (Ok(_), None) => Ok(Self::Replacing(io.run(Task::Replace))),
+                (Ok(_), Some(to)) => Ok(Self::Transferring(io.run(Task::TransferLeader(to)))),
+                (Ok(_), None) => Ok(Self::Replacing(io.run(Task::ReplaceData))),
                 (Err(error), _) => Err(error.into()),
             },
             Self::Transferring(task) => {
                 if let Err(error) = io.result(task)? {
                     warn!("error" = %error, "failed to transfer leadership; the repair continues");
                 }
-                Ok(Self::Replacing(io.run(Task::Replace)))
+                Ok(Self::Replacing(io.run(Task::ReplaceData)))
             }
             Self::Replacing(task) => {
                 io.result(task)?.map(|_| clear_alarm(io, 1)).map_err(Into::into)
             }
-            Self::ClearingAlarm(number, task) => match io.result(task)? {
+            Self::ClearingAlarm(attempt, task) => match io.result(task)? {
                 Ok(_) => Ok(discard(io, Ok(()))),
-                Err(error) if number == PROPOSALS_MAX => Err(RepairError::AlarmStays(error)),
-                Err(_) => Ok(Self::Pausing(number, io.now + facts.config.election_timeout)),
+                Err(error) if attempt == PROPOSALS_MAX => Err(RepairError::AlarmStays(error)),
+                Err(_) => Ok(Self::BackingOff(attempt, io.now + facts.config.election_timeout)),
             },
-            Self::Pausing(number, until) => {
-                io.wait_until(until)?;
-                Ok(clear_alarm(io, number + 1))
+            Self::BackingOff(attempt, deadline) => {
+                io.wait_until(deadline)?;
+                Ok(clear_alarm(io, attempt + 1))
             }
             Self::Discarding(ref outcome, task) => {
                 if let Err(error) = io.result(task)? {
@@ -118,11 +118,11 @@ impl OnlineRepair {
                 }
                 match outcome {
                     Ok(()) => info!("local-member-id" = %io.node, "repaired local member"),
-                    Err(why) => {
-                        warn!("local-member-id" = %io.node, "error" = %why, "failed to repair");
+                    Err(reason) => {
+                        warn!("local-member-id" = %io.node, "error" = %reason, "failed to repair");
                     }
                 }
-                io.effects.push_back(Effect::ReleaseLog);
+                io.effects.push_back(Effect::UnpinLog);
                 Ok(Self::Idle(outcome.clone()))
             }
             Self::Idle(_) => return None,
@@ -130,10 +130,13 @@ impl OnlineRepair {
     }
 }
 
-fn clear_alarm(io: &mut Io, number: usize) -> OnlineRepair {
-    OnlineRepair::ClearingAlarm(number, io.propose_urgently(Mark::Repaired(io.node).command()))
+fn clear_alarm(io: &mut TaskIo, attempt: usize) -> OnlineRepair {
+    OnlineRepair::ClearingAlarm(
+        attempt,
+        io.propose_urgently(RepairMark::Repaired(io.node).command()),
+    )
 }
 
-fn discard(io: &mut Io, outcome: Outcome) -> OnlineRepair {
+fn discard(io: &mut TaskIo, outcome: RepairResult) -> OnlineRepair {
     OnlineRepair::Discarding(outcome, io.run(Task::DiscardCopy))
 }

@@ -3,9 +3,9 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::*;
-use crate::authority::Authority;
+use crate::ca::CertificateAuthority;
 use crate::ca_state::CaState;
-use crate::keyring::Authorities;
+use crate::keyring::SigningCas;
 use crate::token::{hash, serial_of, serial_prefix};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
@@ -19,21 +19,21 @@ fn profile() -> CertificateProfile {
 }
 
 fn new_keyring() -> Keyring {
-    Authorities::generate(None).unwrap().into()
+    SigningCas::generate(None).unwrap().into()
 }
 
 fn voter() -> (TempDir, MachineDir) {
-    let folder = TempDir::new().unwrap();
-    let machine = MachineDir(folder.path().into());
+    let dir = TempDir::new().unwrap();
+    let machine = MachineDir(dir.path().into());
     let [secret, name, peer_url] = ["s", "a", "https://a.example:1"].map(String::from);
-    machine.set_credential(Some(&Credential { secret, name, peer_url })).unwrap();
+    machine.set_credential(Some(&MachineCredential { secret, name, peer_url })).unwrap();
     machine.renew(&new_keyring(), &profile()).unwrap();
-    (folder, machine)
+    (dir, machine)
 }
 
 #[test]
 fn certificates_are_renewed_when_old_not_yet_valid_or_without_a_san() {
-    let ((_folder, machine), now, mut profile) = (voter(), SystemTime::now(), profile());
+    let ((_dir, machine), now, mut profile) = (voter(), SystemTime::now(), profile());
     assert_eq!(machine.renewal_reason(&profile, now + 44 * DAY), None);
     assert!(machine.renewal_reason(&profile, now + 46 * DAY).unwrap().contains("half"));
     assert!(machine.renewal_reason(&profile, now - 50 * DAY).unwrap().contains("not valid yet"));
@@ -44,8 +44,8 @@ fn certificates_are_renewed_when_old_not_yet_valid_or_without_a_san() {
 }
 
 #[test]
-fn serial_numbers_differ_but_keep_the_prefix_of_their_machine() {
-    let (_folder, machine) = voter();
+fn renewed_serial_numbers_differ_but_keep_the_machine_prefix() {
+    let (_dir, machine) = voter();
     let serials = [false, true, true].map(|has_unique_serials| {
         let profile = CertificateProfile { has_unique_serials, ..profile() };
         machine.renew(&machine.keyring().unwrap(), &profile).unwrap();
@@ -58,29 +58,35 @@ fn serial_numbers_differ_but_keep_the_prefix_of_their_machine() {
 
 #[test]
 fn a_rotation_drops_the_old_cas_and_keys_and_keeps_an_added_ca() {
-    let ((_folder, machine), next) = (voter(), new_keyring());
+    let ((_dir, machine), next) = (voter(), new_keyring());
     let (old, added) =
-        (machine.keyring().unwrap(), Authority::generate("added").unwrap().certificate);
-    machine.set("ca.crt", Some(&(added.clone() + &machine.text("ca.crt").unwrap()))).unwrap();
+        (machine.keyring().unwrap(), CertificateAuthority::generate("added").unwrap().certificate);
+    machine
+        .set("ca.crt", Some(&(added.clone() + &machine.read_or_empty("ca.crt").unwrap())))
+        .unwrap();
     machine.renew(&machine.keyring().unwrap(), &profile()).unwrap();
 
     let trusting = old.state.trusting(next.state.current.clone());
-    assert!(machine.advance(&trusting).unwrap() && !machine.keyring().unwrap().is_complete());
+    assert!(
+        machine.advance_ca_state(&trusting).unwrap() && !machine.keyring().unwrap().is_complete()
+    );
     machine.add_keys(&next).unwrap();
     assert_eq!(machine.renewal_reason(&profile(), SystemTime::now()), None);
-    machine.advance(&trusting.reissuing()).unwrap();
+    machine.advance_ca_state(&trusting.reissuing()).unwrap();
     assert!(machine.renewal_reason(&profile(), SystemTime::now()).unwrap().contains("another CA"));
-    machine.advance(&trusting.reissuing().concluded(BTreeSet::new())).unwrap();
+    machine.advance_ca_state(&trusting.reissuing().concluded(BTreeSet::new())).unwrap();
 
-    assert!(!machine.advance(&trusting).unwrap() && machine.renew(&old, &profile()).is_err());
-    assert!(!machine.advance(&CaState { version: 9, ..new_keyring().state }).unwrap());
-    assert_eq!(machine.text("ca.crt").unwrap(), next.state.current[0].clone() + &added);
+    assert!(
+        !machine.advance_ca_state(&trusting).unwrap() && machine.renew(&old, &profile()).is_err()
+    );
+    assert!(!machine.advance_ca_state(&CaState { version: 9, ..new_keyring().state }).unwrap());
+    assert_eq!(machine.read_or_empty("ca.crt").unwrap(), next.state.current[0].clone() + &added);
     assert_eq!(machine.keyring().unwrap().keys, next.keys);
 }
 
 #[test]
-fn a_replacement_must_not_depend_on_the_ca_that_it_retires() {
-    let (keyring, mut next) = (new_keyring(), Authority::generate("next").unwrap());
+fn a_new_ca_must_not_chain_to_the_ca_that_it_replaces() {
+    let (keyring, mut next) = (new_keyring(), CertificateAuthority::generate("next").unwrap());
     let mut state = keyring.clone().with_client_ca(next.clone()).unwrap().state;
     next.certificate += &keyring.state.current[0];
     state.current[0] = next.certificate;
@@ -89,37 +95,40 @@ fn a_replacement_must_not_depend_on_the_ca_that_it_retires() {
 
 #[test]
 fn derived_files_are_regenerated_and_a_damaged_one_is_kept() {
-    let (_folder, machine) = voter();
+    let (_dir, machine) = voter();
     assert_eq!(machine.regenerate().unwrap(), [""; 0]);
     for name in ["ca.crt", "peer-ca.crt", "ca.json"] {
-        let intact = machine.text(name).unwrap();
+        let intact = machine.read_or_empty(name).unwrap();
         for damage in [None, Some(""), Some(&intact[..intact.len() / 2])] {
             machine.set(name, damage).unwrap();
             assert_eq!(machine.regenerate().unwrap(), [name]);
-            assert_eq!(machine.text(name).unwrap(), intact);
+            assert_eq!(machine.read_or_empty(name).unwrap(), intact);
         }
     }
-    assert!(machine.text("ca.crt.damaged").unwrap().starts_with("-----BEGIN"));
-    machine.set("peer.pem", Some(&bundle::first(&machine.text("peer.pem").unwrap()))).unwrap();
+    assert!(machine.read_or_empty("ca.crt.damaged").unwrap().starts_with("-----BEGIN"));
+    machine
+        .set("peer.pem", Some(&bundle::first(&machine.read_or_empty("peer.pem").unwrap())))
+        .unwrap();
     assert_eq!(machine.renewal_reason(&profile(), SystemTime::now()), Some("one is damaged"));
 }
 
 #[test]
-fn a_proof_needs_the_machine_its_key_and_a_trusted_ca() {
-    let (_folder, machine) = voter();
+fn a_key_proof_needs_the_right_credential_key_and_ca() {
+    let (_dir, machine) = voter();
     let (own, state) = (machine.credential().unwrap(), machine.ca_state().unwrap());
-    let (proofs, other) = (machine.proofs(&own), Credential { secret: "t".into(), ..own.clone() });
+    let (proofs, other) =
+        (machine.proofs(&own), MachineCredential { secret: "t".into(), ..own.clone() });
     assert!(proofs.len() == 2 && proofs.iter().all(|it| it.is_valid(&own, &state)));
     assert!(!proofs[0].is_valid(&own, &new_keyring().state));
     assert!(!machine.proofs(&other)[0].is_valid(&other, &state));
-    let [mut forged, signed] = [0, 1].map(|at| serde_json::to_value(&proofs[at]).unwrap());
+    let [mut forged, signed] = [0, 1].map(|index| serde_json::to_value(&proofs[index]).unwrap());
     forged["signature"] = signed["signature"].clone();
     assert!(!serde_json::from_value::<KeyProof>(forged).unwrap().is_valid(&own, &state));
 }
 
 #[test]
-fn a_backup_gets_no_keys_of_a_rotation_that_is_not_recorded() {
-    let (_folder, machine) = voter();
+fn backups_omit_the_keys_of_an_uncommitted_rotation() {
+    let (_dir, machine) = voter();
     let before = machine.keyring().unwrap().keys;
     machine.add_keys(&new_keyring()).unwrap();
     assert_eq!(machine.keyring().unwrap().without_pending_keys().keys, before);

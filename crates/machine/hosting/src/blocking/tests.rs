@@ -29,14 +29,14 @@ fn work_is_taken_in_order_with_its_owner() {
     queue.post(1);
     queue.push_all(&mut vec![2, 3]);
     let mut work = VecDeque::new();
-    let owner = queue.begin(&mut work).expect("there is work");
+    let owner = queue.wait_for_work(&mut work).expect("there is work");
     assert_eq!(work, [1, 2, 3]);
     queue.post(4);
     assert!(queue.take_idle().is_none(), "the owner is taken");
     queue.put_back(owner);
     assert!(queue.take_idle().is_none(), "there is work for the thread");
     work.clear();
-    let owner = queue.begin(&mut work).expect("there is work");
+    let owner = queue.wait_for_work(&mut work).expect("there is work");
     queue.put_back(owner);
     assert!(queue.take_idle().is_some(), "the owner is idle");
 }
@@ -52,43 +52,43 @@ fn only_offered_work_is_bounded() {
     assert!(matches!(queue.offer(4, 9), Err(RejectedWork::Closed(4))));
     queue.post(4);
     let mut work = VecDeque::new();
-    let owner = queue.begin(&mut work).expect("work that waits is still done");
+    let owner = queue.wait_for_work(&mut work).expect("work that waits is still done");
     assert_eq!(work, [1, 2, 3]);
     work.clear();
     queue.put_back(owner);
-    assert!(queue.begin(&mut work).is_none());
+    assert!(queue.wait_for_work(&mut work).is_none());
 }
 
 #[test]
-fn a_deadline_is_work_too() {
+fn a_due_deadline_returns_the_owner_without_work() {
     let queue = queue();
     let mut owner = queue.take_idle().expect("the owner is idle");
     owner.deadline = Some(Time::ZERO);
     queue.put_back(owner);
     let mut work = VecDeque::new();
-    assert!(queue.begin(&mut work).is_some());
+    assert!(queue.wait_for_work(&mut work).is_some());
     assert!(work.is_empty());
 }
 
 /// Starts a thread that does the work of the queue until that is closed, and reports how much it
 /// has done.
 fn serve(queue: &Arc<BlockingQueue<Recorder>>) -> (thread::JoinHandle<()>, mpsc::Receiver<usize>) {
-    let (tell, told) = mpsc::channel();
+    let (progress_tx, progress) = mpsc::channel();
     let queue = Arc::clone(queue);
     let thread = thread::spawn(move || {
         let mut work = VecDeque::new();
-        while let Some(mut owner) = queue.begin(&mut work) {
+        while let Some(mut owner) = queue.wait_for_work(&mut work) {
             owner.done.extend(work.drain(..));
             owner.deadline = None;
-            tell.send(owner.done.len()).expect("the test receives the reports");
+            progress_tx.send(owner.done.len()).expect("the test receives the reports");
             queue.put_back(owner);
         }
     });
-    (thread, told)
+    (thread, progress)
 }
 
 /// The owner, once all is done.
-fn idle(queue: &BlockingQueue<Recorder>) -> Recorder {
+fn wait_idle(queue: &BlockingQueue<Recorder>) -> Recorder {
     loop {
         if let Some(owner) = queue.take_idle() {
             return owner;
@@ -98,17 +98,17 @@ fn idle(queue: &BlockingQueue<Recorder>) -> Recorder {
 }
 
 #[test]
-fn a_sleeping_thread_is_woken_by_work_by_a_sooner_deadline_and_by_the_end() {
-    let patience = harness::PATIENCE;
+fn a_sleeping_worker_is_woken_by_work_an_earlier_deadline_or_close() {
+    let timeout = harness::PATIENCE;
     let queue = Arc::new(queue());
-    let (thread, told) = serve(&queue);
+    let (thread, progress) = serve(&queue);
     queue.post(1);
-    assert_eq!(told.recv_timeout(patience), Ok(1));
-    let mut owner = idle(&queue);
+    assert_eq!(progress.recv_timeout(timeout), Ok(1));
+    let mut owner = wait_idle(&queue);
     owner.deadline = Some(Time::ZERO);
     queue.post(2);
     queue.put_back(owner);
-    assert_eq!(told.recv_timeout(patience), Ok(2));
+    assert_eq!(progress.recv_timeout(timeout), Ok(2));
     queue.close();
     thread.join().expect("the thread ends by itself");
 }
@@ -118,11 +118,11 @@ fn an_aborted_queue_hands_out_no_more_work() {
     let queue = queue();
     queue.post(1);
     let mut work = VecDeque::new();
-    drop(queue.begin(&mut work));
+    drop(queue.wait_for_work(&mut work));
     queue.abort();
     work.clear();
     queue.post(2);
-    assert!(queue.begin(&mut work).is_none());
+    assert!(queue.wait_for_work(&mut work).is_none());
 }
 
 /// Several threads add work, and do it inline if the owner is idle. No work is lost, done twice or
@@ -130,7 +130,7 @@ fn an_aborted_queue_hands_out_no_more_work() {
 #[test]
 fn work_that_runs_inline_keeps_its_order() {
     let queue = Arc::new(queue());
-    let (thread, told) = serve(&queue);
+    let (thread, progress) = serve(&queue);
     let add = |work| match queue.take_idle() {
         Some(mut owner) => {
             owner.done.push(work);
@@ -139,35 +139,35 @@ fn work_that_runs_inline_keeps_its_order() {
         None => queue.post(work),
     };
     thread::scope(|scope| {
-        for who in 0..4_u32 {
-            scope.spawn(move || (who * 10_000..(who + 1) * 10_000).for_each(add));
+        for producer in 0..4_u32 {
+            scope.spawn(move || (producer * 10_000..(producer + 1) * 10_000).for_each(add));
         }
     });
-    let owner = idle(&queue);
-    for who in 0..4 {
-        let mine: Vec<_> = owner.done.iter().filter(|work| **work / 10_000 == who).collect();
-        assert!(mine.is_sorted() && mine.len() == 10_000);
+    let owner = wait_idle(&queue);
+    for producer in 0..4 {
+        let items: Vec<_> = owner.done.iter().filter(|work| **work / 10_000 == producer).collect();
+        assert!(items.is_sorted() && items.len() == 10_000);
     }
     queue.put_back(owner);
     queue.close();
     thread.join().expect("the thread ends by itself");
-    drop(told);
+    drop(progress);
 }
 
 /// Work is done inline, or by a thread that reports back. The reports arrive in the order in which
 /// the work was added.
 #[test]
-fn inline_work_overtakes_no_report() {
+fn inline_work_does_not_overtake_the_workers_reports() {
     let (queue, reports) = (Arc::new(queue()), Arc::new(queue()));
-    let (theirs, there) = (Arc::clone(&queue), Arc::clone(&reports));
+    let (worker_queue, worker_reports) = (Arc::clone(&queue), Arc::clone(&reports));
     let thread = thread::spawn(move || {
         let mut work = VecDeque::new();
-        while let Some(owner) = theirs.begin(&mut work) {
-            there.push_all(&mut work.drain(..).collect());
-            theirs.put_back(owner);
+        while let Some(owner) = worker_queue.wait_for_work(&mut work) {
+            worker_reports.push_all(&mut work.drain(..).collect());
+            worker_queue.put_back(owner);
         }
     });
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     let mut reported = VecDeque::new();
     for work in 0..10_000 {
         queue.post(2 * work);
@@ -177,29 +177,33 @@ fn inline_work_overtakes_no_report() {
                 break owner;
             }
             if reports.has_work() {
-                let reader = reports.begin(&mut reported).expect("there is work");
-                heard.extend(reported.drain(..));
+                let reader = reports.wait_for_work(&mut reported).expect("there is work");
+                received.extend(reported.drain(..));
                 reports.put_back(reader);
             }
         };
-        heard.push(2 * work + 1);
+        received.push(2 * work + 1);
         queue.put_back(owner);
     }
     queue.close();
     thread.join().expect("the thread ends by itself");
-    assert!(heard.is_sorted(), "overtaken: {:?}", heard.windows(2).find(|two| two[0] > two[1]));
+    assert!(
+        received.is_sorted(),
+        "overtaken: {:?}",
+        received.windows(2).find(|two| two[0] > two[1])
+    );
 }
 
 #[test]
-fn quiet_work_wakes_the_thread_on_request_or_when_there_is_much() {
-    for count in [2, QUIET_MAX + 1] {
+fn deferred_work_wakes_the_worker_on_request_or_at_the_batch_limit() {
+    for count in [2, DEFERRED_MAX + 1] {
         let queue = queue();
-        queue.state.lock().asleep = Some(None);
+        queue.state.lock().asleep_until = Some(None);
         for number in 0..count {
-            assert_eq!(queue.offer_quietly(1, usize::MAX).ok(), Some(number == 0));
+            assert_eq!(queue.offer_deferred(1, usize::MAX).ok(), Some(number == 0));
         }
-        assert_eq!(queue.state.lock().asleep.is_none(), count > QUIET_MAX);
+        assert_eq!(queue.state.lock().asleep_until.is_none(), count > DEFERRED_MAX);
         queue.wake();
-        assert!(queue.state.lock().asleep.is_none());
+        assert!(queue.state.lock().asleep_until.is_none());
     }
 }

@@ -4,16 +4,16 @@ use backend::Table;
 use journal::Memory;
 
 use super::*;
-use crate::{Chunks, Import};
+use crate::{ChunkReader, SnapshotDecoder};
 
 const TABLES: &[Table] = &[Table { id: 1, name: "one" }];
 const ID: CheckpointId = CheckpointId(7);
 
 type Record = (Table, Bytes, Bytes);
 
-struct Given(VecDeque<Record>);
+struct VecRecords(VecDeque<Record>);
 
-impl Records for Given {
+impl Records for VecRecords {
     fn next(&mut self) -> Result<Option<Record>, backend::Fault> {
         Ok(self.0.pop_front())
     }
@@ -35,70 +35,73 @@ fn records() -> Vec<Record> {
 
 fn stored(records: Vec<Record>) -> (Memory, Checkpoint) {
     let mut journal = Memory::default();
-    let checkpoint = store(&mut journal, ID, &marker(), Box::new(Given(records.into()))).unwrap();
+    let checkpoint =
+        store(&mut journal, ID, &marker(), Box::new(VecRecords(records.into()))).unwrap();
     (journal, checkpoint)
 }
 
 /// A journal with the same pieces, after a change of their list.
-fn changed(change: impl FnOnce(&mut Vec<Vec<u8>>)) -> (Memory, Checkpoint) {
+fn tampered(change: impl FnOnce(&mut Vec<Vec<u8>>)) -> (Memory, Checkpoint) {
     let (mut journal, checkpoint) = stored(records());
-    let piece = |number| journal.piece(ID, number).unwrap().unwrap().to_vec();
-    let mut pieces: Vec<Vec<u8>> = (0..checkpoint.pieces).map(piece).collect();
-    change(&mut pieces);
+    let chunk = |number| journal.piece(ID, number).unwrap().unwrap().to_vec();
+    let mut chunks: Vec<Vec<u8>> = (0..checkpoint.pieces).map(chunk).collect();
+    change(&mut chunks);
     let mut journal = Memory::default();
-    for (number, piece) in (0..).zip(&pieces) {
-        journal.put_piece(ID, number, piece).unwrap();
+    for (number, chunk) in (0..).zip(&chunks) {
+        journal.put_piece(ID, number, chunk).unwrap();
     }
     (journal, checkpoint)
 }
 
 fn read_all((mut journal, checkpoint): (Memory, Checkpoint)) -> Result<Vec<Record>, String> {
-    let (found, mut pieces) = read(&mut journal, checkpoint).map_err(|fault| fault.to_string())?;
-    assert_eq!(found, marker());
-    let mut import = Import::new("checkpoint".into(), Chunks::new(&mut pieces), TABLES);
+    let (decoded, mut chunks) =
+        read(&mut journal, checkpoint).map_err(|fault| fault.to_string())?;
+    assert_eq!(decoded, marker());
+    let mut decoder =
+        SnapshotDecoder::new("checkpoint".into(), ChunkReader::new(&mut chunks), TABLES);
     let mut records = Vec::new();
-    while let Some(record) = import.next().map_err(|fault| fault.to_string())? {
+    while let Some(record) = decoder.next().map_err(|fault| fault.to_string())? {
         records.push(record);
     }
     Ok(records)
 }
 
 #[test]
-fn the_marker_and_the_records_come_back_as_they_were() {
+fn the_marker_and_the_records_round_trip() {
     for records in [vec![], records()] {
         assert!(read_all(stored(records.clone())) == Ok(records));
     }
 }
 
 #[test]
-fn no_piece_exceeds_the_limit() {
-    changed(|pieces| assert!(pieces.iter().all(|piece| piece.len() <= PIECE_BYTES_MAX)));
+fn no_chunk_exceeds_the_size_limit() {
+    tampered(|chunks| assert!(chunks.iter().all(|chunk| chunk.len() <= PIECE_BYTES_MAX)));
 }
 
 #[test]
-fn a_missing_piece_is_named() {
-    let error = read_all(changed(|pieces| pieces.truncate(2))).err().unwrap();
+fn the_error_identifies_a_missing_chunk() {
+    let error = read_all(tampered(|chunks| chunks.truncate(2))).err().unwrap();
     assert!(error.contains("piece 2 is missing"), "{error}");
 }
 
 #[test]
-fn changed_and_misplaced_pieces_are_found() {
-    assert!(read_all(changed(|pieces| pieces[2][100] ^= 1)).is_err());
-    assert!(read_all(changed(|pieces| pieces.swap(2, 3))).is_err());
+fn corrupt_and_reordered_chunks_are_detected() {
+    assert!(read_all(tampered(|chunks| chunks[2][100] ^= 1)).is_err());
+    assert!(read_all(tampered(|chunks| chunks.swap(2, 3))).is_err());
 }
 
 #[test]
-fn damage_anywhere_in_the_first_piece_is_found() {
-    let piece = encode(&marker());
-    for place in 0..piece.len() {
-        let mut damaged = piece.clone();
-        damaged[place] ^= 1;
-        assert_eq!((decode(&damaged), decode(&piece[..place])), (None, None), "byte {place}");
+fn damage_anywhere_in_the_first_chunk_is_detected() {
+    let chunk = encode(&marker());
+    for offset in 0..chunk.len() {
+        let mut damaged = chunk.clone();
+        damaged[offset] ^= 1;
+        assert_eq!((decode(&damaged), decode(&chunk[..offset])), (None, None), "byte {offset}");
     }
 }
 
 #[test]
-fn the_pieces_of_another_position_are_refused() {
+fn chunks_of_a_different_log_position_are_rejected() {
     let (mut journal, mut checkpoint) = stored(vec![]);
     checkpoint.position.index = Index(91);
     let kind = read(&mut journal, checkpoint).err().map(|fault| fault.kind);
@@ -107,6 +110,6 @@ fn the_pieces_of_another_position_are_refused() {
 
 #[test]
 fn a_later_format_asks_for_an_upgrade() {
-    let error = read_all(changed(|pieces| pieces[0][MAGIC.len()] = VERSION + 1)).err().unwrap();
+    let error = read_all(tampered(|chunks| chunks[0][MAGIC.len()] = VERSION + 1)).err().unwrap();
     assert!(error.contains("upgrade this member"), "{error}");
 }

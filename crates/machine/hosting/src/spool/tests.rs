@@ -6,87 +6,91 @@ use backend::{Fault, Records};
 use tempfile::TempDir;
 
 use super::*;
-use crate::content::Export;
+use crate::snapshot_format::SnapshotEncoder;
 
 const TABLES: &[Table] = &[Table { id: 1, name: "one" }];
 
-struct Given(vec::IntoIter<Bytes>);
+struct KeyRecords(vec::IntoIter<Bytes>);
 
-impl Records for Given {
+impl Records for KeyRecords {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         Ok(self.0.next().map(|key| (TABLES[0], key, Bytes::from_static(b"value"))))
     }
 }
 
-fn export(keys: &[&'static str]) -> Export {
+fn snapshot(keys: &[&'static str]) -> SnapshotEncoder {
     let keys: Vec<Bytes> = keys.iter().map(|key| Bytes::from_static(key.as_bytes())).collect();
-    Export::new(Box::new(Given(keys.into_iter())))
+    SnapshotEncoder::new(Box::new(KeyRecords(keys.into_iter())))
 }
 
 /// Chunks of one byte, of which the last ones are missing.
-struct Cut(vec::IntoIter<u8>);
+struct ByteSource(vec::IntoIter<u8>);
 
-fn cut(mut export: Export, missing: usize) -> Cut {
+fn truncated(mut snapshot: SnapshotEncoder, missing: usize) -> ByteSource {
     let mut content = Vec::new();
-    while let Some(chunk) = export.next().expect("the records can be read") {
+    while let Some(chunk) = snapshot.next().expect("the records can be read") {
         content.extend_from_slice(&chunk);
     }
     content.truncate(content.len() - missing);
-    Cut(content.into_iter())
+    ByteSource(content.into_iter())
 }
 
-impl Source for Cut {
+impl Source for ByteSource {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
         Ok(self.0.next().map(|byte| Bytes::copy_from_slice(&[byte])))
     }
 }
 
 /// A disk with room for everything.
-fn ample() -> u64 {
+fn unlimited() -> u64 {
     u64::MAX
 }
 
-fn folder() -> TempDir {
+fn temp_dir() -> TempDir {
     TempDir::new().expect("there is room for a folder")
 }
 
 /// An empty spool, and the folder that contains it.
 fn spool() -> (TempDir, Spool) {
-    let folder = folder();
-    let (spool, _) = open(&folder);
-    (folder, spool)
+    let temp_dir = temp_dir();
+    let (spool, _) = open(&temp_dir);
+    (temp_dir, spool)
 }
 
-fn open(folder: &TempDir) -> (Spool, Option<Index>) {
-    Spool::open(folder.path().join("snapshots"), 10_000).expect("the folder can be made")
+fn open(temp_dir: &TempDir) -> (Spool, Option<Index>) {
+    Spool::open(temp_dir.path().join("snapshots"), 10_000).expect("the folder can be made")
 }
 
-fn files(folder: &TempDir) -> usize {
-    fs::read_dir(folder.path().join("snapshots")).expect("the folder is there").count()
+fn file_count(temp_dir: &TempDir) -> usize {
+    fs::read_dir(temp_dir.path().join("snapshots")).expect("the folder is there").count()
 }
 
 #[test]
 fn a_received_snapshot_can_be_read() {
-    let (folder, spool) = spool();
-    let ticket = spool.receive(&mut cut(export(&["a", "b"]), 0), &ample).expect("it is whole");
+    let (temp_dir, spool) = spool();
+    let ticket =
+        spool.receive(&mut truncated(snapshot(&["a", "b"]), 0), &unlimited).expect("it is whole");
     let mut records = spool.install(ticket, Index(7), TABLES).expect("the file is there");
     for key in ["a", "b"] {
         let record = records.next().expect("it is whole").expect("there is another");
         assert_eq!(record, (TABLES[0], key.into(), "value".into()));
     }
     assert_eq!(records.next(), Ok(None));
-    spool.installed().expect("the file can be removed");
-    assert_eq!(files(&folder), 0);
-    assert!(spool.receive(&mut export(&["c"]), &ample).is_ok(), "another snapshot is accepted");
+    spool.finish_install().expect("the file can be removed");
+    assert_eq!(file_count(&temp_dir), 0);
+    assert!(
+        spool.receive(&mut snapshot(&["c"]), &unlimited).is_ok(),
+        "another snapshot is accepted"
+    );
 }
 
 #[test]
 fn only_one_snapshot_is_kept_at_a_time() {
-    let (_folder, spool) = spool();
-    let first = spool.receive(&mut export(&["a"]), &ample).expect("it is whole");
-    assert!(spool.receive(&mut export(&["b"]), &ample).is_err());
+    let (_temp_dir, spool) = spool();
+    let first = spool.receive(&mut snapshot(&["a"]), &unlimited).expect("it is whole");
+    assert!(spool.receive(&mut snapshot(&["b"]), &unlimited).is_err());
     spool.discard(first);
-    let second = spool.receive(&mut export(&["b"]), &ample).expect("there is room again");
+    let second = spool.receive(&mut snapshot(&["b"]), &unlimited).expect("there is room again");
     assert_ne!(first, second);
     spool.discard(first);
     let records = spool.install(second, Index(7), TABLES);
@@ -95,108 +99,115 @@ fn only_one_snapshot_is_kept_at_a_time() {
 
 #[test]
 fn an_incomplete_snapshot_leaves_no_file() {
-    let (folder, spool) = spool();
-    assert!(spool.receive(&mut cut(export(&["a", "b"]), 1), &ample).is_err());
-    assert_eq!(files(&folder), 0);
-    assert!(spool.receive(&mut export(&["a"]), &ample).is_ok(), "another snapshot is accepted");
+    let (temp_dir, spool) = spool();
+    assert!(spool.receive(&mut truncated(snapshot(&["a", "b"]), 1), &unlimited).is_err());
+    assert_eq!(file_count(&temp_dir), 0);
+    assert!(
+        spool.receive(&mut snapshot(&["a"]), &unlimited).is_ok(),
+        "another snapshot is accepted"
+    );
 }
 
 #[test]
 fn a_snapshot_is_read_to_its_end() {
     /// A snapshot that records whether it was read to its end.
-    struct Watched(Export, bool);
-    impl Source for Watched {
+    struct EndTracker(SnapshotEncoder, bool);
+    impl Source for EndTracker {
         fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
             let next = self.0.next();
             self.1 |= matches!(next, Ok(None));
             next
         }
     }
-    let (_folder, spool) = spool();
-    let mut watched = Watched(export(&["a", "b"]), false);
-    spool.receive(&mut watched, &ample).expect("it is whole");
-    assert!(watched.1, "the transport confirms the snapshot only at its end");
+    let (_temp_dir, spool) = spool();
+    let mut tracker = EndTracker(snapshot(&["a", "b"]), false);
+    spool.receive(&mut tracker, &unlimited).expect("it is whole");
+    assert!(tracker.1, "the transport confirms the snapshot only at its end");
 }
 
 #[test]
 fn a_snapshot_above_the_size_limit_is_refused() {
-    let folder = folder();
+    let temp_dir = temp_dir();
     let (spool, _) =
-        Spool::open(folder.path().join("snapshots"), 30).expect("the folder can be made");
-    assert!(spool.receive(&mut export(&["a"]), &ample).is_err());
-    assert_eq!(files(&folder), 0);
+        Spool::open(temp_dir.path().join("snapshots"), 30).expect("the folder can be made");
+    assert!(spool.receive(&mut snapshot(&["a"]), &unlimited).is_err());
+    assert_eq!(file_count(&temp_dir), 0);
 }
 
 #[test]
-fn leftovers_are_removed_at_a_start() {
-    let (folder, spool) = spool();
-    spool.receive(&mut export(&["a"]), &ample).expect("it is whole");
-    assert_eq!(files(&folder), 1);
-    assert_eq!(open(&folder).1, None);
-    assert_eq!(files(&folder), 0);
+fn leftover_snapshots_are_removed_at_startup() {
+    let (temp_dir, spool) = spool();
+    spool.receive(&mut snapshot(&["a"]), &unlimited).expect("it is whole");
+    assert_eq!(file_count(&temp_dir), 1);
+    assert_eq!(open(&temp_dir).1, None);
+    assert_eq!(file_count(&temp_dir), 0);
 }
 
 #[test]
-fn an_interrupted_installation_leaves_a_trace() {
-    let (folder, spool) = spool();
-    let ticket = spool.receive(&mut export(&["a"]), &ample).expect("it is whole");
+fn an_interrupted_installation_is_reported_at_startup() {
+    let (temp_dir, spool) = spool();
+    let ticket = spool.receive(&mut snapshot(&["a"]), &unlimited).expect("it is whole");
     assert!(spool.install(ticket, Index(7), TABLES).is_ok());
     for _ in 0..2 {
-        assert_eq!(open(&folder).1, Some(Index(7)), "until the installation is finished");
+        assert_eq!(open(&temp_dir).1, Some(Index(7)), "until the installation is finished");
     }
-    open(&folder).0.installed().expect("the file can be removed");
-    assert_eq!(open(&folder).1, None);
+    open(&temp_dir).0.finish_install().expect("the file can be removed");
+    assert_eq!(open(&temp_dir).1, None);
 }
 
 #[test]
 fn a_snapshot_that_would_fill_the_disk_is_refused() {
-    let (folder, spool) = spool();
-    let bytes = cut(export(&["a", "b"]), 0).0.count() as u64;
-    let refused = spool.receive(&mut export(&["a", "b"]), &|| bytes - 1);
+    let (temp_dir, spool) = spool();
+    let bytes = truncated(snapshot(&["a", "b"]), 0).0.count() as u64;
+    let refused = spool.receive(&mut snapshot(&["a", "b"]), &|| bytes - 1);
     assert!(refused.is_err(), "the engine needs the same room again");
-    assert_eq!(files(&folder), 0, "nothing of it is left");
-    assert!(spool.receive(&mut export(&["a", "b"]), &|| bytes).is_ok());
+    assert_eq!(file_count(&temp_dir), 0, "nothing of it is left");
+    assert!(spool.receive(&mut snapshot(&["a", "b"]), &|| bytes).is_ok());
 }
 
-fn has_ended(future: Pin<&mut impl Future<Output = ()>>) -> bool {
+fn is_complete(future: Pin<&mut impl Future<Output = ()>>) -> bool {
     future.poll(&mut Context::from_waker(Waker::noop())).is_ready()
 }
 
 #[test]
 fn a_converted_snapshot_is_installed_like_a_received_one() {
-    let (folder, spool) = spool();
+    let (temp_dir, spool) = spool();
     let mut conversion = spool.begin_conversion().expect("the spool is free");
     assert!(spool.begin_conversion().is_err());
-    assert!(spool.receive(&mut export(&["a"]), &ample).is_err());
-    let original = conversion.store_original(&mut Cut(vec![1, 2].into_iter()), &ample).unwrap();
+    assert!(spool.receive(&mut snapshot(&["a"]), &unlimited).is_err());
+    let original =
+        conversion.store_original(&mut ByteSource(vec![1, 2].into_iter()), &unlimited).unwrap();
     assert_eq!(fs::read(&original).unwrap(), [1, 2]);
-    conversion.store_records(&mut Given(vec![Bytes::from("a")].into_iter()), &ample).unwrap();
+    conversion
+        .store_records(&mut KeyRecords(vec![Bytes::from("a")].into_iter()), &unlimited)
+        .unwrap();
     let ticket = conversion.finish().expect("it has records");
     assert!(!original.exists());
     let mut released = pin!(spool.released(ticket));
     let mut records = spool.install(ticket, Index(7), TABLES).expect("it is stored");
     assert_eq!(records.next(), Ok(Some((TABLES[0], "a".into(), "value".into()))));
     assert_eq!(records.next(), Ok(None));
-    assert!(!has_ended(released.as_mut()));
-    spool.installed().expect("it can be removed");
-    assert!(has_ended(released));
-    assert_eq!(files(&folder), 0);
+    assert!(!is_complete(released.as_mut()));
+    spool.finish_install().expect("it can be removed");
+    assert!(is_complete(released));
+    assert_eq!(file_count(&temp_dir), 0);
 }
 
 #[test]
 fn a_conversion_that_fails_or_is_interrupted_leaves_nothing() {
-    let (folder, spool) = spool();
-    for (bytes, spare, kind) in
+    let (temp_dir, spool) = spool();
+    for (bytes, free_bytes, kind) in
         [(10_001, 20_000, io::ErrorKind::FileTooLarge), (50, 49, io::ErrorKind::StorageFull)]
     {
         let mut conversion = spool.begin_conversion().expect("the spool is free");
-        let stored = conversion.store_original(&mut Cut(vec![0; bytes].into_iter()), &|| spare);
+        let stored =
+            conversion.store_original(&mut ByteSource(vec![0; bytes].into_iter()), &|| free_bytes);
         assert_eq!(stored.map_err(|error| error.kind()), Err(kind));
         assert!(conversion.finish().is_err());
-        assert_eq!(files(&folder), 0);
+        assert_eq!(file_count(&temp_dir), 0);
     }
     std::mem::forget(spool.begin_conversion().expect("the spool is free"));
-    assert_eq!(files(&folder), 1);
-    open(&folder);
-    assert_eq!(files(&folder), 0);
+    assert_eq!(file_count(&temp_dir), 1);
+    open(&temp_dir);
+    assert_eq!(file_count(&temp_dir), 0);
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use home::testing::noise;
+use home::testing::incompressible_value;
 use raftlog::{Fault, Identity, Marker, Opened, RaftLog};
 use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Position, Term};
 
@@ -99,7 +99,7 @@ impl State {
             kind: EntryKind::Normal,
             term,
             index: Index(index),
-            data: noise(index),
+            data: incompressible_value(index),
         };
         let group: Vec<_> = (commit + 1..=commit + GROUP_ENTRIES).map(entry).collect();
         self.entries.retain(|entry| entry.index.0 <= commit);

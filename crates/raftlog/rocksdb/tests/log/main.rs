@@ -13,7 +13,7 @@ mod directories {
     use keyedlog::testing::Filled;
     use raftlog::Fault;
     use raftlog_rocksdb::{Options, RocksdbLog, RocksdbStore};
-    use store_rocksdb::testing::shorten_journals;
+    use store_rocksdb::testing::truncate_wal_files;
 
     use crate::SMALL;
 
@@ -23,7 +23,7 @@ mod directories {
         for part in [0, 40, 95] {
             let filled = Filled::new::<RocksdbStore>(&SMALL);
             let store = filled.files();
-            shorten_journals(&store, part);
+            truncate_wal_files(&store, part);
             let Fault::Corrupt { file, what, .. } = filled.fault::<RocksdbStore>(&SMALL) else {
                 panic!("the loss was not detected");
             };
@@ -31,7 +31,7 @@ mod directories {
             assert_eq!(Path::new(&file), store);
         }
         let filled = Filled::new::<RocksdbStore>(&SMALL);
-        shorten_journals(&filled.files(), 100);
+        truncate_wal_files(&filled.files(), 100);
         assert!(RocksdbLog::open(&filled.directory, &SMALL).is_ok(), "no data is missing");
     }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::thread;
 
-use home::{Access, LastName, Lockable};
+use home::{LockMode, LockableFile, SoleLink};
 
 use super::{File, Files};
 
@@ -29,10 +29,10 @@ pub enum Syncs {
 }
 
 struct Open {
-    file: Lockable,
+    file: LockableFile,
     syncs: Syncs,
     /// Set when the log removes the file.
-    removed: OnceLock<Option<LastName>>,
+    removed: OnceLock<Option<SoleLink>>,
 }
 
 impl System {
@@ -78,7 +78,7 @@ impl Files for System {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         match self.syncs {
-            Syncs::Real => home::sync_names(path),
+            Syncs::Real => home::fsync_dir(path),
             Syncs::Skipped => Ok(()),
         }
     }
@@ -123,7 +123,7 @@ fn is_allocated(mut allocate: impl FnMut() -> nix::Result<()>) -> io::Result<boo
 impl File for Open {
     /// Takes the same kind of lock as etcd, so that the two programs cannot open one log together.
     fn lock(&self) -> io::Result<bool> {
-        match self.file.try_lock_description(Access::Exclusive) {
+        match self.file.try_lock_ofd(LockMode::Exclusive) {
             Ok(()) => Ok(true),
             Err(fs::TryLockError::WouldBlock) => Ok(false),
             Err(fs::TryLockError::Error(error)) => Err(error),
@@ -131,7 +131,7 @@ impl File for Open {
     }
 
     fn prepare_removal(&self) {
-        self.removed.get_or_init(|| LastName::of(&self.file));
+        self.removed.get_or_init(|| SoleLink::of(&self.file));
     }
 
     fn length(&self) -> io::Result<u64> {

@@ -1,4 +1,4 @@
-//! Sends clients to other members while this one is not [fit](Fitness).
+//! Sends clients to other members while this one is not [fit](ServingHealth).
 //!
 //! The member cannot know whether a client has another endpoint, so all of this must be harmless
 //! for a client that has none:
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use lifecycle::{Fitness, Obstacle};
+use lifecycle::{ServingHealth, UnavailableReason};
 use metrics::Page;
 use parking_lot::Mutex;
 use proto::Method;
@@ -69,7 +69,7 @@ pub(crate) type DiversionFuture = Pin<Box<dyn Future<Output = Status> + Send + S
 pub(crate) struct Diversion {
     /// Whether the member is not fit. Each call reads this.
     is_active: AtomicBool,
-    health: watch::Sender<Fitness>,
+    health: watch::Sender<ServingHealth>,
     /// Wakes the reads that wait when the member gets stuck.
     became_stuck: Notify,
     retries: Mutex<RetryTracker>,
@@ -77,19 +77,19 @@ pub(crate) struct Diversion {
 }
 
 impl Diversion {
-    pub(crate) fn set_health(&self, health: Fitness) {
+    pub(crate) fn set_health(&self, health: ServingHealth) {
         let previous = self.health();
         if health == previous {
             return;
         }
-        self.is_active.store(health != Fitness::Fit, Ordering::Relaxed);
+        self.is_active.store(health != ServingHealth::Healthy, Ordering::Relaxed);
         self.health.send_replace(health);
         if !previous.is_stuck() && health.is_stuck() {
             self.became_stuck.notify_waiters();
         }
         if let Some(problem) = health.problem() {
             // A member catches up at the end of each partition.
-            if (previous, health) != (Fitness::CutOff, Fitness::Behind)
+            if (previous, health) != (ServingHealth::Partitioned, ServingHealth::Behind)
                 && previous.problem() != Some(problem)
             {
                 warn!("reason" = problem, "sending clients to other members");
@@ -100,16 +100,16 @@ impl Diversion {
         }
     }
 
-    pub(crate) fn health(&self) -> Fitness {
+    pub(crate) fn health(&self) -> ServingHealth {
         *self.health.borrow()
     }
 
-    pub(crate) fn subscribe(&self) -> watch::Receiver<Fitness> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<ServingHealth> {
         self.health.subscribe()
     }
 
     pub(crate) fn add_metrics(&self, page: &mut Page) {
-        page.add("etcdd_diverting_clients", &[], self.health() != Fitness::Fit);
+        page.add("etcdd_diverting_clients", &[], self.health() != ServingHealth::Healthy);
         page.add("etcdd_diverted_total", &[], self.diverted_count.load(Ordering::Relaxed));
     }
 
@@ -144,7 +144,7 @@ impl Diversion {
         // The node would forward a write when it hears the leader again, and lose it if the other
         // direction does not work yet.
         let mut health = self.subscribe();
-        let reconnected = health.wait_for(|health| *health != Fitness::CutOff);
+        let reconnected = health.wait_for(|health| *health != ServingHealth::Partitioned);
         timeout(request_timeout, reconnected).await.map(drop).map_err(|_| match method {
             Method::KvRange | Method::KvRangeStream => error::timed_out(),
             // This is etcd's status for a write that it has not proposed. Go's client retries it.
@@ -177,9 +177,9 @@ impl Diversion {
         let (this, caller) = (Arc::clone(self), caller.clone());
         Box::pin(async move {
             let (attempt, mut health) = (CallAttempt::of_stream(method, &caller), this.subscribe());
-            let must_end = |health: &Fitness| match caller.moves_streams {
-                true => !health.keeps_streams(),
-                false => *health == Fitness::Full && method == Method::WatchWatch,
+            let must_end = |health: &ServingHealth| match caller.moves_streams {
+                true => !health.can_keep_streams(),
+                false => *health == ServingHealth::BehindAndFull && method == Method::WatchWatch,
             };
             loop {
                 health.wait_for(must_end).await.map(drop).expect("this future holds the sender");
@@ -188,7 +188,7 @@ impl Diversion {
                 this.retries.lock().expect_retry(attempt, Instant::now() + lifetime);
                 sleep(lifetime).await;
                 if let Some(problem) =
-                    Some(this.health()).filter(must_end).and_then(Fitness::problem)
+                    Some(this.health()).filter(must_end).and_then(ServingHealth::problem)
                 {
                     this.diverted_count.fetch_add(1, Ordering::Relaxed);
                     return Status::unavailable(format!("etcdd: {problem}; use another member"));
@@ -198,10 +198,10 @@ impl Diversion {
     }
 
     /// Steers Go's client to another member in ways that its application does not see.
-    pub(crate) fn redirect(&self, caller: &Caller, obstacle: Option<Obstacle>) {
-        let is_drained = self.health() == Fitness::Drained
+    pub(crate) fn redirect(&self, caller: &Caller, obstacle: Option<UnavailableReason>) {
+        let is_drained = self.health() == ServingHealth::Drained
             && caller.connection.opened.elapsed() >= DRAINED_CONNECTION_AGE;
-        if is_drained || caller.moves_streams && obstacle == Some(Obstacle::NoLeader) {
+        if is_drained || caller.moves_streams && obstacle == Some(UnavailableReason::NoLeader) {
             self.request_reconnect(caller);
         }
     }
@@ -211,7 +211,7 @@ impl Diversion {
     /// after each failed call would bring more calls to this member.
     fn request_reconnect(&self, caller: &Caller) {
         // If the quorum is lost, a load balancer has no healthy member for a new connection.
-        let is_safe = self.health() != Fitness::CutOff || caller.moves_streams;
+        let is_safe = self.health() != ServingHealth::Partitioned || caller.moves_streams;
         if caller.failover == Failover::NextEndpoint && is_safe {
             caller.connection.dismiss();
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use host::Handle;
-use lifecycle::{Need, Obstacle};
+use lifecycle::{Requirements, UnavailableReason};
 use services::Caller;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -63,9 +63,11 @@ impl StreamTerminator {
         let task = tokio::spawn(async move {
             loop {
                 time::sleep(election_timeout).await;
-                let obstacle = || handle.condition(Need::LEADER).obstacle(Need::LEADER);
-                monitor.check(|| obstacle() != Some(Obstacle::NoLeader));
-                let is_out = obstacle() == Some(Obstacle::OutOfService);
+                let obstacle = || {
+                    handle.condition(Requirements::LEADER).unavailable_reason(Requirements::LEADER)
+                };
+                monitor.check(|| obstacle() != Some(UnavailableReason::NoLeader));
+                let is_out = obstacle() == Some(UnavailableReason::OutOfService);
                 out_of_service_sender
                     .send_if_modified(|was_out| std::mem::replace(was_out, is_out) != is_out);
             }

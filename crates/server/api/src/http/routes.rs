@@ -10,7 +10,7 @@ use axum::extract::{Path, RawQuery, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
-use lifecycle::{Need, Obstacle};
+use lifecycle::{Requirements, UnavailableReason};
 use port::{JSON, Query, TEXT, failure, not_found, page};
 use proto::etcdserverpb::{AlarmType, RangeRequest};
 use proto::{ETCD_VERSION as VERSION, RELEASE_HEADER};
@@ -209,7 +209,7 @@ impl HttpState {
     async fn run_check(&self, check: HealthCheck) -> Result<(), HealthCheckFailure> {
         match check {
             HealthCheck::DataCorruption | HealthCheck::LinearizableRead
-                if self.shared.obstacle(Need::DATA).is_some() =>
+                if self.shared.obstacle(Requirements::DATA).is_some() =>
             {
                 Err(HealthCheckFailure::Status(error::out_of_service()))
             }
@@ -222,7 +222,7 @@ impl HttpState {
                 match member_health.problem() {
                     // The check waits as in etcd. Otherwise a short loss of the quorum would make a
                     // load balancer drop all members.
-                    Some(problem) if member_health == lifecycle::Fitness::CutOff => self
+                    Some(problem) if member_health == lifecycle::ServingHealth::Partitioned => self
                         .read_one(ReadConsistency::Linearizable)
                         .await
                         .map_err(|_| HealthCheckFailure::Unhealthy(problem)),
@@ -233,7 +233,8 @@ impl HttpState {
                 }
             }
             HealthCheck::NonLearner => {
-                let is_learner = self.shared.obstacle(Need::VOTER) == Some(Obstacle::Learner);
+                let is_learner =
+                    self.shared.obstacle(Requirements::VOTER) == Some(UnavailableReason::Learner);
                 if is_learner { Err(HealthCheckFailure::Learner) } else { Ok(()) }
             }
             HealthCheck::SerializableRead => self.read_one(ReadConsistency::Serializable).await,
@@ -244,9 +245,12 @@ impl HttpState {
     async fn health_problem(&self, query: &Query) -> Option<String> {
         // Older kubelets use the serializable check for liveness, and a restart would cost a vote.
         let is_serializable = query.values("serializable").next() == Some("true");
-        let obstacle =
-            self.shared.obstacle(if is_serializable { Need::DATA } else { Need::LINEARIZABLE });
-        if obstacle == Some(Obstacle::OutOfService) {
+        let obstacle = self.shared.obstacle(if is_serializable {
+            Requirements::DATA
+        } else {
+            Requirements::LINEARIZABLE
+        });
+        if obstacle == Some(UnavailableReason::OutOfService) {
             return (!is_serializable).then(|| error::http_body(&error::out_of_service()));
         }
         let alarms = Arc::clone(&self.shared.handle.published().alarms);
@@ -264,8 +268,8 @@ impl HttpState {
         };
         match obstacle {
             // The page needs no login, so it names only the kind of the fault.
-            Some(Obstacle::Journal(fault)) => Some(format!("JOURNAL ERROR:{fault}")),
-            Some(Obstacle::NoLeader) => Some("RAFT NO LEADER".to_owned()),
+            Some(UnavailableReason::Journal(fault)) => Some(format!("JOURNAL ERROR:{fault}")),
+            Some(UnavailableReason::NoLeader) => Some("RAFT NO LEADER".to_owned()),
             _ => self.read_one(consistency).await.err().map(|why| format!("RANGE ERROR:{why}")),
         }
     }

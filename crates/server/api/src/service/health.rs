@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, stream};
-use lifecycle::Fitness;
+use lifecycle::ServingHealth;
 use proto::health::health_check_response::ServingStatus;
 use proto::health::{
     HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
@@ -69,8 +69,12 @@ impl HealthService {
     }
 }
 
-fn status(health: Fitness) -> ServingStatus {
-    if health == Fitness::Fit { ServingStatus::Serving } else { ServingStatus::NotServing }
+fn status(health: ServingHealth) -> ServingStatus {
+    if health == ServingHealth::Healthy {
+        ServingStatus::Serving
+    } else {
+        ServingStatus::NotServing
+    }
 }
 
 fn health_response(status: ServingStatus) -> HealthCheckResponse {

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use budget::{Grant, Purpose};
 use futures_util::{StreamExt, stream};
-use lifecycle::Need;
+use lifecycle::Requirements;
 use prost::Message;
 use proto::Method;
 use proto::NESTING_MAX;
@@ -62,7 +62,7 @@ impl KvService {
     ) -> Result<RangeFragment, Status> {
         // The gate admits learners to every range, because it has not read the request.
         if !request.serializable {
-            self.shared.require(Need::VOTER)?;
+            self.shared.require(Requirements::VOTER)?;
         }
         check::range(request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("range", || request.attributes());

@@ -10,7 +10,7 @@ use std::time::{Instant, SystemTime};
 
 use futures_util::future::join_all;
 use identity::Password;
-use lifecycle::Need;
+use lifecycle::Requirements;
 use metrics::Counter;
 use parking_lot::Mutex;
 use services::v2::{
@@ -83,7 +83,7 @@ impl Store for MemberV2Store {
         caller: &Caller,
         basic: Option<&Basic>,
     ) -> Result<Box<dyn Session>, Failure> {
-        self.0.shared.require(Need::DATA)?;
+        self.0.shared.require(Requirements::DATA)?;
         let mut login = V2Login::default();
         let permissions =
             V2Permissions::authenticate(&self.0.shared, caller, basic, &mut login).await;

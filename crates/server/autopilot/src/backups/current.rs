@@ -9,24 +9,24 @@ use config::BackupConfig;
 use metrics::Page;
 use parking_lot::Mutex;
 use recovery::TimelineRelation;
-use recovery::succession::{BackupAttempt, Continuity, ProblemReason, Succession};
+use recovery::succession::{BackupAttempt, BackupDecision, BackupProblemKind, Continuity};
 use services::Services;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::BackupTaskError;
-use super::duty::{has_cluster_id, provenance};
+use super::ownership::{has_cluster_id, provenance};
 use super::problems;
-use super::schedule::Schedule;
+use super::schedule::BackupScheduler;
 use super::scratch::remove_scratch;
-use super::target::{apart, open, overview};
+use super::target::{open, overview, run_on_thread};
 use crate::pilot::Pilot;
 
 /// The schedule of a member, if it has a target at present. Clones share it.
 #[derive(Clone)]
 pub struct CurrentSchedule {
-    schedule: Arc<Mutex<Option<Schedule>>>,
+    schedule: Arc<Mutex<Option<BackupScheduler>>>,
     cleanup: Arc<OnceCell<()>>,
 }
 
@@ -34,7 +34,8 @@ impl CurrentSchedule {
     /// A schedule that does not run yet.
     #[must_use]
     pub fn new(pilot: &Pilot) -> Self {
-        let schedule = wanted(pilot).map(|config| Schedule::new(pilot, config));
+        let schedule =
+            effective_backup_config(pilot).map(|config| BackupScheduler::new(pilot, config));
         Self { schedule: Arc::new(Mutex::new(schedule)), cleanup: Arc::default() }
     }
 
@@ -45,8 +46,8 @@ impl CurrentSchedule {
     }
 
     /// Adds the metrics to a page.
-    pub fn show(&self, page: &mut Page) {
-        self.schedule.lock().iter().for_each(|schedule| schedule.show(page));
+    pub fn write_metrics(&self, page: &mut Page) {
+        self.schedule.lock().iter().for_each(|schedule| schedule.write_metrics(page));
     }
 
     /// Runs until it is dropped. The services must act as `root`.
@@ -55,9 +56,9 @@ impl CurrentSchedule {
         _ = timeout(pilot.config.request_timeout(), self.clone().clean_up(pilot.clone())).await;
         let mut changes = pilot.handle.watch_cluster();
         loop {
-            let config = wanted(&pilot);
-            let schedule = config.clone().map(|config| Schedule::new(&pilot, config));
-            problems::set(&pilot, &ProblemReason::ALL, None);
+            let config = effective_backup_config(&pilot);
+            let schedule = config.clone().map(|config| BackupScheduler::new(&pilot, config));
+            problems::set(&pilot, &BackupProblemKind::ALL, None);
             pilot.handle.set_saves_backups(schedule.is_some());
             self.schedule.lock().clone_from(&schedule);
             let running = async {
@@ -67,7 +68,7 @@ impl CurrentSchedule {
                 }
             };
             let changed = async {
-                while wanted(&pilot) == config {
+                while effective_backup_config(&pilot) == config {
                     changes.changed().await.expect("the pilot keeps the sender");
                 }
             };
@@ -84,27 +85,28 @@ pub(crate) async fn check_new_target(
     pilot: &Pilot,
     config: BackupConfig,
 ) -> Result<(), BackupTaskError> {
-    let (patience, pilot) = (pilot.config.request_timeout(), pilot.clone());
-    let check = apart(async move || {
+    let (time_limit, pilot) = (pilot.config.request_timeout(), pilot.clone());
+    let check = run_on_thread(async move || {
         let (overview, own) = (overview(&config).await?, provenance(&pilot));
         let placement = overview.placement(&open(&config)?, &own).await?;
         let is_refused = |backup: &Manifest| {
             let relation = own.timeline.compare(backup.timeline());
-            let is_other = relation == TimelineRelation::Unknown && !has_cluster_id(&pilot, backup);
-            let data = if is_other { Continuity::Differs } else { Continuity::Unknown };
+            let is_other_cluster =
+                relation == TimelineRelation::Unknown && !has_cluster_id(&pilot, backup);
+            let data = if is_other_cluster { Continuity::Differs } else { Continuity::Unknown };
             let attempt = BackupAttempt { relation, is_foreign: false, placement, data };
-            matches!(attempt.decide(), Succession::Refuse(_))
+            matches!(attempt.decide(), BackupDecision::Refuse(_))
         };
-        let why: fn(String) -> BackupTaskError = match overview.newest() {
+        let problem: fn(String) -> BackupTaskError = match overview.newest() {
             Some(backup) if is_refused(backup) => BackupTaskError::ForeignBackups,
             Some(backup) if !backup.recipients().is_empty() && config.recipients.is_empty() => {
                 BackupTaskError::EncryptedBackups
             }
             _ => return Ok(open(&config)?.check_writable(&pki::new_secret()).await?),
         };
-        Err(why(config.target))
+        Err(problem(config.target))
     });
-    timeout(patience, check).await.map_err(|_| BackupTaskError::TargetTimeout)?
+    timeout(time_limit, check).await.map_err(|_| BackupTaskError::TargetTimeout)?
 }
 
 /// The backups in a target that a retention period does not keep.
@@ -116,13 +118,14 @@ pub(crate) async fn older_than(
     let settings = [("backup-target".to_owned(), target.to_owned())].into();
     let config = pilot.config.with_live_settings(&settings)?.cluster.autopilot.backups;
     let config = config.ok_or(BackupTaskError::EmptyTarget)?;
-    let listed = apart(async move || Ok(backup::older_than(&open(&config)?, period).await?));
+    let listed =
+        run_on_thread(async move || Ok(backup::older_than(&open(&config)?, period).await?));
     timeout(pilot.config.request_timeout(), listed)
         .await
         .map_err(|_| BackupTaskError::ListTimeout)?
 }
 
-fn wanted(pilot: &Pilot) -> Option<BackupConfig> {
+fn effective_backup_config(pilot: &Pilot) -> Option<BackupConfig> {
     let config = pilot.effective_config().unwrap_or_else(|error| {
         warn!("error" = %error, "ignoring the shared backup settings");
         (*pilot.config).clone()

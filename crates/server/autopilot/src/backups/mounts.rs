@@ -7,29 +7,31 @@ use config::BackupConfig;
 use pki::MachineDir;
 
 use super::BackupTaskError;
-use super::problems::command;
+use super::problems::etcdctl_command;
 use crate::pilot::Pilot;
 
-const MOUNTED: &str = "/proc/self/mounts";
+const MOUNT_TABLE: &str = "/proc/self/mounts";
 
 /// Fails if `/etc/fstab` has a disk for this directory that is not mounted. As with `mount`, the
 /// variable `LIBMOUNT_FSTAB` names another table.
-pub(super) fn check(directory: &Path) -> Result<(), BackupTaskError> {
+pub(super) fn check_mounted(directory: &Path) -> Result<(), BackupTaskError> {
     let table = env::var("LIBMOUNT_FSTAB").unwrap_or_else(|_| "/etc/fstab".into());
-    let (Some(wanted), Some(mounted)) = (points(&table), points(MOUNTED)) else {
+    let (Some(configured), Some(mounted)) = (mount_points(&table), mount_points(MOUNT_TABLE))
+    else {
         return Ok(());
     };
-    let names = [path::absolute(directory), directory.canonicalize()];
-    let is_above = |point: &Path| names.iter().flatten().any(|name| name.starts_with(point));
+    let paths = [path::absolute(directory), directory.canonicalize()];
+    let contains_directory =
+        |point: &Path| paths.iter().flatten().any(|name| name.starts_with(point));
     let is_missing = |point: &&PathBuf| {
         // Below `chroot`, the kernel lists no root.
         point.parent().is_some()
-            && is_above(point)
+            && contains_directory(point)
             // The directory is on another disk if that is mounted further down.
-            && !mounted.iter().any(|deeper| deeper.starts_with(point) && is_above(deeper))
+            && !mounted.iter().any(|deeper| deeper.starts_with(point) && contains_directory(deeper))
             && !point.canonicalize().is_ok_and(|point| mounted.contains(&point))
     };
-    match wanted.iter().find(is_missing) {
+    match configured.iter().find(is_missing) {
         Some(point) => {
             Err(BackupTaskError::NotMounted(point.display().to_string(), table.to_string()))
         }
@@ -39,40 +41,45 @@ pub(super) fn check(directory: &Path) -> Result<(), BackupTaskError> {
 
 /// Notes the mount point of a directory that has backups, because a systemd unit or a container can
 /// mount a disk that `/etc/fstab` does not list.
-pub(super) fn remember(pilot: &Pilot, target: &str) -> Result<(), pki::Error> {
+pub(super) fn record_mount_point(pilot: &Pilot, target: &str) -> Result<(), pki::Error> {
     let Ok(directory) = Path::new(target).canonicalize() else { return Ok(()) };
-    let above = points(MOUNTED).into_iter().flatten().filter(|it| directory.starts_with(it));
-    let point = above.max().filter(|point| point.parent().is_some());
-    let note = point.map(|point| format!("{target}\n{}", point.display()));
-    notes(pilot).set(MachineDir::USED_TARGET, note.as_deref())
+    let ancestors =
+        mount_points(MOUNT_TABLE).into_iter().flatten().filter(|it| directory.starts_with(it));
+    let point = ancestors.max().filter(|point| point.parent().is_some());
+    let record = point.map(|point| format!("{target}\n{}", point.display()));
+    record_dir(pilot).set(MachineDir::USED_TARGET, record.as_deref())
 }
 
 /// Fails if a new target had its backups on a disk that is not mounted. `argument` names the
 /// target in the advice.
-pub(super) fn check_remembered(
+pub(super) fn check_recorded_mount(
     pilot: &Pilot,
     config: &BackupConfig,
     argument: String,
 ) -> Result<(), BackupTaskError> {
-    let note = pki::read(&notes(pilot).file(MachineDir::USED_TARGET)).unwrap_or_default();
-    let Some(point) = note.strip_prefix(&format!("{}\n", config.target)) else { return Ok(()) };
-    if points(MOUNTED).is_none_or(|mounted| mounted.contains(&point.into())) {
+    let record = pki::read(&record_dir(pilot).file(MachineDir::USED_TARGET)).unwrap_or_default();
+    let Some(point) = record.strip_prefix(&format!("{}\n", config.target)) else { return Ok(()) };
+    if mount_points(MOUNT_TABLE).is_none_or(|mounted| mounted.contains(&point.into())) {
         return Ok(());
     }
     let mut save = vec!["backup".to_owned(), "save".to_owned(), argument, "--new-cluster".into()];
     save.extend(backup::encryption_flags(&config.recipients));
-    Err(BackupTaskError::DiskMissing(config.target.to_string(), point.to_string(), command(&save)))
+    Err(BackupTaskError::DiskMissing(
+        config.target.to_string(),
+        point.to_string(),
+        etcdctl_command(&save),
+    ))
 }
 
 /// Where the member notes its target. The directory of a machine outlives the data.
-fn notes(pilot: &Pilot) -> MachineDir {
+fn record_dir(pilot: &Pilot) -> MachineDir {
     pilot.machine_dir().unwrap_or_else(|_| MachineDir(pilot.config.data_dir.join("member")))
 }
 
 /// The second column of a table of file systems.
-fn points(table: &str) -> Option<Vec<PathBuf>> {
+fn mount_points(table: &str) -> Option<Vec<PathBuf>> {
     let text = String::from_utf8_lossy(&fs::read(table).ok()?).into_owned();
     let rows = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-    let points = rows.filter_map(|row| row.split_whitespace().nth(1));
-    Some(points.map(|point| point.replace("\\040", " ").into()).collect())
+    let mount_points = rows.filter_map(|row| row.split_whitespace().nth(1));
+    Some(mount_points.map(|point| point.replace("\\040", " ").into()).collect())
 }

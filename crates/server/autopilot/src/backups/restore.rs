@@ -5,7 +5,7 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use backup::{Manifest, PastTime, RestoreOptions, RestorePoint, Restored, Selection};
+use backup::{BackupSelection, Manifest, PastTime, RestoreOptions, RestoreOutcome, RestorePoint};
 use config::{AutopilotConfig, BackupConfig, Config, RestoreConfig};
 use datadir::etcd::Restore;
 use datadir::{ChosenStores, Parts, StateCopy};
@@ -17,10 +17,10 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::BackupTaskError;
-use super::target::{apart, clear, newest, open, open_to_restore};
+use super::target::{newest, open, open_to_restore, recreate_directory, run_on_thread};
 
 /// How often a restore says what it is doing. A short one says nothing.
-const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A restored cluster starts at the number of microseconds since this time, 2026-01-01. No cluster
 /// writes that fast, so a later restore starts higher, even without a trace of the earlier one.
@@ -42,13 +42,15 @@ const LEASE_TTL_S: i64 = 60;
 ///
 /// When one is malformed.
 pub fn check_flags(config: &AutopilotConfig) -> Result<(), BackupTaskError> {
-    for backups in config.backups.iter().flat_map(|it| [it.clone(), source(it, &config.restore)]) {
+    for backups in
+        config.backups.iter().flat_map(|it| [it.clone(), source_config(it, &config.restore)])
+    {
         open(&backups)?;
     }
     // A leftover time of day must not keep a member from starting before that time.
     let now = Zoned::now();
     let parse = |text: &str| PastTime::parse(text, &now).map(|_| now.timestamp());
-    point_with(&config.restore, parse).map(drop)
+    parse_restore_point(&config.restore, parse).map(drop)
 }
 
 /// The state that the flags select.
@@ -57,10 +59,10 @@ pub fn check_flags(config: &AutopilotConfig) -> Result<(), BackupTaskError> {
 ///
 /// When they are malformed, or contradict each other.
 pub fn restore_point(config: &RestoreConfig) -> Result<RestorePoint, BackupTaskError> {
-    point_with(config, |text| PastTime::parse_past(text, &Zoned::now()))
+    parse_restore_point(config, |text| PastTime::parse_past(text, &Zoned::now()))
 }
 
-fn point_with(
+fn parse_restore_point(
     config: &RestoreConfig,
     parse: impl Fn(&str) -> Result<Timestamp, &'static str>,
 ) -> Result<RestorePoint, BackupTaskError> {
@@ -85,18 +87,18 @@ fn point_with(
 ///
 /// # Errors
 ///
-/// As [`has_any`].
+/// As [`has_backup`].
 pub async fn must_restore(
     target: &BackupConfig,
     config: &RestoreConfig,
 ) -> Result<bool, BackupTaskError> {
-    let is_named =
+    let selects_backup =
         config.source.is_some() || !matches!(restore_point(config)?, RestorePoint::Newest);
     // A target that is only read may be lost along with the cluster.
-    if is_named && !target.saves {
+    if selects_backup && !target.saves {
         return Ok(true);
     }
-    Ok(has_any(target).await? || is_named)
+    Ok(has_backup(target).await? || selects_backup)
 }
 
 /// Whether the target has a backup.
@@ -104,9 +106,9 @@ pub async fn must_restore(
 /// # Errors
 ///
 /// When it cannot be listed, or its disk is not mounted.
-pub async fn has_any(config: &BackupConfig) -> Result<bool, BackupTaskError> {
+pub async fn has_backup(config: &BackupConfig) -> Result<bool, BackupTaskError> {
     let config = config.clone();
-    apart(async move || {
+    run_on_thread(async move || {
         // The second call fails if there are only damaged manifests.
         Ok(newest(&config).await?.is_some() || backup::newest(&open(&config)?).await?.is_some())
     })
@@ -121,7 +123,7 @@ pub async fn has_any(config: &BackupConfig) -> Result<bool, BackupTaskError> {
 pub async fn restore(
     config: &Config,
     stores: &ChosenStores,
-    founders: &[Member],
+    bootstrap_members: &[Member],
 ) -> Result<(), BackupTaskError> {
     let (backups, stores) = (
         config.cluster.autopilot.backups.clone().ok_or(BackupTaskError::NoTarget)?,
@@ -129,46 +131,46 @@ pub async fn restore(
     );
     let (root, scratch) = (config.data_dir.clone(), config.data_dir.join("restoring"));
     // Each member publishes its own name later, and names need not differ.
-    let named = |it: &Member| pki::hash(it.peer_urls.concat());
-    let listed = founders
-        .iter()
-        .flat_map(|it| it.peer_urls.iter().map(move |url| format!("{:.8}={url}", named(it))));
-    let own = config.advertise_peer_urls.to_strings();
+    let placeholder_name = |it: &Member| pki::hash(it.peer_urls.concat());
+    let initial_cluster = bootstrap_members.iter().flat_map(|it| {
+        it.peer_urls.iter().map(move |url| format!("{:.8}={url}", placeholder_name(it)))
+    });
+    let own_urls = config.advertise_peer_urls.to_strings();
     let mut restore = Restore {
         snapshot: scratch.join("snapshot"),
         data_dir: scratch.join("data"),
         wal_dir: config.wal_dir.clone(),
-        name: format!("{:.8}", pki::hash(own.concat())),
-        peer_urls: own.join(","),
-        cluster: listed.collect::<Vec<_>>().join(","),
+        name: format!("{:.8}", pki::hash(own_urls.concat())),
+        peer_urls: own_urls.join(","),
+        cluster: initial_cluster.collect::<Vec<_>>().join(","),
         token: pki::new_secret(),
         skips_hash_check: false,
         bump: BUMP_MIN,
     };
     let settings = config.cluster.autopilot.restore.clone();
-    let (is_interactive, (stage, stages)) =
+    let (is_interactive, (stage, stage_receiver)) =
         (settings.is_interactive, watch::channel(String::new()));
-    let work = apart(async move || {
+    let work = run_on_thread(async move || {
         let report = |text: String| drop(stage.send_replace(text));
         report("listing the backups".into());
-        clear(&scratch)?;
-        let (restored, newest) = merge(&backups, &settings, &scratch, &report).await?;
-        let Restored { backup, revision, .. } = restored;
+        recreate_directory(&scratch)?;
+        let (restored, newest) = write_snapshot(&backups, &settings, &scratch, &report).await?;
+        let RestoreOutcome { backup, revision, .. } = restored;
         restore.bump = bump(Timestamp::now(), backup.time, revision, newest);
         let written = restore.run_in_place(&stores, &mut |step| report(step.to_string()));
         written?;
         fs::remove_file(&restore.snapshot)
             .and_then(|()| fs::rename(restore.data_dir.join("member"), root.join("member")))
-            .and_then(|()| home::sync_names(&root))
+            .and_then(|()| home::fsync_dir(&root))
             .and_then(|()| fs::remove_dir_all(&scratch))
             .map_err(|error| BackupTaskError::Move(scratch.display().to_string(), error))?;
         info!("number" = backup.number, "time" = %backup.time, "restored a backup");
         Ok(())
     });
-    let (mut work, began) = (pin!(work), Instant::now());
+    let (mut work, started) = (pin!(work), Instant::now());
     loop {
-        let outcome = timeout(PROGRESS_EVERY, &mut work).await;
-        let (seconds, stage) = (began.elapsed().as_secs(), stages.borrow().clone());
+        let outcome = timeout(PROGRESS_INTERVAL, &mut work).await;
+        let (seconds, stage) = (started.elapsed().as_secs(), stage_receiver.borrow().clone());
         match outcome {
             Ok(outcome) => return outcome,
             Err(_) if is_interactive => eprintln!("Restoring for {seconds} s: {stage}"),
@@ -189,29 +191,34 @@ fn bump(now: Timestamp, saved: Timestamp, revision: i64, newest: i64) -> u64 {
 }
 
 /// Writes the file `snapshot`. Also returns the highest revision of the source and the target.
-async fn merge(
+async fn write_snapshot(
     target: &BackupConfig,
     config: &RestoreConfig,
     scratch: &Path,
     report: &dyn Fn(String),
-) -> Result<(Restored, i64), BackupTaskError> {
-    let (source, point) = (source(target, config), restore_point(config)?);
-    let store = open_to_restore(&source)?.with_scratch(scratch.to_owned());
-    let last = newest(&source).await?;
+) -> Result<(RestoreOutcome, i64), BackupTaskError> {
+    let (source_config, point) = (source_config(target, config), restore_point(config)?);
+    let store = open_to_restore(&source_config)?.with_scratch(scratch.to_owned());
+    let source_newest = newest(&source_config).await?;
     // A target that is only read must not prevent a restore from another source.
-    let own = newest(target).await.or_else(|why| if target.saves { Err(why) } else { Ok(None) })?;
-    if let Some(own) = own.as_ref().filter(|_| target.saves) {
+    let target_newest =
+        newest(target).await.or_else(|why| if target.saves { Err(why) } else { Ok(None) })?;
+    if let Some(target_newest) = target_newest.as_ref().filter(|_| target.saves) {
         let selected = backup::select(&store, point).await;
         let selected = selected.map_err(BackupTaskError::NoSuchPoint)?;
         // A relative time selects another point each time, so any earlier restore may have used it.
         let may_be_left_over = config.time.as_deref().is_some_and(PastTime::is_relative)
-            && own.timeline().ancestors.iter().any(|fork| fork.cause != ForkCause::Forced);
+            && target_newest
+                .timeline()
+                .ancestors
+                .iter()
+                .any(|fork| fork.cause != ForkCause::Forced);
         // Flags that are left over from one disaster must not discard later writes in the next one.
-        if last.as_ref().map(|it| it.time) != Some(own.time)
-            || is_repeated(&selected, own)
+        if source_newest.as_ref().map(|it| it.time) != Some(target_newest.time)
+            || was_restored_before(&selected, target_newest)
             || may_be_left_over
         {
-            return Err(BackupTaskError::MayRepeatRestore(own.number));
+            return Err(BackupTaskError::MayRepeatRestore(target_newest.number));
         }
     }
     let has_hash = |file: &Path, hash| {
@@ -241,12 +248,15 @@ async fn merge(
         }
         count => warn!("leases" = count, "ttl" = LEASE_TTL_S, "restored leases with a default TTL"),
     }
-    Ok((restored, last.iter().chain(&own).map(|backup| backup.revision).fold(0, i64::max)))
+    Ok((
+        restored,
+        source_newest.iter().chain(&target_newest).map(|backup| backup.revision).fold(0, i64::max),
+    ))
 }
 
 /// Whether the newest backup's cluster may have been restored from this point.
 #[must_use]
-pub fn is_repeated(selection: &Selection, newest: &Manifest) -> bool {
+pub fn was_restored_before(selection: &BackupSelection, newest: &Manifest) -> bool {
     let (selected, revision) = (&selection.backup, selection.revision);
     let mut forks = newest.timeline().ancestors.iter();
     match selected.timeline().id {
@@ -255,11 +265,11 @@ pub fn is_repeated(selection: &Selection, newest: &Manifest) -> bool {
     }
 }
 
-fn source(target: &BackupConfig, config: &RestoreConfig) -> BackupConfig {
-    let mut source = target.clone();
-    source.saves &= config.source.is_none();
-    source.target = config.source.clone().unwrap_or(source.target);
-    source
+fn source_config(target: &BackupConfig, config: &RestoreConfig) -> BackupConfig {
+    let mut source_config = target.clone();
+    source_config.saves &= config.source.is_none();
+    source_config.target = config.source.clone().unwrap_or(source_config.target);
+    source_config
 }
 
 fn flag_prefix(config: &RestoreConfig) -> &'static str {

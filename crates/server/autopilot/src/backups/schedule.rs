@@ -8,7 +8,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use backup::{BackupKind, Manifest, Overview, Retention, SaveOptions, ScheduledSave, Store};
+use backup::{
+    BackupKind, BackupStore, Manifest, RetentionPolicy, SaveOptions, ScheduledSave, StoreOverview,
+};
 use client::Client;
 use config::BackupConfig;
 use futures_util::FutureExt;
@@ -16,61 +18,61 @@ use host::Incident;
 use jiff::Timestamp;
 use metrics::Page;
 use parking_lot::Mutex;
-use recovery::succession::ProblemReason;
+use recovery::succession::BackupProblemKind;
 use services::Services;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::BackupTaskError;
-use super::duty::{commit_identity, is_in_charge, own_newest};
-use super::target::{apart, as_argument, is_directory, newest, open, overview};
+use super::ownership::{commit_identity, is_backup_writer, newest_own_backup};
+use super::target::{as_argument, is_directory, newest, open, overview, run_on_thread};
 use super::target_state::TargetState;
 use super::{mounts, problems, scratch};
 use crate::pilot::Pilot;
 
 /// The longest chain, as with `etcdctl backup save`. Retention deletes only whole chains.
-const FULL_EVERY: Duration = Duration::from_secs(24 * 3_600);
+const FULL_BACKUP_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 
 /// The longest pause after a failure, and while the target needs an operator.
-const RETRY_MAX: Duration = Duration::from_secs(30);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// The backups of a member, and their metrics. Clones share them.
 #[derive(Clone)]
-pub(super) struct Schedule {
+pub(super) struct BackupScheduler {
     pilot: Pilot,
     config: BackupConfig,
-    known: Arc<Mutex<Known>>,
+    stats: Arc<Mutex<ScheduleStats>>,
     target: Arc<Mutex<TargetState>>,
-    began: Instant,
+    started: Instant,
 }
 
 #[derive(Clone, Copy)]
-struct Known {
+struct ScheduleStats {
     /// The time of this cluster's newest scheduled backup, or else that of the member's start.
-    saved: Timestamp,
+    saved_at: Timestamp,
     has_backup: bool,
     failures: u64,
 }
 
-impl Schedule {
+impl BackupScheduler {
     /// A schedule that has not looked into its target yet.
     pub(super) fn new(pilot: &Pilot, config: BackupConfig) -> Self {
-        let known = Known { saved: Timestamp::now(), has_backup: false, failures: 0 };
+        let stats = ScheduleStats { saved_at: Timestamp::now(), has_backup: false, failures: 0 };
         Self {
             pilot: pilot.clone(),
             config,
-            known: Arc::new(Mutex::new(known)),
+            stats: Arc::new(Mutex::new(stats)),
             target: Arc::default(),
-            began: Instant::now(),
+            started: Instant::now(),
         }
     }
 
     /// Adds the metrics to a page.
-    pub(super) fn show(&self, page: &mut Page) {
-        let Known { saved, has_backup, failures } = *self.known.lock();
-        page.add("etcdd_backup_age_seconds", &[], age(saved).as_secs_f64());
-        problems::show(&self.pilot, page);
-        let is_broken = self.target.lock().is_broken(self.began.elapsed());
+    pub(super) fn write_metrics(&self, page: &mut Page) {
+        let ScheduleStats { saved_at, has_backup, failures } = *self.stats.lock();
+        page.add("etcdd_backup_age_seconds", &[], age(saved_at).as_secs_f64());
+        problems::write_metrics(&self.pilot, page);
+        let is_broken = self.target.lock().is_broken(self.started.elapsed());
         page.add("etcdd_backup_chain_broken", &[], is_broken);
         page.add("etcdd_backup_exists", &[], has_backup);
         page.add("etcdd_backup_failures_total", &[], failures);
@@ -80,49 +82,52 @@ impl Schedule {
     /// Runs until it is dropped. The services must act as `root`.
     pub(super) async fn run(self, services: Services) {
         let handle = &self.pilot.handle;
-        let (mut leading, retry) = (handle.watch_leading(), RETRY_MAX.min(self.config.interval));
+        let (mut leading, retry) =
+            (handle.watch_leading(), RETRY_DELAY_MAX.min(self.config.interval));
         loop {
-            let leads = leading.borrow_and_update().ready;
+            let is_leader = leading.borrow_and_update().ready;
             let (this, services) = (self.clone(), services.clone());
-            let outcome = self.supervise(apart(async move || this.round(services).await)).await;
+            let outcome =
+                self.supervise(run_on_thread(async move || this.run_round(services).await)).await;
             handle.set_saves_backups(outcome.is_ok() && !self.target.lock().has_failed);
             let pause = match outcome {
                 Ok(None) => retry / 4,
-                Ok(Some(due_in)) if self.pilot.run.backup_problems.lock().is_empty() => due_in,
+                Ok(Some(due_in)) if self.pilot.runtime.backup_problems.lock().is_empty() => due_in,
                 Ok(Some(due_in)) => due_in.min(retry),
                 Err(error) => {
-                    self.known.lock().failures += 1;
-                    let what = match leads || self.target.lock().has_failed {
+                    self.stats.lock().failures += 1;
+                    let summary = match is_leader || self.target.lock().has_failed {
                         true => "failed to save a backup",
                         false => "failed to use --backup-target",
                     };
-                    warn!("error" = %error, "{what}");
-                    let text = format!("member {} {what}", handle.identity().node);
+                    warn!("error" = %error, "{summary}");
+                    let text = format!("member {} {summary}", handle.identity().node);
                     handle.record_incident(&Incident::Backup(text), &error.to_string());
                     retry
                 }
             };
-            drop(timeout(pause, leading.wait_for(|seen| seen.ready && !leads)).await);
+            drop(timeout(pause, leading.wait_for(|seen| seen.ready && !is_leader)).await);
         }
     }
 
     /// Waits for a round. A thread that hangs cannot be ended, so no second round is started. A
     /// probe tells a long backup from a target that hangs, so that another member can step in.
     async fn supervise<T>(&self, round: impl Future<Output = T>) -> T {
-        let (handle, probe_time) = (&self.pilot.handle, self.pilot.config.request_timeout());
+        let (handle, probe_timeout) = (&self.pilot.handle, self.pilot.config.request_timeout());
         let (mut round, mut probe) = (pin!(round), None);
         loop {
-            if let Ok(outcome) = timeout(self.config.interval.max(probe_time), &mut round).await {
+            if let Ok(outcome) = timeout(self.config.interval.max(probe_timeout), &mut round).await
+            {
                 return outcome;
             }
-            let why = "the target hangs, or a backup takes longer than --backup-interval";
-            warn!("reason" = why, "still waiting for --backup-target");
+            let reason = "the target hangs, or a backup takes longer than --backup-interval";
+            warn!("reason" = reason, "still waiting for --backup-target");
             let text = format!("member {} waits for the target", handle.identity().node);
-            handle.record_incident(&Incident::Backup(text), why);
+            handle.record_incident(&Incident::Backup(text), reason);
 
             let config = self.config.clone();
             let running = probe.get_or_insert_with(|| {
-                Box::pin(apart(async move || {
+                Box::pin(run_on_thread(async move || {
                     newest(&config).await?;
                     // Requests to a bucket have timeouts, and its credentials may not delete.
                     if is_directory(&config) {
@@ -131,7 +136,7 @@ impl Schedule {
                     Ok(())
                 }))
             });
-            let probed = timeout(probe_time, running).await;
+            let probed = timeout(probe_timeout, running).await;
             probe.take_if(|_| probed.is_ok());
             handle
                 .set_saves_backups(matches!(probed, Ok(Ok(()))) && !self.target.lock().has_failed);
@@ -139,23 +144,26 @@ impl Schedule {
     }
 
     /// Returns the time until the next backup; `None` if it is overdue.
-    async fn round(&self, services: Services) -> Result<Option<Duration>, BackupTaskError> {
-        let (overview, own) = self.survey().await?;
+    async fn run_round(&self, services: Services) -> Result<Option<Duration>, BackupTaskError> {
+        let (overview, own) = self.inspect_target().await?;
         let newest = overview.newest();
-        let waited = newest.map(|it| (it.clock().elapsed_ms, self.waited(it))).unwrap_or_default();
+        let waited = newest
+            .map(|it| (it.clock().elapsed_ms, self.time_since_backup(it)))
+            .unwrap_or_default();
         let was_damaged =
-            newest.is_some_and(|it| self.target.lock().damaged == Some(it.chain_number()));
-        let due_in = own.as_ref().and_then(|own| self.due_in(own).or_else(|| self.pause(own)));
-        if due_in.is_some() && !was_damaged || !is_in_charge(&self.pilot).await {
+            newest.is_some_and(|it| self.target.lock().damaged_chain == Some(it.chain_number()));
+        let due_in =
+            own.as_ref().and_then(|own| self.due_in(own).or_else(|| self.full_backup_delay(own)));
+        if due_in.is_some() && !was_damaged || !is_backup_writer(&self.pilot).await {
             return Ok(due_in);
         }
-        let outcome = self.attempt(services, own, waited, was_damaged).await;
+        let outcome = self.save_and_maintain(services, own, waited, was_damaged).await;
         self.target.lock().has_failed = outcome.is_err();
         outcome
     }
 
     /// Saves, prunes and scrubs. Returns the time until the next backup, as a round does.
-    async fn attempt(
+    async fn save_and_maintain(
         &self,
         services: Services,
         own: Option<Manifest>,
@@ -170,12 +178,12 @@ impl Schedule {
             // Pruning a bucket needs local space, too.
             Err(error) => return Err(error),
         };
-        let (overview, latest) = self.survey().await?;
-        let has_grown = latest.as_ref().map(|it| it.number) > own.map(|it| it.number);
+        let (overview, latest) = self.inspect_target().await?;
+        let has_newer_backup = latest.as_ref().map(|it| it.number) > own.map(|it| it.number);
         let saved = match (saved, latest) {
             (Ok(saved), _) => saved,
             // Another member was faster, or a manual backup.
-            (Err(_), Some(latest)) if has_grown => return Ok(self.due_in(&latest)),
+            (Err(_), Some(latest)) if has_newer_backup => return Ok(self.due_in(&latest)),
             (Err(error), latest) => {
                 // Expired chains may be what fills the target.
                 if let Some(latest) = latest {
@@ -195,39 +203,39 @@ impl Schedule {
     }
 
     /// Looks into the target, and updates the metrics. Also returns the cluster's newest backup.
-    async fn survey(&self) -> Result<(Overview, Option<Manifest>), BackupTaskError> {
+    async fn inspect_target(&self) -> Result<(StoreOverview, Option<Manifest>), BackupTaskError> {
         let (pilot, config) = (&self.pilot, &self.config);
         let overview = overview(config).await?;
-        if !overview.newest().is_some_and(Manifest::confirms_target) {
-            mounts::check_remembered(pilot, config, as_argument(config))?;
+        if !overview.newest().is_some_and(Manifest::is_target_confirmed) {
+            mounts::check_recorded_mount(pilot, config, as_argument(config))?;
         }
         // A member that lags has not applied the identity of the newest backup.
         pilot.has_quorum().await;
-        let own = own_newest(pilot, &overview)?.cloned();
+        let own = newest_own_backup(pilot, &overview)?.cloned();
         let problem = overview.problem(&as_argument(config), &config.recipients);
-        problems::set(pilot, &problems::OF_TARGET, problem);
+        problems::set(pilot, &problems::TARGET_REASONS, problem);
         if own.as_ref().map(|it| it.number) == overview.newest().map(|it| it.number) {
-            problems::set(pilot, &[ProblemReason::Refused], None);
+            problems::set(pilot, &[BackupProblemKind::Refused], None);
         }
         let Some(own) = own else { return Ok((overview, None)) };
         if own.provenance().member != pilot.handle.identity().node.0 {
-            problems::set(pilot, &[ProblemReason::PruneFailed], None);
+            problems::set(pilot, &[BackupProblemKind::PruneFailed], None);
         }
         if is_directory(config)
-            && let Err(error) = mounts::remember(pilot, &config.target)
+            && let Err(error) = mounts::record_mount_point(pilot, &config.target)
         {
             warn!("error" = %error, "failed to note the mount point of the backup target");
         }
         if let Some(time) = own.scheduled_time() {
-            let mut known = self.known.lock();
-            (known.saved, known.has_backup) = (time, true);
+            let mut stats = self.stats.lock();
+            (stats.saved_at, stats.has_backup) = (time, true);
         }
         Ok((overview, Some(own)))
     }
 
     /// The time since the clock of the newest backup has last advanced.
-    fn waited(&self, newest: &Manifest) -> Duration {
-        self.target.lock().timer.observe(newest.clock().elapsed_ms, self.began.elapsed())
+    fn time_since_backup(&self, newest: &Manifest) -> Duration {
+        self.target.lock().timer.observe(newest.clock().elapsed_ms, self.started.elapsed())
     }
 
     /// The time until the backup after this one.
@@ -236,16 +244,20 @@ impl Schedule {
     }
 
     /// The time for which an overdue backup still waits, because it would have to be a full one.
-    fn pause(&self, newest: &Manifest) -> Option<Duration> {
+    fn full_backup_delay(&self, newest: &Manifest) -> Option<Duration> {
         let compacted = self.pilot.handle.peek(|it| it.snapshot.compacted()).0;
-        let pause = self.target.lock().pause(self.began.elapsed(), newest.revision, compacted)?;
+        let pause = self.target.lock().full_backup_delay(
+            self.started.elapsed(),
+            newest.revision,
+            compacted,
+        )?;
         info!("delay" = ?pause, "delaying a full backup, because the last backup has just ended");
         Some(pause)
     }
 
     async fn save(
         &self,
-        store: &Store,
+        store: &BackupStore,
         client: &Client,
         waited: (u64, Duration),
         is_damaged: bool,
@@ -253,17 +265,17 @@ impl Schedule {
         let commit_identity = &|| commit_identity(self.pilot.clone()).boxed();
         let was_overtaken = self.target.lock().was_overtaken;
         let options = SaveOptions {
-            full_every: FULL_EVERY.min(self.config.keep_for),
+            full_every: FULL_BACKUP_INTERVAL.min(self.config.keep_for),
             allow_new_cluster: false,
             scheduled: Some(ScheduledSave { waited, is_damaged, was_overtaken, commit_identity }),
         };
-        let began = self.began.elapsed();
+        let started = self.started.elapsed();
         let saved = backup::save(client, store, options, |_| {}).await;
         self.target.lock().was_overtaken = saved.as_ref().is_err_and(backup::Error::is_overtaken);
         let refusal = saved.as_ref().err().filter(|error| error.is_refusal());
-        self.set_problem(ProblemReason::Refused, refusal);
+        self.set_problem(BackupProblemKind::Refused, refusal);
         let saved = saved?;
-        self.target.lock().saved(began..self.began.elapsed(), self.config.interval);
+        self.target.lock().record_save(started..self.started.elapsed(), self.config.interval);
         let (Manifest { number, revision, .. }, kind) =
             (&saved.backup, saved.backup.describe_kind());
         info!("number" = number, "revision" = revision, "kind" = %kind, "saved a backup");
@@ -272,8 +284,8 @@ impl Schedule {
         if let Some(name) = saved.leaked_recipient {
             warn!("recipient" = name, "saved a backup without the CAs, because a key has leaked");
         }
-        if let Some(why) = saved.leftover {
-            warn!("error" = %why, "failed to remove the files of an interrupted backup");
+        if let Some(reason) = saved.cleanup_error {
+            warn!("error" = %reason, "failed to remove the files of an interrupted backup");
         }
         if saved.backup.kind == BackupKind::ChainIncomplete && !is_damaged {
             self.report_broken(&format!("a file before backup {number} is missing or damaged"));
@@ -281,25 +293,26 @@ impl Schedule {
         Ok(saved.backup)
     }
 
-    async fn prune(&self, store: &Store, newest: &Manifest) {
-        let clock = Some(newest.clock().after(self.waited(newest)));
-        if !self.target.lock().may_prune(self.began.elapsed()) {
+    async fn prune(&self, store: &BackupStore, newest: &Manifest) {
+        let clock = Some(newest.clock().advanced_by(self.time_since_backup(newest)));
+        if !self.target.lock().may_prune(self.started.elapsed()) {
             return;
         }
         let (period, own_newest) = (self.config.keep_for, Some(newest.number));
-        let pruned = backup::prune(store, Retention { chains: 1, period, own_newest, clock }).await;
-        self.set_problem(ProblemReason::PruneFailed, pruned.as_ref().err());
+        let pruned =
+            backup::prune(store, RetentionPolicy { chains: 1, period, own_newest, clock }).await;
+        self.set_problem(BackupProblemKind::PruneFailed, pruned.as_ref().err());
         let mut target = self.target.lock();
         match pruned {
             Ok(_) => target.prune_succeeded(),
             Err(error) => {
-                let pause = target.prune_failed(self.began.elapsed(), self.config.interval);
+                let pause = target.prune_failed(self.started.elapsed(), self.config.interval);
                 warn!("error" = %error, "retry-in" = ?pause, "failed to delete expired backups");
             }
         }
     }
 
-    fn set_problem(&self, reason: ProblemReason, error: Option<&backup::Error>) {
+    fn set_problem(&self, reason: BackupProblemKind, error: Option<&backup::Error>) {
         let (target, recipients) = (&as_argument(&self.config), &self.config.recipients);
         let problem =
             error.map(|it| backup::problem(reason, vec![it.to_string()], (target, recipients)));
@@ -307,26 +320,26 @@ impl Schedule {
     }
 
     /// Returns whether the chain of the saved backup is damaged.
-    async fn scrub(&self, store: &Store, saved: &Manifest) -> bool {
+    async fn scrub(&self, store: &BackupStore, saved: &Manifest) -> bool {
         let mut budget = self.target.lock().scrub;
         budget.set_interval(self.config.interval);
         let damage = backup::scrub(store, saved, &mut budget).await.unwrap_or_else(|error| {
-            self.known.lock().failures += 1;
+            self.stats.lock().failures += 1;
             warn!("error" = %error, "failed to read a backup back");
             None
         });
         self.target.lock().scrub = budget;
         let Some(damage) = damage else { return false };
-        self.target.lock().damaged = Some(saved.chain_number());
+        self.target.lock().damaged_chain = Some(saved.chain_number());
         self.report_broken(&damage.to_string());
         true
     }
 
-    fn report_broken(&self, why: &str) {
-        let what = "the backup chain is broken, so a full backup replaces it";
-        self.target.lock().broken_at = Some(self.began.elapsed());
-        warn!("reason" = why, "{what}");
-        self.pilot.handle.record_incident(&Incident::Backup(what.to_owned()), why);
+    fn report_broken(&self, reason: &str) {
+        let summary = "the backup chain is broken, so a full backup replaces it";
+        self.target.lock().broken_at = Some(self.started.elapsed());
+        warn!("reason" = reason, "{summary}");
+        self.pilot.handle.record_incident(&Incident::Backup(summary.to_owned()), reason);
     }
 }
 

@@ -7,10 +7,10 @@ use recovery::retention::VersionTimer;
 use recovery::scrub::ScrubBudget;
 
 /// The longest pause after pruning has failed. Each attempt can download the newest chain.
-const PRUNE_PAUSE_MAX: Duration = Duration::from_hours(24);
+const PRUNE_BACKOFF_MAX: Duration = Duration::from_hours(24);
 
 /// For so long, a broken chain is reported. An alert at night is still there in the morning.
-const BROKEN_FOR: Duration = Duration::from_hours(24);
+const BROKEN_ALERT_DURATION: Duration = Duration::from_hours(24);
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct TargetState {
@@ -18,7 +18,7 @@ pub(super) struct TargetState {
     pub(super) timer: VersionTimer,
     pub(super) scrub: ScrubBudget,
     /// The first backup of the chain in which the scrub has found damage.
-    pub(super) damaged: Option<u64>,
+    pub(super) damaged_chain: Option<u64>,
     pub(super) broken_at: Option<Duration>,
     /// Whether this member's last attempt to save has failed.
     pub(super) has_failed: bool,
@@ -26,24 +26,29 @@ pub(super) struct TargetState {
     pub(super) was_overtaken: bool,
     paused_until: Duration,
     prune_at: Duration,
-    prune_pause: Duration,
+    prune_backoff: Duration,
 }
 
 impl TargetState {
     pub(super) fn is_broken(&self, now: Duration) -> bool {
-        self.broken_at.is_some_and(|then| now < then + BROKEN_FOR)
+        self.broken_at.is_some_and(|broken_at| now < broken_at + BROKEN_ALERT_DURATION)
     }
 
     /// Starts a pause that is as long as the backup took, up to the interval. Full backups of a
     /// large store would otherwise run back to back.
-    pub(super) fn saved(&mut self, saving: Range<Duration>, interval: Duration) {
+    pub(super) fn record_save(&mut self, saving: Range<Duration>, interval: Duration) {
         self.paused_until = saving.end + saving.end.saturating_sub(saving.start).min(interval);
     }
 
     /// The remaining pause. It only delays a backup that must be a full one because the history
-    /// after the `saved` revision is compacted.
-    pub(super) fn pause(&self, now: Duration, saved: i64, compacted: i64) -> Option<Duration> {
-        self.paused_until.checked_sub(now).filter(|_| compacted > saved)
+    /// after the `saved_revision` revision is compacted.
+    pub(super) fn full_backup_delay(
+        &self,
+        now: Duration,
+        saved_revision: i64,
+        compacted: i64,
+    ) -> Option<Duration> {
+        self.paused_until.checked_sub(now).filter(|_| compacted > saved_revision)
     }
 
     pub(super) fn may_prune(&self, now: Duration) -> bool {
@@ -52,13 +57,14 @@ impl TargetState {
 
     /// Doubles the pause before the next attempt, and returns it.
     pub(super) fn prune_failed(&mut self, now: Duration, interval: Duration) -> Duration {
-        self.prune_pause = self.prune_pause.max(interval).saturating_mul(2).min(PRUNE_PAUSE_MAX);
-        self.prune_at = now + self.prune_pause;
-        self.prune_pause
+        self.prune_backoff =
+            self.prune_backoff.max(interval).saturating_mul(2).min(PRUNE_BACKOFF_MAX);
+        self.prune_at = now + self.prune_backoff;
+        self.prune_backoff
     }
 
     pub(super) fn prune_succeeded(&mut self) {
-        self.prune_pause = Duration::ZERO;
+        self.prune_backoff = Duration::ZERO;
     }
 }
 
@@ -69,18 +75,24 @@ mod tests {
     #[test]
     fn a_full_backup_waits_as_long_as_the_last_backup_took_up_to_the_interval() {
         let (mut state, minute) = (TargetState::default(), Duration::from_mins(1));
-        assert_eq!(state.pause(minute, 7, 8), None);
-        state.saved(minute..3 * minute, 5 * minute);
-        assert_eq!([4, 6].map(|now| state.pause(now * minute, 7, 8)), [Some(minute), None]);
-        state.saved(10 * minute..23 * minute, 5 * minute);
-        assert_eq!([23, 29].map(|now| state.pause(now * minute, 7, 8)), [Some(5 * minute), None]);
+        assert_eq!(state.full_backup_delay(minute, 7, 8), None);
+        state.record_save(minute..3 * minute, 5 * minute);
+        assert_eq!(
+            [4, 6].map(|now| state.full_backup_delay(now * minute, 7, 8)),
+            [Some(minute), None]
+        );
+        state.record_save(10 * minute..23 * minute, 5 * minute);
+        assert_eq!(
+            [23, 29].map(|now| state.full_backup_delay(now * minute, 7, 8)),
+            [Some(5 * minute), None]
+        );
     }
 
     #[test]
     fn an_incremental_backup_does_not_wait() {
         let (mut state, minute) = (TargetState::default(), Duration::from_mins(1));
-        state.saved(minute..3 * minute, 5 * minute);
-        let pauses = [0, 7, 8].map(|compacted| state.pause(4 * minute, 7, compacted));
+        state.record_save(minute..3 * minute, 5 * minute);
+        let pauses = [0, 7, 8].map(|compacted| state.full_backup_delay(4 * minute, 7, compacted));
         assert_eq!(pauses, [None, None, Some(minute)]);
     }
 

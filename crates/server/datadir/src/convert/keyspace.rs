@@ -10,12 +10,12 @@ use units::Revision;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::machine::published;
-use crate::progress::{TOLD_EVERY, Tell};
+use crate::progress::{ProgressFn, RECORDS_PER_REPORT};
 use crate::{Error, Progress, Step};
 
 /// The content of an engine, for comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Keyspace {
+pub(super) struct KeyspaceSummary {
     /// etcd's hash of the keyspace. The next two fields say which revisions it covers.
     pub(super) hash: u32,
     pub(super) revision: i64,
@@ -27,18 +27,18 @@ pub(super) struct Keyspace {
     digest: u128,
 }
 
-impl Keyspace {
+impl KeyspaceSummary {
     /// Reads all records twice: for etcd's hash, and for the digest.
     pub(super) fn read(
         published: &Published,
         (step, total): (Step, Option<u64>),
-        tell: Tell<'_>,
+        on_progress: ProgressFn<'_>,
     ) -> Result<Self, Error> {
         let hashed = hash_kv(published, Revision(0)).map_err(Error::Engine)?;
         let hashed = hashed.map_err(|refusal| {
             Error::DataDir(format!("the keyspace cannot be hashed: {refusal:?}"))
         })?;
-        let mut all = Digested::new(published, (step, total), tell);
+        let mut all = HashingRecords::new(published, (step, total), on_progress);
         while all.next().map_err(Error::Engine)?.is_some() {}
         Ok(Self {
             hash: hashed.hash,
@@ -50,36 +50,41 @@ impl Keyspace {
     }
 
     /// Writes all records of one engine to another one, and makes them durable.
-    pub(super) fn pour(
+    pub(super) fn copy_records(
         &self,
         from: &Arc<dyn Backend>,
         into: &dyn Backend,
-        tell: Tell<'_>,
+        on_progress: ProgressFn<'_>,
     ) -> Result<(), Error> {
         let published = published(from)?;
-        let mut all = Digested::new(&published, (Step::Move, Some(self.records)), tell);
+        let mut all =
+            HashingRecords::new(&published, (Step::Move, Some(self.records)), on_progress);
         into.replace(&mut all).map_err(Error::Engine)
     }
 }
 
 /// An iterator over all records that also counts and digests them.
-struct Digested<'a> {
+struct HashingRecords<'a> {
     export: StateExport,
     digest: Box<Xxh3>,
     records: u64,
     step: Step,
     total: Option<u64>,
-    tell: Tell<'a>,
+    on_progress: ProgressFn<'a>,
 }
 
-impl<'a> Digested<'a> {
-    fn new(published: &Published, (step, total): (Step, Option<u64>), tell: Tell<'a>) -> Self {
+impl<'a> HashingRecords<'a> {
+    fn new(
+        published: &Published,
+        (step, total): (Step, Option<u64>),
+        on_progress: ProgressFn<'a>,
+    ) -> Self {
         let (export, digest) = (StateExport::new(published), Box::new(Xxh3::new()));
-        Self { export, digest, records: 0, step, total, tell }
+        Self { export, digest, records: 0, step, total, on_progress }
     }
 }
 
-impl Records for Digested<'_> {
+impl Records for HashingRecords<'_> {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         let record = self.export.next()?;
         if let Some((table, key, value)) = &record {
@@ -91,9 +96,9 @@ impl Records for Digested<'_> {
             }
             self.records += 1;
         }
-        if record.is_none() || self.records.is_multiple_of(TOLD_EVERY) {
+        if record.is_none() || self.records.is_multiple_of(RECORDS_PER_REPORT) {
             let Self { step, total, .. } = *self;
-            (self.tell)(Progress { step, done: self.records, total });
+            (self.on_progress)(Progress { step, done: self.records, total });
         }
         Ok(record)
     }

@@ -7,9 +7,9 @@ use std::path::Path;
 
 use bolt::placeholder::{ADVICE, TITLE};
 
-use super::{PartNames, make, refused, sync};
+use super::{StoreNames, io_error, make, sync_dir};
 use crate::Error;
-use crate::target::create;
+use crate::target::create_file;
 
 /// The folder in `member` that has the files of a conversion from etcd.
 pub(crate) const CONVERTING: &str = "converting";
@@ -22,50 +22,53 @@ pub(crate) const COMMITTED: &str = "committed";
 
 /// The program whose data is in a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Owner {
+pub(crate) enum DirOwner {
     /// The directory is etcdd's, or has no data.
     Etcdd,
     /// The directory is etcd's.
     Etcd,
     /// etcd's data is converted, but not all files are in their places.
-    Converting,
+    ConvertingFromEtcd,
     /// The data is converted for etcd, but not all files are in their places.
-    Leaving,
+    ConvertingToEtcd,
     /// The directory is etcdd's, but a database of etcd was put into it.
     Both,
 }
 
 /// What the file `member/snap/db` is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Db {
+enum DbFileKind {
     /// It is missing or empty.
     Missing,
     Placeholder,
     Other,
 }
 
-impl Owner {
+impl DirOwner {
     pub(crate) fn of(root: &Path) -> Result<Self, Error> {
         let member = root.join("member");
-        if !member.is_dir() || PartNames::is_unfinished(&member) {
+        if !member.is_dir() || StoreNames::is_unfinished(&member) {
             return Ok(Self::Etcdd);
         }
-        let has_our_data = PartNames::is_noted(&member) || member.join("lsm").exists();
-        let is_etcds = || member.join("snap").exists() || has_only(&member, &["wal", CONVERTING]);
+        let has_etcdd_data = StoreNames::file_exists(&member) || member.join("lsm").exists();
+        let looks_like_etcd =
+            || member.join("snap").exists() || has_only(&member, &["wal", CONVERTING]);
         // If root has begun the conversion, the member's user cannot look into that folder.
         let is_leaving = || member.join(LEAVING).join(COMMITTED).try_exists().unwrap_or(true);
-        Ok(match Db::of(&member)? {
-            Db::Other if has_our_data => Self::Both,
-            Db::Other => Self::Etcd,
-            Db::Missing | Db::Placeholder if is_leaving() => Self::Leaving,
-            Db::Missing if !has_our_data && is_etcds() => Self::Etcd,
-            Db::Missing | Db::Placeholder if member.join(CONVERTING).exists() => Self::Converting,
-            Db::Missing | Db::Placeholder => Self::Etcdd,
+        Ok(match DbFileKind::of(&member)? {
+            DbFileKind::Other if has_etcdd_data => Self::Both,
+            DbFileKind::Other => Self::Etcd,
+            DbFileKind::Missing | DbFileKind::Placeholder if is_leaving() => Self::ConvertingToEtcd,
+            DbFileKind::Missing if !has_etcdd_data && looks_like_etcd() => Self::Etcd,
+            DbFileKind::Missing | DbFileKind::Placeholder if member.join(CONVERTING).exists() => {
+                Self::ConvertingFromEtcd
+            }
+            DbFileKind::Missing | DbFileKind::Placeholder => Self::Etcdd,
         })
     }
 }
 
-impl Db {
+impl DbFileKind {
     fn of(member: &Path) -> Result<Self, Error> {
         let (path, mut head) = (member.join("snap/db"), Vec::new());
         match File::open(&path).and_then(|db| db.take(TITLE.len() as u64).read_to_end(&mut head)) {
@@ -73,52 +76,53 @@ impl Db {
             Ok(_) if head == TITLE.as_bytes() => Ok(Self::Placeholder),
             Ok(_) => Ok(Self::Other),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::Missing),
-            Err(error) => Err(refused("reading", &path, &error)),
+            Err(error) => Err(io_error("reading", &path, &error)),
         }
     }
 }
 
 /// Whether a directory has no other entries than these.
 fn has_only(directory: &Path, names: &[&str]) -> bool {
-    let is_named = |entry: fs::DirEntry| names.iter().any(|name| entry.file_name() == *name);
-    fs::read_dir(directory).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_named)))
+    let is_listed = |entry: fs::DirEntry| names.iter().any(|name| entry.file_name() == *name);
+    fs::read_dir(directory).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_listed)))
 }
 
 /// Checks that the directory is etcdd's alone, or has no data.
-pub(super) fn check_ours(root: &Path) -> Result<(), Error> {
+pub(super) fn check_owned_by_etcdd(root: &Path) -> Result<(), Error> {
     let member = root.join("member");
     // An unfinished directory can have both folders below, and its own error says more.
-    let names = PartNames::read(&member)?;
+    let names = StoreNames::read(&member)?;
     if member.exists() && root.join("proxy").exists() {
         return Err(Error::DataDir(
             "invalid datadir; both member and proxy directories exist".to_owned(),
         ));
     }
-    let is_bare =
-        member.is_dir() && has_only(&member, &["snap"]) && Db::of(&member)? == Db::Placeholder;
+    let has_only_placeholder = member.is_dir()
+        && has_only(&member, &["snap"])
+        && DbFileKind::of(&member)? == DbFileKind::Placeholder;
     let (shown, member) = (root.display(), member.display());
-    Err(Error::DataDir(match Owner::of(root)? {
+    Err(Error::DataDir(match DirOwner::of(root)? {
         // etcd's tools leave this when they are asked to restore the placeholder.
-        Owner::Etcdd if is_bare => format!(
+        DirOwner::Etcdd if has_only_placeholder => format!(
             "{member}/snap/db is a copy of etcdd's placeholder, and {shown} has no data: save the \
              original directory with etcdutl snapshot save --data-dir and restore that file, or \
              remove {member} for a new member"
         ),
-        Owner::Etcdd => return Ok(()),
-        Owner::Etcd => format!(
+        DirOwner::Etcdd => return Ok(()),
+        DirOwner::Etcd => format!(
             "{shown} contains the data of a genuine etcd: a member of etcdd with this --data-dir \
              converts it, if its parts store data on disk"
         ),
-        Owner::Converting => format!(
+        DirOwner::ConvertingFromEtcd => format!(
             "the conversion of {shown} is not finished: start etcdd with this --data-dir to \
              finish it"
         ),
-        Owner::Leaving => format!(
+        DirOwner::ConvertingToEtcd => format!(
             "the conversion of {shown} for etcd is not finished: run etcdutl convert --to etcd \
              --data-dir {} again",
             shell_word(root)
         ),
-        Owner::Both => format!(
+        DirOwner::Both => format!(
             "{shown} contains the data of etcdd, and a database of etcd in {member}/snap/db: if a \
              backup was copied over it, remove {member} and copy the backup again; if etcd has \
              run on that backup since, remove {member}/parts and {member}/{}; if the file is a \
@@ -139,24 +143,24 @@ pub fn shell_word(path: &Path) -> String {
 
 /// Makes `member/snap/db` the placeholder, atomically and durably. This replaces a database.
 pub(crate) fn write_placeholder(member: &Path) -> Result<(), Error> {
-    if Db::of(member)? == Db::Placeholder {
+    if DbFileKind::of(member)? == DbFileKind::Placeholder {
         return Ok(());
     }
     let snap = member.join("snap");
     // A folder `snap` without the file would look like etcd's, so a new one gets its name last.
-    let folder = if snap.exists() { snap.clone() } else { member.join("snap.tmp") };
-    make(&folder, "cannot access snapshot directory")?;
+    let dir = if snap.exists() { snap.clone() } else { member.join("snap.tmp") };
+    make(&dir, "cannot access snapshot directory")?;
     // If a crash leaves this file, etcd removes it because of its name.
-    let (making, path) = (folder.join("tmp.placeholder"), folder.join("db"));
-    let written = create(&making).and_then(|mut file| {
+    let (temporary, path) = (dir.join("tmp.placeholder"), dir.join("db"));
+    let written = create_file(&temporary).and_then(|mut file| {
         file.write_all([TITLE, ADVICE].concat().as_bytes())?;
         file.sync_all()?;
-        fs::rename(&making, &path)
+        fs::rename(&temporary, &path)
     });
-    written.map_err(|error| refused("writing", &path, &error))?;
-    sync(&folder)?;
-    if folder != snap {
-        fs::rename(&folder, &snap).map_err(|error| refused("renaming", &folder, &error))?;
+    written.map_err(|error| io_error("writing", &path, &error))?;
+    sync_dir(&dir)?;
+    if dir != snap {
+        fs::rename(&dir, &snap).map_err(|error| io_error("renaming", &dir, &error))?;
     }
-    sync(member)
+    sync_dir(member)
 }

@@ -5,18 +5,18 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use lifecycle::peer_versions::Others;
+use lifecycle::peer_versions::ConversionPeers;
 use state::Member;
 
-use super::beside::OpenImport;
-use super::exchange::Exchange;
-use super::import::{EtcdFiles, Import, hold};
-use super::{separate, snap_folder, wal_folder};
-use crate::directory::{Owner, log_folder, refused};
-use crate::progress::Tell;
-use crate::source::Source;
-use crate::target::{Target, lock, undone};
-use crate::{ChosenStores, Error, PartNames, Progress};
+use super::from_etcd_swap::FromEtcdSwap;
+use super::import::{EtcdFiles, EtcdImport, lock_etcd_files};
+use super::mixed_import::MixedImport;
+use super::{default_wal_dir, separate_dir, snap_dir};
+use crate::directory::{DirOwner, io_error, log_dir_name};
+use crate::progress::ProgressFn;
+use crate::source::LockedSource;
+use crate::target::{TargetDir, lock_dir, with_cleanup_error};
+use crate::{ChosenStores, Error, Progress, StoreNames};
 
 /// The settings of a member that may find a directory of etcd.
 #[derive(Clone, Debug)]
@@ -32,67 +32,67 @@ pub struct Adoption {
 }
 
 /// Finds out what these members do.
-type Ask<'a> = &'a mut dyn FnMut(&[Member]) -> Result<Others, Error>;
+type ProbePeersFn<'a> = &'a mut dyn FnMut(&[Member]) -> Result<ConversionPeers, Error>;
 
 /// Converts the data directory if it is etcd's, or continues a conversion that was interrupted. If
 /// an earlier version has converted it to a separate directory, moves that data back. Afterwards
 /// all data of the member is in the data directory and the directory of the log.
 ///
-/// The other members must be [stopped](Others::Stopped).
+/// The other members must be [stopped](ConversionPeers::Stopped).
 ///
 /// # Errors
 ///
 /// Another process uses the directory, its data cannot be converted, or the disk fails. The
 /// directory is then either etcd's as before, or the next call continues.
-pub fn adopt(adoption: &Adoption, tell: &mut dyn FnMut(Progress)) -> Result<(), Error> {
-    adopt_beside(adoption, &mut |_| Ok(Others::Stopped), tell)
+pub fn adopt(adoption: &Adoption, on_progress: &mut dyn FnMut(Progress)) -> Result<(), Error> {
+    adopt_rolling(adoption, &mut |_| Ok(ConversionPeers::Stopped), on_progress)
 }
 
 /// Like [`adopt`], but the other members may run.
 ///
-/// `ask` gets the other members that the directory lists. It is called at most once, before the
+/// `probe_peers` gets the other members that the directory lists. It is called at most once, before the
 /// database is read. It is not called if there are no others, or if no conversion begins.
 ///
 /// # Errors
 ///
-/// As [`adopt`]. If `ask` fails, or if the member cannot run beside etcd, the directory stays
+/// As [`adopt`]. If `probe_peers` fails, or if the member cannot run beside etcd, the directory stays
 /// etcd's.
-pub fn adopt_beside(
+pub fn adopt_rolling(
     adoption: &Adoption,
-    ask: &mut dyn FnMut(&[Member]) -> Result<Others, Error>,
-    tell: &mut dyn FnMut(Progress),
+    probe_peers: &mut dyn FnMut(&[Member]) -> Result<ConversionPeers, Error>,
+    on_progress: &mut dyn FnMut(Progress),
 ) -> Result<(), Error> {
-    if adoption.task()?.is_none() {
+    if adoption.next_step()?.is_none() {
         return Ok(());
     }
-    let _lock = lock(&adoption.data_dir.join("member"))?;
-    let exchange = Exchange::new(&adoption.data_dir, adoption.wal_dir.as_deref());
+    let _lock = lock_dir(&adoption.data_dir.join("member"))?;
+    let swap = FromEtcdSwap::new(&adoption.data_dir, adoption.wal_dir.as_deref());
     // Another process may have done the work before this one got the lock.
-    let _sources = match adoption.task()? {
+    let _sources = match adoption.next_step()? {
         None => return Ok(()),
-        Some(Task::Continue) => Vec::new(),
-        Some(Task::Convert) if adoption.is_unused() => {
-            let snap = snap_folder(&adoption.data_dir);
-            return fs::remove_dir(&snap).map_err(|error| refused("removing", &snap, &error));
+        Some(AdoptionStep::Resume) => Vec::new(),
+        Some(AdoptionStep::Convert) if adoption.is_unused() => {
+            let snap = snap_dir(&adoption.data_dir);
+            return fs::remove_dir(&snap).map_err(|error| io_error("removing", &snap, &error));
         }
-        Some(Task::Convert) => vec![adoption.convert(&exchange, ask, tell)?],
-        Some(Task::MoveBack(separate)) => {
-            let sources = adoption.hold_with(&separate)?;
-            exchange.begin()?;
-            exchange.note_separate()?;
-            exchange.commit()?;
+        Some(AdoptionStep::Convert) => vec![adoption.convert(&swap, probe_peers, on_progress)?],
+        Some(AdoptionStep::MoveBack(separate)) => {
+            let sources = adoption.lock_both_dirs(&separate)?;
+            swap.begin()?;
+            swap.mark_separate()?;
+            swap.commit()?;
             sources
         }
     };
-    exchange.finish()
+    swap.finish()
 }
 
 /// What must happen before a member can open its directory.
-enum Task {
+enum AdoptionStep {
     Convert,
     /// The member's data is in this separate directory.
     MoveBack(PathBuf),
-    Continue,
+    Resume,
 }
 
 impl Adoption {
@@ -102,67 +102,72 @@ impl Adoption {
     ///
     /// When the directory cannot be read.
     pub fn is_needed(&self) -> Result<bool, Error> {
-        Ok(self.task()?.is_some())
+        Ok(self.next_step()?.is_some())
     }
 
-    fn task(&self) -> Result<Option<Task>, Error> {
-        let owner = Owner::of(&self.data_dir)?;
-        if owner == Owner::Converting {
-            return Ok(Some(Task::Continue));
+    fn next_step(&self) -> Result<Option<AdoptionStep>, Error> {
+        let owner = DirOwner::of(&self.data_dir)?;
+        if owner == DirOwner::ConvertingFromEtcd {
+            return Ok(Some(AdoptionStep::Resume));
         }
-        let converts =
-            owner == Owner::Etcd && self.chosen.log.is_durable() && self.chosen.engine.is_durable();
-        Ok(separate::find(&self.data_dir)?
-            .map(Task::MoveBack)
-            .or(converts.then_some(Task::Convert)))
+        let should_convert = owner == DirOwner::Etcd
+            && self.chosen.log.is_durable()
+            && self.chosen.engine.is_durable();
+        Ok(separate_dir::find(&self.data_dir)?
+            .map(AdoptionStep::MoveBack)
+            .or(should_convert.then_some(AdoptionStep::Convert)))
     }
 
     fn wal(&self) -> PathBuf {
-        self.wal_dir.clone().unwrap_or_else(|| wal_folder(&self.data_dir))
+        self.wal_dir.clone().unwrap_or_else(|| default_wal_dir(&self.data_dir))
     }
 
     /// Whether etcd has ended before it created its first file.
     fn is_unused(&self) -> bool {
-        let snap = fs::read_dir(snap_folder(&self.data_dir));
+        let snap = fs::read_dir(snap_dir(&self.data_dir));
         !self.wal().exists() && snap.is_ok_and(|mut entries| entries.next().is_none())
     }
 
     /// Writes the new files, and commits the exchange. Returns the locks on etcd's files.
     fn convert(
         &self,
-        exchange: &Exchange<'_>,
-        ask: Ask<'_>,
-        tell: Tell<'_>,
-    ) -> Result<Source, Error> {
-        let source = hold(&self.data_dir, self.wal())?;
-        let written = exchange.begin().and_then(|()| {
-            let target = Target::begin(&exchange.new_root(), &[])?;
+        swap: &FromEtcdSwap<'_>,
+        probe_peers: ProbePeersFn<'_>,
+        on_progress: ProgressFn<'_>,
+    ) -> Result<LockedSource, Error> {
+        let source = lock_etcd_files(&self.data_dir, self.wal())?;
+        let written = swap.begin().and_then(|()| {
+            let target = TargetDir::create(&swap.new_root(), &[])?;
             let settings = (&self.chosen, self.learners_max);
-            let files = EtcdFiles::open(&self.data_dir, &source, &target, tell)?;
-            let members = files.others()?;
-            let others = if members.is_empty() { Ok(Others::Stopped) } else { ask(&members) };
+            let files = EtcdFiles::open(&self.data_dir, &source, &target, on_progress)?;
+            let members = files.other_members()?;
+            let others = if members.is_empty() {
+                Ok(ConversionPeers::Stopped)
+            } else {
+                probe_peers(&members)
+            };
             match others? {
-                Others::Stopped => {
-                    Import::of(files, settings, &target, tell)?
+                ConversionPeers::Stopped => {
+                    EtcdImport::from_files(files, settings, &target, on_progress)?
                         .into_member(&self.chosen, &target)?;
                 }
-                Others::Running { outdated } => {
-                    let import = OpenImport { root: &self.data_dir, files, outdated };
-                    import.into_member(settings, &target, tell)?;
+                ConversionPeers::Running { outdated } => {
+                    let import = MixedImport { root: &self.data_dir, files, outdated };
+                    import.into_member(settings, &target, on_progress)?;
                 }
             }
             target.finish(&self.chosen.names)
         });
-        written.map_err(|error| undone(error, exchange.abandon()))?;
-        exchange.commit()?;
+        written.map_err(|error| with_cleanup_error(error, swap.abort()))?;
+        swap.commit()?;
         Ok(source)
     }
 
     /// Locks the files of the separate directory, and those of etcd.
-    fn hold_with(&self, separate: &Path) -> Result<Vec<Source>, Error> {
-        let (member, names) = (separate.join("member"), PartNames::of(separate)?);
-        let ours = [member.join(log_folder(&names.log)), member.join(&names.engine)];
-        let theirs = [self.wal(), snap_folder(&self.data_dir)];
+    fn lock_both_dirs(&self, separate: &Path) -> Result<Vec<LockedSource>, Error> {
+        let (member, names) = (separate.join("member"), StoreNames::of(separate)?);
+        let etcdd_dirs = [member.join(log_dir_name(&names.log)), member.join(&names.engine)];
+        let etcd_dirs = [self.wal(), snap_dir(&self.data_dir)];
         // A repair can leave a member without an engine, and etcd's log may have been removed.
         let existing = |[one, other]: [PathBuf; 2]| match (one.exists(), other.exists()) {
             (true, true) => Some([one, other]),
@@ -170,6 +175,6 @@ impl Adoption {
             (false, true) => Some([other.clone(), other]),
             (false, false) => None,
         };
-        [ours, theirs].into_iter().filter_map(existing).map(Source::hold).collect()
+        [etcdd_dirs, etcd_dirs].into_iter().filter_map(existing).map(LockedSource::lock).collect()
     }
 }

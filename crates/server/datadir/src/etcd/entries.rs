@@ -17,14 +17,14 @@ use state::{
 use units::{Entry, EntryKind, Index};
 
 use super::snap;
-use super::v2::attributes_of;
+use super::v2::member_id_in_path;
 use crate::Error;
 
 /// From this version on, entries contain the hashes of passwords, and not the passwords.
-pub(super) const FIRST_WITH_HASHES: Version = Version { major: 3, minor: 5, patch: 0 };
+pub(super) const PASSWORD_HASH_VERSION_MIN: Version = Version { major: 3, minor: 5, patch: 0 };
 
 /// Why an entry whose [effect depends on the version](depends_on_version) is not converted.
-const NOT_SETTLED: &str = "versions of etcd apply it differently, and it is not in the database \
+const VERSION_DEPENDENT: &str = "versions of etcd apply it differently, and it is not in the database \
     yet; start the cluster with its present program and without clients, write any key, and stop \
     it with SIGTERM";
 
@@ -36,7 +36,7 @@ fn command(entry: &Entry, log: &Path) -> Result<Command, Error> {
     state::decode(entry.data.clone()).or_else(|error| match UndecodableCommand::read(&entry.data) {
         Some(UndecodableCommand::NoEffect) => Ok(Command::default()),
         Some(UndecodableCommand::Equivalent(command)) => Ok(*command),
-        _ => Err(failed(entry, log, &error.to_string())),
+        _ => Err(entry_error(entry, log, &error.to_string())),
     })
 }
 
@@ -47,7 +47,7 @@ fn is_only_for_etcd(entry: &Entry, log: &Path) -> bool {
 
 /// Translates an entry of etcd. Up to the index `stored`, the database has the effects of all
 /// commands, so only the changes of members remain.
-pub(super) fn of_etcd(
+pub(super) fn from_etcd(
     entry: Entry,
     stored: Index,
     auth: &Auth,
@@ -57,26 +57,26 @@ pub(super) fn of_etcd(
         return Ok(entry);
     }
     let command = match V2Request::of(&entry) {
-        Some(request) => of_v2(&request).map_err(|why| failed(&entry, log, why))?,
+        Some(request) => command_from_v2(&request).map_err(|why| entry_error(&entry, log, why))?,
         None if entry.index <= stored && is_only_for_etcd(&entry, log) => Command::default(),
         None => command(&entry, log)?,
     };
     let is_stored =
         entry.index <= stored && !matches!(CommandOp::of(&command), CommandOp::SetAttributes(_));
-    if is_stored || is_about_the_program(&command) {
+    if is_stored || is_version_or_login(&command) {
         return Ok(Entry { data: Bytes::new(), ..entry });
     }
     // Only etcd 3.4 has passwords in its entries.
     let has_password = password(&command).is_some_and(|(plain, _)| !plain.is_empty());
     if has_password || depends_on_version(&command, auth) {
-        return Err(failed(&entry, log, NOT_SETTLED));
+        return Err(entry_error(&entry, log, VERSION_DEPENDENT));
     }
     Ok(Entry { data: state::encode(&command), ..entry })
 }
 
 /// Gives a translated entry etcd's result, although the converted state is below
 /// [`Level::IMPORTED`]. `published` is the state after the committed entries before it.
-pub(super) fn with_result_of_etcd(
+pub(super) fn preserve_etcd_result(
     entry: Entry,
     published: &Published,
     log: &Path,
@@ -86,12 +86,16 @@ pub(super) fn with_result_of_etcd(
         Ok(level) if level < Level::IMPORTED => Ok(entry),
         // etcd has refused the command. Version 3.4 does not store the index of such an entry.
         Err(_) if is_next => Ok(Entry { data: Bytes::new(), ..entry }),
-        Ok(_) | Err(_) => Err(failed(&entry, log, NOT_SETTLED)),
+        Ok(_) | Err(_) => Err(entry_error(&entry, log, VERSION_DEPENDENT)),
     }
 }
 
 /// Whether a member of an open cluster could go out of service at this entry.
-pub(super) fn stops_member(entry: &Entry, version: Version, log: &Path) -> Result<bool, Error> {
+pub(super) fn could_stop_member(
+    entry: &Entry,
+    version: Version,
+    log: &Path,
+) -> Result<bool, Error> {
     if is_only_for_etcd(entry, log) {
         return Ok(true);
     }
@@ -101,21 +105,21 @@ pub(super) fn stops_member(entry: &Entry, version: Version, log: &Path) -> Resul
 }
 
 /// The command of an entry that closes or opens the cluster.
-pub(super) fn transition(entry: &Entry) -> Option<Command> {
+pub(super) fn migration_command(entry: &Entry) -> Option<Command> {
     let data = (entry.kind == EntryKind::Normal).then(|| entry.data.clone())?;
     state::decode(data).ok().filter(|command| state::open::transition(command).is_some())
 }
 
 /// Whether the entry closes an open cluster that has these members.
-pub(super) fn closes_cluster(entry: &Entry, members: &Members) -> bool {
-    transition(entry).is_some_and(|command| {
+pub(super) fn finishes_migration(entry: &Entry, members: &Members) -> bool {
+    migration_command(entry).is_some_and(|command| {
         matches!(CommandOp::of(&command), CommandOp::Transition(ClusterTransition::Finish, digest)
             if digest == MembersDigest::of(members.current.keys()))
     })
 }
 
 /// Translates an entry of etcdd for every etcd from 3.4 on.
-pub(super) fn for_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, Error> {
+pub(super) fn to_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, Error> {
     if entry.kind != EntryKind::Normal {
         return Ok(entry);
     }
@@ -128,14 +132,14 @@ pub(super) fn for_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, E
             | CommandOp::SetAttributes(_)
             | CommandOp::SetRegistry(_)
             | CommandOp::V2(_)
-    ) || is_about_the_program(&command)
+    ) || is_version_or_login(&command)
     {
         return Ok(Entry { data: Bytes::new(), ..entry });
     }
     // etcd 3.4 would ignore the hash, and set an empty password.
     let has_hash = password(&command).is_some_and(|(_, hashed)| !hashed.is_empty());
     if has_hash || depends_on_version(&command, auth) {
-        return Err(failed(&entry, log, NOT_SETTLED));
+        return Err(entry_error(&entry, log, VERSION_DEPENDENT));
     }
     // The expiry of a lease has no revision of users and roles, which etcd 3.5 would refuse.
     let is_revocation = matches!(CommandOp::of(&command), CommandOp::Revoke(_));
@@ -148,14 +152,14 @@ pub(super) fn for_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, E
     Ok(Entry { data: command.encode_to_vec().into(), ..entry })
 }
 
-fn of_v2(request: &V2Request) -> Result<Command, &'static str> {
+fn command_from_v2(request: &V2Request) -> Result<Command, &'static str> {
     let mut command = Command::default();
     if !matches!(request.method.as_str(), "PUT" | "POST") {
         return Ok(command);
     }
     let path = String::from_utf8_lossy(&request.path);
-    if let Some(id) = attributes_of(&path) {
-        let member = snap::member(id, &[&String::from_utf8_lossy(&request.value)]);
+    if let Some(id) = member_id_in_path(&path) {
+        let member = snap::parse_member(id, &[&String::from_utf8_lossy(&request.value)]);
         let member = member.ok_or("the attributes of a member are malformed")?;
         let set = command.cluster_member_attr_set.get_or_insert_default();
         set.member_id = member.id;
@@ -166,7 +170,7 @@ fn of_v2(request: &V2Request) -> Result<Command, &'static str> {
 }
 
 /// Whether the command is about versions or tokens, which do not outlast a change of the program.
-fn is_about_the_program(command: &Command) -> bool {
+fn is_version_or_login(command: &Command) -> bool {
     use CommandOp::{LogIn, SetDowngrade, SetVersion, TestDowngrade};
     matches!(CommandOp::of(command), LogIn(_) | SetDowngrade(_) | SetVersion(_) | TestDowngrade(_))
 }
@@ -194,7 +198,7 @@ fn password(command: &Command) -> Option<(&str, &str)> {
 }
 
 /// The error for an entry that cannot be converted.
-pub(super) fn failed(entry: &Entry, log: &Path, why: &str) -> Error {
+pub(super) fn entry_error(entry: &Entry, log: &Path, why: &str) -> Error {
     let (index, log) = (entry.index, log.display());
     Error::DataDir(format!("entry {index} of the raft log in {log} cannot be converted: {why}"))
 }
@@ -210,32 +214,32 @@ mod tests {
     fn translated(data: Bytes) -> [Result<Command, Error>; 2] {
         let entry = Entry { kind: EntryKind::Normal, term: Term(2), index: Index(9), data };
         let (auth, log) = (Auth::open(true, 5, vec![], vec![]).unwrap(), Path::new("wal"));
-        [of_etcd(entry.clone(), Index(8), &auth, log), for_etcd(entry, &auth, log)]
+        [from_etcd(entry.clone(), Index(8), &auth, log), to_etcd(entry, &auth, log)]
             .map(|entry| command(&entry?, log))
     }
 
-    fn by(user: &str) -> Command {
+    fn command_by(user: &str) -> Command {
         let header = RequestHeader { username: user.to_owned(), ..RequestHeader::default() };
         Command { header: Some(header), ..Command::default() }
     }
 
     #[test]
-    fn entries_that_versions_apply_differently_are_refused() {
+    fn entries_that_etcd_versions_apply_differently_are_rejected() {
         let passes = |command: &Command| translated(state::encode(command)).map(|one| one.is_ok());
         for (user, lease, expected) in [("ann", 0, true), ("ann", 7, false), ("root", 7, true)] {
             let request = Some(Request::RequestPut(PutRequest { lease, ..PutRequest::default() }));
             let txn = TxnRequest { failure: vec![RequestOp { request }], ..TxnRequest::default() };
-            assert_eq!(passes(&Command { txn: Some(txn), ..by(user) }), [expected; 2]);
+            assert_eq!(passes(&Command { txn: Some(txn), ..command_by(user) }), [expected; 2]);
         }
-        let (mut plain, mut hashed) = (by("root"), by("root"));
+        let (mut plain, mut hashed) = (command_by("root"), command_by("root"));
         plain.auth_user_add.get_or_insert_default().password = "secret".to_owned();
         hashed.auth_user_add.get_or_insert_default().hashed_password = "aGFzaA==".to_owned();
         assert_eq!((passes(&plain), passes(&hashed)), ([false, true], [true, false]));
     }
 
     #[test]
-    fn etcd_accepts_the_expiry_of_a_lease() {
-        let mut expiry = by("root");
+    fn a_lease_expiry_gets_an_auth_revision_that_etcd_accepts() {
+        let mut expiry = command_by("root");
         expiry.lease_revoke.get_or_insert_default().id = 7;
         let [_, translated] = translated(state::encode(&expiry));
         assert_eq!(translated.unwrap().header.unwrap().auth_revision, u64::MAX);

@@ -18,28 +18,28 @@ use state::database::{self, CLUSTER, CLUSTER_VERSION, CONSISTENT_INDEX, KEY, MET
 use state::{Machine, Member, MemberChange, Members, Published};
 use units::{Entry, Index, NodeId, Position, Time};
 
-use super::database::{Database, release, write};
-use super::exchange::names;
-use super::v2::{V2Log, V2Store};
-use super::{DB, WAL, entries, snap, snap_folder};
-use crate::convert::site;
-use crate::directory::{log_folder, refused, sync};
-use crate::progress::Tell;
-use crate::source::Source;
-use crate::target::Target;
+use super::database::{BoltDatabase, etcd_version, write};
+use super::from_etcd_swap::sorted_entry_names;
+use super::v2::{SnapV2Store, V2Replay};
+use super::{DB, WAL, entries, snap, snap_dir};
+use crate::convert::log_site;
+use crate::directory::{io_error, log_dir_name, sync_dir};
+use crate::progress::ProgressFn;
+use crate::source::LockedSource;
+use crate::target::TargetDir;
 use crate::{ChosenStores, Error, Parts, log, machine};
 
 /// The opened files of a member of etcd.
 pub(super) struct EtcdFiles {
     /// A copy of the log.
     pub(super) opened: Opened,
-    pub(super) database: Database,
+    pub(super) database: BoltDatabase,
     /// The last index whose effect the database has.
     pub(super) stored: Index,
     /// The position of the next two fields. It is not after `stored`.
     pub(super) position: Position,
     pub(super) members: Members,
-    pub(super) v2_store: V2Store,
+    pub(super) v2_store: SnapV2Store,
     /// The directory of etcd's log, for errors.
     pub(super) log: PathBuf,
 }
@@ -48,28 +48,28 @@ impl EtcdFiles {
     /// Copies the log to the target's temporary folder, and opens all files.
     pub(super) fn open(
         root: &Path,
-        source: &Source,
-        target: &Target,
-        tell: Tell<'_>,
+        source: &LockedSource,
+        target: &TargetDir,
+        on_progress: ProgressFn<'_>,
     ) -> Result<Self, Error> {
-        let mut opened = open_log(source, target.scratch.join("log"), tell)?;
-        let folder = snap_folder(root);
-        let (database, stored) = open_database(&folder, &opened, &target.scratch)?;
+        let mut opened = open_log(source, target.scratch.join("log"), on_progress)?;
+        let dir = snap_dir(root);
+        let (database, stored) = open_database(&dir, &opened, &target.scratch)?;
         // etcd does not sync a new commit index, but it applies only committed entries.
         opened.hard_state.commit = opened.hard_state.commit.max(stored);
         if opened.hard_state.commit == Index(0) {
             let text = "has not joined its cluster yet: remove it, and start again";
             return Err(Error::DataDir(format!("the member in {} {text}", root.display())));
         }
-        let (members, v2_store, position) = members(&database, &folder, &opened, stored)?;
+        let (members, v2_store, position) = members(&database, &dir, &opened, stored)?;
         let log = source.log().to_owned();
         Ok(Self { opened, database, stored, position, members, v2_store, log })
     }
 
     /// The other members. A change that is not committed yet only adds members and URLs.
-    pub(super) fn others(&self) -> Result<Vec<Member>, Error> {
+    pub(super) fn other_members(&self) -> Result<Vec<Member>, Error> {
         let mut members = self.members.clone();
-        log::each_entry(&self.opened, self.position.index, &mut |entry| {
+        log::for_each_entry(&self.opened, self.position.index, &mut |entry| {
             let is_committed = entry.index <= self.opened.hard_state.commit;
             let change = MemberChange::of_entry(&entry);
             match change.filter(|change| members.admit(change, usize::MAX).is_ok()) {
@@ -98,48 +98,53 @@ impl EtcdFiles {
 }
 
 /// A new engine with the content of etcd's database, and a copy of etcd's log.
-pub(crate) struct Import {
+pub(crate) struct EtcdImport {
     opened: Opened,
     backend: Arc<dyn Backend>,
     machine: Machine,
     /// The last index whose effect the database has.
     stored: Index,
     /// Follows the v2 store through the entries that are translated.
-    v2: V2Log,
+    v2: V2Replay,
     /// The directory of etcd's log, for errors.
     log: PathBuf,
 }
 
-impl Import {
+impl EtcdImport {
     /// Creates the target's engine. The number is `--max-learners`.
     pub(crate) fn load(
         root: &Path,
-        source: &Source,
+        source: &LockedSource,
         (chosen, learners_max): (&ChosenStores, usize),
-        target: &Target,
-        tell: Tell<'_>,
+        target: &TargetDir,
+        on_progress: ProgressFn<'_>,
     ) -> Result<Self, Error> {
-        Self::of(EtcdFiles::open(root, source, target, tell)?, (chosen, learners_max), target, tell)
+        Self::from_files(
+            EtcdFiles::open(root, source, target, on_progress)?,
+            (chosen, learners_max),
+            target,
+            on_progress,
+        )
     }
 
     /// The same for files that are open already.
-    pub(super) fn of(
+    pub(super) fn from_files(
         files: EtcdFiles,
         (chosen, learners_max): (&ChosenStores, usize),
-        target: &Target,
-        tell: Tell<'_>,
+        target: &TargetDir,
+        on_progress: ProgressFn<'_>,
     ) -> Result<Self, Error> {
         let EtcdFiles { opened, database, stored, position, members, v2_store, log } = files;
-        let backend = database.load(chosen, target, tell)?;
+        let backend = database.load(chosen, target, on_progress)?;
         database::set_members(&*backend, &members, position)?;
         v2_store.write(&*backend)?;
         // A cluster that has not chosen its version yet has 3.0.
         if let Some(version) =
-            database.version(CLUSTER, CLUSTER_VERSION)?.filter(|it| *it >= release(4))
+            database.version(CLUSTER, CLUSTER_VERSION)?.filter(|it| *it >= etcd_version(4))
         {
             state::open::seed_origin(&*backend, version)?;
         }
-        let v2 = V2Log::new(&v2_store, members, learners_max);
+        let v2 = V2Replay::new(&v2_store, members, learners_max);
         let machine = machine::open(&backend, learners_max)?;
         Ok(Self { opened, backend, machine, stored, v2, log })
     }
@@ -148,28 +153,28 @@ impl Import {
     pub(super) fn into_member(
         mut self,
         chosen: &ChosenStores,
-        target: &Target,
+        target: &TargetDir,
     ) -> Result<(), Error> {
         self.apply_up_to(self.opened.hard_state.commit)?;
         self.backend.sync()?;
         let published = self.machine.published();
-        let folder = target.member.join(log_folder(&chosen.names.log));
-        let new = chosen.log.create(&site(&folder), self.opened.identity)?;
+        let dir = target.member.join(log_dir_name(&chosen.names.log));
+        let new = chosen.log.create(&log_site(&dir), self.opened.identity)?;
         let translate =
             &mut |entry| translate(entry, self.stored, published, &mut self.v2, &self.log);
         log::copy(&self.opened, new, &machine::marker(published), translate)?;
-        take_last_name(&self.log, &folder, published.applied.index)
+        match_etcd_segment(&self.log, &dir, published.applied.index)
     }
 
     /// Applies all entries. Also returns the ids of the member and its cluster.
-    pub(crate) fn into_last_state(mut self) -> Result<(Machine, Identity), Error> {
+    pub(crate) fn replay_log(mut self) -> Result<(Machine, Identity), Error> {
         self.apply_up_to(self.opened.last.index)?;
         Ok((self.machine, self.opened.identity))
     }
 
     fn apply_up_to(&mut self, last: Index) -> Result<(), Error> {
         let Self { opened, machine, stored, v2, log, .. } = self;
-        log::each_chunk(opened, machine.published().applied.index, &mut |chunk| {
+        log::for_each_chunk(opened, machine.published().applied.index, &mut |chunk| {
             // The translation of an entry depends on the state before it.
             for entry in chunk.into_iter().take_while(|entry| entry.index <= last) {
                 let entry = translate(entry, *stored, machine.published(), v2, log)?;
@@ -177,7 +182,7 @@ impl Import {
             }
             Ok(())
         })?;
-        machine::compact(machine)
+        machine::finish_compaction(machine)
     }
 }
 
@@ -186,40 +191,41 @@ fn translate(
     entry: Entry,
     stored: Index,
     state: &Published,
-    v2: &mut V2Log,
+    v2: &mut V2Replay,
     log: &Path,
 ) -> Result<Entry, Error> {
-    if let Some(command) = v2.follow(&entry, state, log)? {
+    if let Some(command) = v2.apply_entry(&entry, state, log)? {
         return Ok(Entry { data: state::encode(&command), ..entry });
     }
-    entries::with_result_of_etcd(entries::of_etcd(entry, stored, &state.auth, log)?, state, log)
+    entries::preserve_etcd_result(entries::from_etcd(entry, stored, &state.auth, log)?, state, log)
 }
 
 /// Gives the only segment of a new log the name of etcd's last one. `kubeadm` undoes an upgrade by
 /// copying a backup over the directory. That then replaces the segment, which etcd could not read
 /// as a continuation of its own. The segment also gets etcd's length, so that the log begins no
 /// second one during the upgrade.
-fn take_last_name(etcds: &Path, new: &Path, marker: Index) -> Result<(), Error> {
+fn match_etcd_segment(etcd_log: &Path, new: &Path, marker: Index) -> Result<(), Error> {
     /// The length of etcd's segments.
-    const LENGTH: u64 = 64_000_000;
+    const ETCD_SEGMENT_BYTES: u64 = 64_000_000;
     let segments = |directory| -> Result<Vec<String>, Error> {
-        let names = names(directory)?.into_iter().filter_map(|name| name.into_string().ok());
+        let names =
+            sorted_entry_names(directory)?.into_iter().filter_map(|name| name.into_string().ok());
         Ok(names.filter(|name| first_index(name).is_some()).collect())
     };
-    let (theirs, ours) = (segments(etcds)?, segments(new)?);
-    let (Some(last), [only]) = (theirs.last(), &ours[..]) else { return Ok(()) };
+    let (etcd_segments, new_segments) = (segments(etcd_log)?, segments(new)?);
+    let (Some(last), [only]) = (etcd_segments.last(), &new_segments[..]) else { return Ok(()) };
     // etcd's tools look for a marker only in segments that begin before it.
     if first_index(last) > Some(marker) {
         return Ok(());
     }
     let path = new.join(only);
     let extended = fs::File::options().write(true).open(&path).and_then(|file| {
-        file.set_len(file.metadata()?.len().max(LENGTH))?;
+        file.set_len(file.metadata()?.len().max(ETCD_SEGMENT_BYTES))?;
         file.sync_data()
     });
-    extended.map_err(|error| refused("extending", &path, &error))?;
-    fs::rename(&path, new.join(last)).map_err(|error| refused("renaming", &path, &error))?;
-    sync(new)
+    extended.map_err(|error| io_error("extending", &path, &error))?;
+    fs::rename(&path, new.join(last)).map_err(|error| io_error("renaming", &path, &error))?;
+    sync_dir(new)
 }
 
 /// The index in the name of a segment.
@@ -229,7 +235,7 @@ fn first_index(name: &str) -> Option<Index> {
 }
 
 /// Locks the files of a member of etcd.
-pub(crate) fn hold(root: &Path, wal: PathBuf) -> Result<Source, Error> {
+pub(crate) fn lock_etcd_files(root: &Path, wal: PathBuf) -> Result<LockedSource, Error> {
     if !wal.is_dir() {
         return Err(Error::DataDir(format!(
             "{} has data of etcd, but its raft log in {} is missing: name it with --wal-dir; if \
@@ -239,15 +245,19 @@ pub(crate) fn hold(root: &Path, wal: PathBuf) -> Result<Source, Error> {
             wal.display()
         )));
     }
-    let snap = Some(snap_folder(root)).filter(|snap| snap.exists());
-    Source::hold([wal.clone(), snap.unwrap_or(wal)])
+    let snap = Some(snap_dir(root)).filter(|snap| snap.exists());
+    LockedSource::lock([wal.clone(), snap.unwrap_or(wal)])
 }
 
 /// Copies the log of etcd and opens the copy, because opening a log changes its files.
-fn open_log(source: &Source, copy: PathBuf, tell: Tell<'_>) -> Result<Opened, Error> {
-    let (_, part) = Parts::compiled_in().logs.choose(Some(WAL))?;
-    source.copy(std::slice::from_ref(&copy), tell)?;
-    part.open(&site(&copy)).map_err(|fault| {
+fn open_log(
+    source: &LockedSource,
+    copy: PathBuf,
+    on_progress: ProgressFn<'_>,
+) -> Result<Opened, Error> {
+    let (_, wal) = Parts::compiled_in().logs.choose(Some(WAL))?;
+    source.copy(std::slice::from_ref(&copy), on_progress)?;
+    wal.open(&log_site(&copy)).map_err(|fault| {
         // The copy is removed, so the error must name the original.
         let (copy, original) = (copy.to_string_lossy(), source.log().to_string_lossy());
         Error::DataDir(fault.to_string().replace(&*copy, &original))
@@ -255,17 +265,17 @@ fn open_log(source: &Source, copy: PathBuf, tell: Tell<'_>) -> Result<Opened, Er
 }
 
 /// Opens the database that belongs to the log. Also returns the last index whose effect it has.
-fn open_database(folder: &Path, log: &Opened, scratch: &Path) -> Result<(Database, Index), Error> {
+fn open_database(dir: &Path, log: &Opened, scratch: &Path) -> Result<(BoltDatabase, Index), Error> {
     let open = |path: &Path| -> Result<_, Error> {
-        let database = Database::open(path)?.without_own_buckets();
+        let database = BoltDatabase::open(path)?.ignoring_etcdd_buckets();
         let parse = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
         let index = database.file().read_value(META, CONSISTENT_INDEX, parse)?;
         Ok((database, Index(index.unwrap_or(0))))
     };
     let (first, last) = (log.marker.position.index, log.last.index);
-    let mut path = folder.join(DB);
+    let mut path = dir.join(DB);
     // Like etcd, begin with an empty database if there is none. The log must then be complete.
-    let size = fs::metadata(&path).map(|about| about.len()).map_err(|error| error.kind());
+    let size = fs::metadata(&path).map(|metadata| metadata.len()).map_err(|error| error.kind());
     if matches!(size, Ok(0) | Err(io::ErrorKind::NotFound)) {
         path = scratch.join(DB);
         write(&path, |writer| {
@@ -274,7 +284,7 @@ fn open_database(folder: &Path, log: &Opened, scratch: &Path) -> Result<(Databas
     }
     let (mut database, mut stored) = open(&path)?;
     // The member may have stopped before it installed a database that it had received.
-    let received = folder.join(format!("{:016x}.snap.db", first.0));
+    let received = dir.join(format!("{:016x}.snap.db", first.0));
     if stored < first && received.exists() {
         (database, stored) = open(&received)?;
         if stored > last {
@@ -291,29 +301,29 @@ fn open_database(folder: &Path, log: &Opened, scratch: &Path) -> Result<(Databas
         return Err(Error::DataDir(format!(
             "database file ({}) of the backend is missing, and the raft log begins after entry \
              {first}: replace this member, or restore a snapshot",
-            folder.join(DB).display()
+            dir.join(DB).display()
         )));
     }
     Err(Error::DataDir(format!(
         "{} has the entries up to {stored}, but the raft log reaches from {first} to {last}: \
          replace this member, or restore it with etcdutl snapshot restore --skip-hash-check",
-        folder.join(DB).display()
+        dir.join(DB).display()
     )))
 }
 
 /// The members and the v2 store at some position of the log. The entries after it must be applied.
 fn members(
-    database: &Database,
-    folder: &Path,
+    database: &BoltDatabase,
+    dir: &Path,
     opened: &Opened,
     stored: Index,
-) -> Result<(Members, V2Store, Position), Error> {
+) -> Result<(Members, SnapV2Store, Position), Error> {
     let marker = opened.marker.position;
     // Before etcd 3.6, the list in the database can lack changes, or have members of the cluster
     // from which a snapshot was restored.
-    if database.version(CLUSTER, CLUSTER_VERSION)? < Some(release(6)) {
-        let (members, v2_store) = snap::read(folder, marker)?;
+    if database.version(CLUSTER, CLUSTER_VERSION)? < Some(etcd_version(6)) {
+        let (members, v2_store) = snap::read(dir, marker)?;
         return Ok((members, v2_store, marker));
     }
-    Ok((database.file().members()?, V2Store::default(), log::position(opened, stored)))
+    Ok((database.file().members()?, SnapV2Store::default(), log::position_at(opened, stored)))
 }

@@ -12,14 +12,14 @@ use state::database::{
 use units::Revision;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::database::Database;
-use super::parallel::in_parallel;
-use super::{DB, snap_folder};
+use super::database::BoltDatabase;
+use super::parallel::join_parallel;
+use super::{DB, snap_dir};
 use crate::Error;
 
 /// What `etcdutl snapshot status` shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Status {
+pub struct SnapshotStatus {
     /// The CRC-32C of all names, keys and values.
     pub hash: u32,
     /// The revision of the newest version; 0 if there is none.
@@ -34,7 +34,7 @@ pub struct Status {
 
 /// The hash of a keyspace, as `Maintenance.HashKV` computes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HashKv {
+pub struct FileHashKv {
     /// The hash.
     pub hash: u32,
     /// The newest revision that it covers.
@@ -48,16 +48,17 @@ pub struct HashKv {
 /// # Errors
 ///
 /// The file cannot be read, is damaged, or is not a database of etcd.
-pub fn status(path: &Path) -> Result<Status, Error> {
-    let database = Database::of_any_version(path)?;
-    let (checked, status) = in_parallel("sha256", || check_digest(path), || describe(&database))?;
+pub fn status(path: &Path) -> Result<SnapshotStatus, Error> {
+    let database = BoltDatabase::open_any_version(path)?;
+    let (checked, status) =
+        join_parallel("sha256", || check_digest(path), || compute_status(&database))?;
     status.and_then(|status| checked.map(|_| status))
 }
 
-fn describe(database: &Database) -> Result<Status, Error> {
+fn compute_status(database: &BoltDatabase) -> Result<SnapshotStatus, Error> {
     let (reader, file) = (&database.reader, database.file());
     reader.check()?;
-    let mut census = Census::new(file.compactions()?);
+    let mut counter = LiveKeyCounter::new(file.compactions()?);
     let (mut hash, mut revision) = (0, 0);
     for bucket in reader.buckets()? {
         hash = crc32c_append(hash, &bucket);
@@ -66,14 +67,14 @@ fn describe(database: &Database) -> Result<Status, Error> {
             hash = crc32c_append(crc32c_append(hash, &key), &value);
             if bucket == KEY {
                 let stored = file.parse_version(&key, value)?;
-                census.count(&stored);
+                counter.count(&stored);
                 revision = stored.at.main.0;
             }
         }
     }
 
     let version = database.version(META, STORAGE_VERSION)?;
-    Ok(Status { hash, revision, keys: census.living(), bytes: reader.size(), version })
+    Ok(SnapshotStatus { hash, revision, keys: counter.live_keys(), bytes: reader.size(), version })
 }
 
 /// The cluster's version in a data directory of etcd. A directory that was converted from a closed
@@ -83,19 +84,19 @@ fn describe(database: &Database) -> Result<Status, Error> {
 ///
 /// The database cannot be read, or is damaged.
 pub fn cluster_version(root: &Path) -> Result<Option<Version>, Error> {
-    Database::of_any_version(&snap_folder(root).join(DB))?.version(CLUSTER, CLUSTER_VERSION)
+    BoltDatabase::open_any_version(&snap_dir(root).join(DB))?.version(CLUSTER, CLUSTER_VERSION)
 }
 
 /// Fails if the file ends with a wrong SHA-256. Returns whether it ends with one.
 pub(crate) fn check_digest(path: &Path) -> Result<bool, Error> {
-    let listed = |digest: [u8; 32]| digest.map(|byte| byte.to_string()).join(" ");
+    let format_digest = |digest: [u8; 32]| digest.map(|byte| byte.to_string()).join(" ");
     match digest::verify(path)? {
         DigestCheck::Matches => Ok(true),
         DigestCheck::Missing => Ok(false),
         DigestCheck::Differs { stored, computed } => Err(Error::DataDir(format!(
             "expected sha256 [{}], got [{}] ({})",
-            listed(stored),
-            listed(computed),
+            format_digest(stored),
+            format_digest(computed),
             path.display()
         ))),
     }
@@ -107,8 +108,8 @@ pub(crate) fn check_digest(path: &Path) -> Result<bool, Error> {
 /// # Errors
 ///
 /// The file cannot be read or is damaged, or the revision is compacted or in the future.
-pub fn hash_kv(path: &Path, asked: i64) -> Result<HashKv, Error> {
-    let database = Database::open(path)?;
+pub fn hash_kv(path: &Path, requested: i64) -> Result<FileHashKv, Error> {
+    let database = BoltDatabase::open(path)?;
     let file = database.file();
     let compactions = file.compactions()?;
     let compacted = compactions.scheduled;
@@ -116,26 +117,26 @@ pub fn hash_kv(path: &Path, asked: i64) -> Result<HashKv, Error> {
         Some((key, value)) => file.parse_version(&key, value)?.at.main,
         None => Revision(1),
     };
-    let revision = match Revision(asked) {
+    let revision = match Revision(requested) {
         Revision(0) => newest.max(compacted),
-        asked if asked.0 > 0 && asked < compacted => {
+        requested if requested.0 > 0 && requested < compacted => {
             return Err(Error::DataDir("mvcc: required revision has been compacted".to_owned()));
         }
-        asked if asked > newest.max(compacted) => {
+        requested if requested > newest.max(compacted) => {
             return Err(Error::DataDir("mvcc: required revision is a future revision".to_owned()));
         }
-        asked => asked,
+        requested => requested,
     };
     // Up to the compacted revision, only the versions that are current at `revision` count. Unlike
     // an engine, the file does not link a version to the one that it supersedes.
-    let (mut census, mut changed) = (Census::new(compactions), BTreeMap::new());
+    let (mut counter, mut changed) = (LiveKeyCounter::new(compactions), BTreeMap::new());
     // etcd takes a key that the revision deletes for deleted, even if the revision puts it again.
     let (mut deleted, mut put_again) = (BTreeSet::new(), BTreeSet::new());
     if compacted.0 > 0 {
         each_version(&file, revision, |stored, _| {
-            census.count(stored);
+            counter.count(stored);
             if stored.at.main == revision {
-                let key = digest_of_key(stored);
+                let key = key_hash(stored);
                 if stored.tombstone {
                     deleted.insert(key);
                     put_again.remove(&key);
@@ -143,21 +144,22 @@ pub fn hash_kv(path: &Path, asked: i64) -> Result<HashKv, Error> {
                     put_again.insert(key);
                 }
             }
-            if stored.at.main > compactions.finished && !creates(stored) {
-                changed.insert(digest_of_key(stored), stored.at);
+            if stored.at.main > compactions.finished && !is_creation(stored) {
+                changed.insert(key_hash(stored), stored.at);
             }
         })?;
     }
-    let keeps_none = usize::try_from(census.living()) == Ok(put_again.len());
+    let is_keep_set_empty = usize::try_from(counter.live_keys()) == Ok(put_again.len());
     let mut hash = crc32c(KEY.as_bytes());
     each_version(&file, revision, |stored, (key, value)| {
-        let is_superseded =
-            || changed.get(&digest_of_key(stored)).is_some_and(|at| *at > stored.at);
-        if stored.at.main > compacted || !stored.tombstone && (!is_superseded() || keeps_none) {
+        let is_superseded = || changed.get(&key_hash(stored)).is_some_and(|at| *at > stored.at);
+        if stored.at.main > compacted
+            || !stored.tombstone && (!is_superseded() || is_keep_set_empty)
+        {
             hash = crc32c_append(crc32c_append(hash, key), value);
         }
     })?;
-    Ok(HashKv { hash, revision: revision.0, compacted: compacted.0 })
+    Ok(FileHashKv { hash, revision: revision.0, compacted: compacted.0 })
 }
 
 /// Passes the versions up to a revision to the visitor, with their keys and values in the file.
@@ -178,45 +180,45 @@ fn each_version(
 }
 
 /// Counts the living keys in a history. It remembers keys only if a compaction is unfinished.
-struct Census {
+struct LiveKeyCounter {
     compactions: CompactionRevisions,
     /// The living keys in the part of the history that is being compacted. Any of their versions
     /// may be missing there.
     uncertain: BTreeSet<u128>,
     /// The creations minus the deletions in the other parts.
-    balance: i64,
+    net_created: i64,
 }
 
-impl Census {
+impl LiveKeyCounter {
     fn new(compactions: CompactionRevisions) -> Self {
-        Self { compactions, uncertain: BTreeSet::new(), balance: 0 }
+        Self { compactions, uncertain: BTreeSet::new(), net_created: 0 }
     }
 
     fn count(&mut self, stored: &Stored) {
         let CompactionRevisions { scheduled, finished } = self.compactions;
         if stored.at.main > scheduled {
-            self.balance += i64::from(creates(stored)) - i64::from(stored.tombstone);
+            self.net_created += i64::from(is_creation(stored)) - i64::from(stored.tombstone);
         } else if scheduled == finished {
             // A compaction leaves one version of each key.
-            self.balance += i64::from(!stored.tombstone);
+            self.net_created += i64::from(!stored.tombstone);
         } else if stored.tombstone {
-            self.uncertain.remove(&digest_of_key(stored));
+            self.uncertain.remove(&key_hash(stored));
         } else {
-            self.uncertain.insert(digest_of_key(stored));
+            self.uncertain.insert(key_hash(stored));
         }
     }
 
-    fn living(&self) -> u64 {
-        (self.uncertain.len() as u64).saturating_add_signed(self.balance)
+    fn live_keys(&self) -> u64 {
+        (self.uncertain.len() as u64).saturating_add_signed(self.net_created)
     }
 }
 
 /// Whether the version is the first one of a generation.
-fn creates(stored: &Stored) -> bool {
+fn is_creation(stored: &Stored) -> bool {
     stored.record.as_ref().is_some_and(|record| record.meta.version == 1)
 }
 
 /// Stands for the version's key, in less memory.
-fn digest_of_key(stored: &Stored) -> u128 {
+fn key_hash(stored: &Stored) -> u128 {
     stored.record.as_ref().map_or(0, |record| xxh3_128(&record.key()))
 }

@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
-use hosting::checkpoint::{self, StoreError};
+use hosting::checkpoint::{self, CheckpointStoreError};
 use journal::{Checkpoint, CheckpointId, Journal};
 use state::{Members, Published, StateExport};
 use units::ClusterId;
 
-use super::restore::{SnapshotFile, found};
-use crate::convert::check_keeps;
-use crate::target::Target;
+use super::restore::{SnapshotFile, bootstrap_state};
+use crate::convert::check_durable;
+use crate::target::TargetDir;
 use crate::{ChosenStores, Error, Progress, machine, random_id};
 
 /// A snapshot file that is to become the first checkpoint of a new cluster.
@@ -28,7 +28,7 @@ pub struct JournalRestore {
 /// The cluster that a [`JournalRestore`] has created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Restored {
+pub struct RestoredCluster {
     /// Its ID.
     pub cluster: ClusterId,
     /// Its newest revision.
@@ -46,26 +46,27 @@ impl JournalRestore {
         &self,
         chosen: &ChosenStores,
         journal: &mut dyn Journal,
-        tell: &mut dyn FnMut(Progress),
-    ) -> Result<Restored, Error> {
-        check_keeps(chosen)?;
-        check_missing(journal)?;
+        on_progress: &mut dyn FnMut(Progress),
+    ) -> Result<RestoredCluster, Error> {
+        check_durable(chosen)?;
+        check_no_cluster(journal)?;
         // Loading can take longer than a database keeps an idle connection.
         journal.rest();
         let file = SnapshotFile { path: &self.snapshot, skips_hash_check: self.skips_hash_check };
         let database = file.open()?;
-        let target = Target::begin(&self.scratch.join(format!("restore-{:x}", random_id())), &[])?;
+        let target =
+            TargetDir::create(&self.scratch.join(format!("restore-{:x}", random_id())), &[])?;
         let (checkpoint, revision) = target.undo_on_error(|| {
-            let backend = file.load(&database, (chosen, &target), tell)?;
-            let machine = found(&backend, &Members::default(), self.bump)?;
+            let backend = file.load(&database, (chosen, &target), on_progress)?;
+            let machine = bootstrap_state(&backend, &Members::default(), self.bump)?;
             let published = machine.published();
-            Ok((store(journal, published)?, published.snapshot.revision().0))
+            Ok((store_checkpoint(journal, published)?, published.snapshot.revision().0))
         })?;
         target.discard()?;
         match journal.create(ClusterId(random_id()), Some(checkpoint)) {
-            Ok(head) => Ok(Restored { cluster: head.cluster, revision }),
+            Ok(head) => Ok(RestoredCluster { cluster: head.cluster, revision }),
             Err(journal::Error::Fenced) => {
-                check_missing(journal)?;
+                check_no_cluster(journal)?;
                 let text = "the journal has lost a piece of the snapshot: restore it again";
                 Err(Error::DataDir(text.to_owned()))
             }
@@ -76,7 +77,7 @@ impl JournalRestore {
     }
 }
 
-fn check_missing(journal: &mut dyn Journal) -> Result<(), Error> {
+fn check_no_cluster(journal: &mut dyn Journal) -> Result<(), Error> {
     match journal.head().map_err(|fault| Error::DataDir(fault.to_string()))? {
         None => Ok(()),
         Some(head) => Err(Error::DataDir(format!(
@@ -87,11 +88,11 @@ fn check_missing(journal: &mut dyn Journal) -> Result<(), Error> {
     }
 }
 
-fn store(journal: &mut dyn Journal, published: &Published) -> Result<Checkpoint, Error> {
+fn store_checkpoint(journal: &mut dyn Journal, published: &Published) -> Result<Checkpoint, Error> {
     let (id, records) = (CheckpointId(random_id()), Box::new(StateExport::new(published)));
     checkpoint::store(journal, id, &machine::marker(published), records).map_err(
         |error| match error {
-            StoreError::Engine(fault) => Error::Engine(fault),
+            CheckpointStoreError::Engine(fault) => Error::Engine(fault),
             other => Error::DataDir(other.to_string()),
         },
     )

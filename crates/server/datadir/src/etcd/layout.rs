@@ -9,11 +9,11 @@ pub(super) const WAL: &str = "wal";
 pub(super) const DB: &str = "db";
 
 /// The folder of the database and the `.snap` files.
-pub(super) fn snap_folder(root: &Path) -> PathBuf {
+pub(super) fn snap_dir(root: &Path) -> PathBuf {
     root.join("member/snap")
 }
 
 /// The folder of the raft log, without `--wal-dir`.
-pub(crate) fn wal_folder(root: &Path) -> PathBuf {
+pub(crate) fn default_wal_dir(root: &Path) -> PathBuf {
     root.join("member/wal")
 }

@@ -15,10 +15,10 @@ const RECORD_OVERHEAD: usize = 128;
 /// The chunks that wait for the engine. They let the source continue during a sync.
 const CHUNKS_MAX: usize = 16;
 
-type Record = (Table, Bytes, Bytes);
+type TableRecord = (Table, Bytes, Bytes);
 
 /// Records, or the fault of their source. An empty chunk follows the last record.
-type Chunk = Result<Vec<Record>, Fault>;
+type RecordChunk = Result<Vec<TableRecord>, Fault>;
 
 /// An engine whose `replace` writes on another thread, while the caller's thread reads the source.
 struct ParallelReplace(Arc<dyn Backend>);
@@ -28,20 +28,20 @@ pub(super) fn with_parallel_replace(name: &str, engine: Arc<dyn Backend>) -> Arc
     if name == "lsm" { engine } else { Arc::new(ParallelReplace(engine)) }
 }
 
-/// Runs `other` on a new thread with this name, and `own` on this one. Waits for both.
-pub(super) fn in_parallel<A: Send, B>(
+/// Runs `background` on a new thread with this name, and `foreground` on this one. Waits for both.
+pub(super) fn join_parallel<A: Send, B>(
     name: &str,
-    other: impl FnOnce() -> A + Send,
-    own: impl FnOnce() -> B,
+    background: impl FnOnce() -> A + Send,
+    foreground: impl FnOnce() -> B,
 ) -> Result<(A, B), Fault> {
     thread::scope(|scope| {
-        let started = thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, other);
-        let started = started.map_err(|error| Fault::Io {
+        let handle = thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, background);
+        let handle = handle.map_err(|error| Fault::Io {
             doing: format!("starting the thread {name}"),
             error: error.to_string(),
         })?;
-        let result = own();
-        Ok((started.join().unwrap_or_else(|cause| panic::resume_unwind(cause)), result))
+        let result = foreground();
+        Ok((handle.join().unwrap_or_else(|cause| panic::resume_unwind(cause)), result))
     })
 }
 
@@ -61,9 +61,10 @@ impl Backend for ParallelReplace {
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
         let (sender, chunks) = mpsc::sync_channel(CHUNKS_MAX);
         // Each side owns its end of the channel, so that the other one stops when it ends.
-        let mut received = Received { chunks, chunk: Vec::new().into_iter(), has_ended: false };
+        let mut received =
+            ChannelRecords { chunks, chunk: Vec::new().into_iter(), is_finished: false };
         let write = move || self.0.replace(&mut received);
-        in_parallel("replace", write, move || send(records, &sender))?.0
+        join_parallel("replace", write, move || send_records(records, &sender))?.0
     }
 
     fn stats(&self) -> Stats {
@@ -72,7 +73,7 @@ impl Backend for ParallelReplace {
 }
 
 /// Sends all records. Ends early if the source or the engine fails; the engine returns the fault.
-fn send(records: &mut dyn Records, sender: &SyncSender<Chunk>) {
+fn send_records(records: &mut dyn Records, sender: &SyncSender<RecordChunk>) {
     let (mut chunk, mut bytes) = (Vec::new(), 0);
     let end = loop {
         match records.next() {
@@ -96,22 +97,22 @@ fn send(records: &mut dyn Records, sender: &SyncSender<Chunk>) {
 }
 
 /// The records of another thread.
-struct Received {
-    chunks: Receiver<Chunk>,
-    chunk: vec::IntoIter<Record>,
-    has_ended: bool,
+struct ChannelRecords {
+    chunks: Receiver<RecordChunk>,
+    chunk: vec::IntoIter<TableRecord>,
+    is_finished: bool,
 }
 
-impl Records for Received {
-    fn next(&mut self) -> Result<Option<Record>, Fault> {
-        if self.chunk.as_slice().is_empty() && !self.has_ended {
+impl Records for ChannelRecords {
+    fn next(&mut self) -> Result<Option<TableRecord>, Fault> {
+        if self.chunk.as_slice().is_empty() && !self.is_finished {
             // Without the empty chunk, the records are incomplete.
             let chunk = self.chunks.recv().map_err(|error| Fault::Io {
                 doing: "receiving the records of the database".to_owned(),
                 error: error.to_string(),
             })?;
             self.chunk = chunk?.into_iter();
-            self.has_ended = self.chunk.as_slice().is_empty();
+            self.is_finished = self.chunk.as_slice().is_empty();
         }
         Ok(self.chunk.next())
     }

@@ -15,13 +15,13 @@ use state::{CommonVersion, Level, Machine, Member, Members, database};
 use units::{Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
 use urls::{Url, Urls, ids};
 
-use super::database::{Database, NEWEST};
+use super::database::{BoltDatabase, NEWEST_VERSION};
 use super::inspect::check_digest;
-use super::parallel::in_parallel;
-use crate::convert::{check_keeps, site};
-use crate::directory::{TIMELINE, log_folder, refused, sync_path};
-use crate::progress::Tell;
-use crate::target::{Target, make, parent, remove};
+use super::parallel::join_parallel;
+use crate::convert::{check_durable, log_site};
+use crate::directory::{TIMELINE, io_error, log_dir_name, sync_ancestors};
+use crate::progress::ProgressFn;
+use crate::target::{TargetDir, create_dirs, parent_dir, remove_tree};
 use crate::{ChosenStores, Error, Progress, clean_stop, log, machine};
 
 /// The niceness of the thread that computes the SHA-256. Writing the engine keeps two cores busy,
@@ -57,7 +57,7 @@ pub struct Restore {
 
 /// The members of a new cluster, sorted by id.
 #[must_use]
-pub fn founders(cluster: &BTreeMap<String, Urls>, token: &str) -> Vec<Member> {
+pub fn bootstrap_members(cluster: &BTreeMap<String, Urls>, token: &str) -> Vec<Member> {
     let member = |(name, urls): (&String, &Urls)| Member {
         id: ids::founding_member(urls, token).0,
         peer_urls: urls.to_strings(),
@@ -95,10 +95,14 @@ impl Restore {
     /// # Errors
     ///
     /// The flags contradict each other, the file is damaged, a directory exists, or the disk fails.
-    pub fn run(&self, chosen: &ChosenStores, tell: &mut dyn FnMut(Progress)) -> Result<(), Error> {
-        check_keeps(chosen)?;
+    pub fn run(
+        &self,
+        chosen: &ChosenStores,
+        on_progress: &mut dyn FnMut(Progress),
+    ) -> Result<(), Error> {
+        check_durable(chosen)?;
         self.members()?;
-        if Target::is_free(&self.data_dir) != Ok(true) {
+        if TargetDir::is_available(&self.data_dir) != Ok(true) {
             let path = &self.data_dir;
             return Err(Error::DataDir(format!(
                 "data-dir {path:?} not empty or could not be read"
@@ -107,7 +111,7 @@ impl Restore {
         if let Some(path) = self.wal_dir.as_ref().filter(|path| path.exists()) {
             return Err(Error::DataDir(format!("wal-dir {path:?} exists")));
         }
-        self.run_in_place(chosen, tell)
+        self.run_in_place(chosen, on_progress)
     }
 
     /// Like [`run`](Self::run), but the log's directory may be an empty mount point.
@@ -118,16 +122,16 @@ impl Restore {
     pub fn run_in_place(
         &self,
         chosen: &ChosenStores,
-        tell: &mut dyn FnMut(Progress),
+        on_progress: &mut dyn FnMut(Progress),
     ) -> Result<(), Error> {
         let (identity, members) = self.members()?;
         let file = SnapshotFile { path: &self.snapshot, skips_hash_check: self.skips_hash_check };
         let database = file.open()?;
         let is_new = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
         let new_parents: Vec<_> = self.data_dir.ancestors().skip(1).take_while(is_new).collect();
-        let target = Target::begin(&self.data_dir, &[])?;
+        let target = TargetDir::create(&self.data_dir, &[])?;
         let written = target.undo_on_error(|| {
-            let backend = file.load(&database, (chosen, &target), tell)?;
+            let backend = file.load(&database, (chosen, &target), on_progress)?;
             self.write(backend, (identity, &members), (chosen, &target))
         });
         if written.is_err() {
@@ -143,36 +147,38 @@ impl Restore {
     ///
     /// The flags contradict each other.
     pub fn members(&self) -> Result<(Identity, Members), Error> {
-        self.membership().map_err(|why| Error::DataDir(why.to_string()))
+        self.parse_membership().map_err(|why| Error::DataDir(why.to_string()))
     }
 
     fn write(
         &self,
         backend: Arc<dyn Backend>,
         (identity, members): (Identity, &Members),
-        (chosen, target): (&ChosenStores, &Target),
+        (chosen, target): (&ChosenStores, &TargetDir),
     ) -> Result<(), Error> {
-        let machine = found(&backend, members, self.bump)?;
+        let machine = bootstrap_state(&backend, members, self.bump)?;
         backend.sync()?;
-        let in_member = || target.member.join(log_folder(&chosen.names.log));
-        let folder = self.wal_dir.clone().unwrap_or_else(in_member);
-        if let Some(above) = self.wal_dir.as_deref().and_then(parent) {
-            make(above).and_then(|()| sync_path(above))?;
+        let default_log_dir = || target.member.join(log_dir_name(&chosen.names.log));
+        let log_dir = self.wal_dir.clone().unwrap_or_else(default_log_dir);
+        if let Some(wal_parent) = self.wal_dir.as_deref().and_then(parent_dir) {
+            create_dirs(wal_parent).and_then(|()| sync_ancestors(wal_parent))?;
         }
-        let mut opened = chosen.log.create(&site(&folder), identity)?;
+        let mut opened = chosen.log.create(&log_site(&log_dir), identity)?;
         let state = HardState { term: FIRST_TERM, ..HardState::default() };
         // The log begins after the marker, so members that join later receive the whole state.
-        let begun = log::begin(&mut *opened.log, state, &machine::marker(machine.published()));
+        let initialized =
+            log::initialize(&mut *opened.log, state, &machine::marker(machine.published()));
         let applied = machine.published().applied.index;
         drop((opened, machine, backend));
         // The log may be outside the target. It is removed only here, where this call has made it.
-        let noted = begun.and_then(|()| write_records(&target.member, &folder, applied));
-        let finished = noted.and_then(|()| target.finish(&chosen.names));
-        finished.or_else(|error| remove(&folder).and(Err(error)))
+        let written =
+            initialized.and_then(|()| write_state_files(&target.member, &log_dir, applied));
+        let finished = written.and_then(|()| target.finish(&chosen.names));
+        finished.or_else(|error| remove_tree(&log_dir).and(Err(error)))
     }
 
     /// The ids and the members that the flags describe. The errors are etcd's.
-    fn membership(&self) -> Result<(Identity, Members), InitialClusterError> {
+    fn parse_membership(&self) -> Result<(Identity, Members), InitialClusterError> {
         let advertised = Urls::parse_list(&self.peer_urls)?;
         let cluster = urls::parse_cluster(&self.cluster)?;
         let name = &self.name;
@@ -180,7 +186,7 @@ impl Restore {
             .get(name)
             .ok_or_else(|| InitialClusterError::NameNotListed { name: name.to_string() })?;
         let missing = |all: &Urls, from: &Urls| {
-            all.iter().find(|url| !from.iter().any(|other| is_same_place(url, other))).cloned()
+            all.iter().find(|url| !from.iter().any(|other| is_same_endpoint(url, other))).cloned()
         };
         if let Some(url) = missing(own, &advertised) {
             return Err(InitialClusterError::NotAdvertised {
@@ -199,8 +205,9 @@ impl Restore {
         if !cluster.values().flat_map(Urls::iter).all(|url| seen.insert(url.as_str())) {
             return Err(InitialClusterError::DuplicateUrl { cluster: self.cluster.to_string() });
         }
-        let founders = founders(&cluster, &self.token).into_iter();
-        let current: BTreeMap<_, _> = founders.map(|member| (NodeId(member.id), member)).collect();
+        let bootstrap_members = bootstrap_members(&cluster, &self.token).into_iter();
+        let current: BTreeMap<_, _> =
+            bootstrap_members.map(|member| (NodeId(member.id), member)).collect();
         let node = ids::founding_member(own, &self.token);
         let identity = Identity { node, cluster: ids::cluster(current.keys().copied()) };
         Ok((identity, Members { current, removed: BTreeSet::new() }))
@@ -209,15 +216,15 @@ impl Restore {
 
 /// Writes the files that a member creates later. If the directory is copied over an old one, that
 /// member's files would otherwise stay, and describe another history.
-fn write_records(member: &Path, log: &Path, applied: Index) -> Result<(), Error> {
+fn write_state_files(member: &Path, log: &Path, applied: Index) -> Result<(), Error> {
     home::HighWaterMark::at(member).raise(applied.0)?;
     let write = || {
         let timeline = fs::File::create(member.join(TIMELINE))?;
         serde_json::to_writer(&timeline, &TimelineRecord::default())?;
         timeline.sync_all()?;
-        clean_stop::note(member, log, applied)
+        clean_stop::write(member, log, applied)
     };
-    write().map_err(|error| refused("cannot write to", member, &error))
+    write().map_err(|error| io_error("cannot write to", member, &error))
 }
 
 /// A snapshot file that is restored.
@@ -228,10 +235,11 @@ pub(super) struct SnapshotFile<'a> {
 
 impl SnapshotFile<'_> {
     /// Opens the file, and checks that it has a SHA-256.
-    pub(super) fn open(&self) -> Result<Database, Error> {
-        let database = Database::open(self.path)?;
-        let about = fs::metadata(self.path).map_err(|error| refused("stat", self.path, &error))?;
-        self.require_digest(digest::is_present(about.len()))?;
+    pub(super) fn open(&self) -> Result<BoltDatabase, Error> {
+        let database = BoltDatabase::open(self.path)?;
+        let metadata =
+            fs::metadata(self.path).map_err(|error| io_error("stat", self.path, &error))?;
+        self.require_digest(digest::is_present(metadata.len()))?;
         Ok(database)
     }
 
@@ -239,18 +247,18 @@ impl SnapshotFile<'_> {
     /// ends the loading.
     pub(super) fn load(
         &self,
-        database: &Database,
-        (chosen, target): (&ChosenStores, &Target),
-        tell: Tell<'_>,
+        database: &BoltDatabase,
+        (chosen, target): (&ChosenStores, &TargetDir),
+        on_progress: ProgressFn<'_>,
     ) -> Result<Arc<dyn Backend>, Error> {
         let check = || self.require_digest(self.skips_hash_check || check_digest(self.path)?);
-        let is_abandoned = &database.is_abandoned;
+        let is_cancelled = &database.is_cancelled;
         let check = move || {
             home::lower_priority(DIGEST_NICE);
-            check().inspect_err(|_| is_abandoned.store(true, Ordering::Relaxed))
+            check().inspect_err(|_| is_cancelled.store(true, Ordering::Relaxed))
         };
         let (checked, loaded) =
-            in_parallel("sha256", check, || database.load(chosen, target, tell))?;
+            join_parallel("sha256", check, || database.load(chosen, target, on_progress))?;
         // A wrong digest is reported first, because it explains the other errors.
         checked.and(loaded)
     }
@@ -268,7 +276,7 @@ impl SnapshotFile<'_> {
 
 /// Makes a loaded engine the first state of a cluster with these members, and raises its revision
 /// by `bump`.
-pub(super) fn found(
+pub(super) fn bootstrap_state(
     backend: &Arc<dyn Backend>,
     members: &Members,
     bump: u64,
@@ -287,25 +295,25 @@ pub(super) fn found(
     }
     let mut machine = machine::open(backend, 0)?;
     if let Some(level) = level {
-        raise(&mut machine, level, applied)?;
+        apply_command_level(&mut machine, level, applied)?;
     }
-    machine::compact(&mut machine)?;
+    machine::finish_compaction(&mut machine)?;
     Ok(machine)
 }
 
 /// Applies an entry that raises the level, so that programs that lack it refuse the member.
-fn raise(
+fn apply_command_level(
     machine: &mut Machine,
     level: Level,
     Position { term, index }: Position,
 ) -> Result<(), Error> {
-    let data = state::encode(&CommonVersion { version: NEWEST, level }.command());
+    let data = state::encode(&CommonVersion { version: NEWEST_VERSION, level }.command());
     machine.apply(Time::default(), &[Entry { kind: EntryKind::Normal, term, index, data }])?;
     Ok(())
 }
 
 /// Whether two URLs are equal, literally or after their host names are resolved.
-fn is_same_place(one: &Url, other: &Url) -> bool {
+fn is_same_endpoint(one: &Url, other: &Url) -> bool {
     // A name that cannot be resolved has no address, so it equals only itself.
     let addresses = |url: &Url| -> BTreeSet<_> {
         (url.host(), url.port()).to_socket_addrs().into_iter().flatten().collect()

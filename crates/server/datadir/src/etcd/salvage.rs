@@ -11,17 +11,17 @@ use units::{Entry, Index, Time};
 
 use super::is_used_by_etcd;
 use super::save::{LEARNERS_MAX, Save};
-use crate::convert::{Stopped, site};
-use crate::log::each_chunk;
-use crate::progress::Tell;
-use crate::source::Source;
-use crate::target::Target;
+use crate::convert::{StoppedMember, log_site};
+use crate::log::for_each_chunk;
+use crate::progress::ProgressFn;
+use crate::source::LockedSource;
+use crate::target::TargetDir;
 use crate::{Error, Parts, Progress, machine};
 
 /// The state that a salvaged snapshot file has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Salvaged {
+pub struct SalvageReport {
     /// The newest revision.
     pub revision: i64,
     /// The index of the last entry that was applied.
@@ -39,8 +39,8 @@ pub struct Salvaged {
 /// A copy of a damaged data directory.
 struct DamagedCopy<'a> {
     save: &'a Save,
-    original: &'a Stopped,
-    target: &'a Target,
+    original: &'a StoppedMember,
+    target: &'a TargetDir,
     log: PathBuf,
     engine: PathBuf,
 }
@@ -55,8 +55,8 @@ impl Save {
     pub fn salvage(
         &self,
         parts: &Parts,
-        tell: &mut dyn FnMut(Progress),
-    ) -> Result<Salvaged, Error> {
+        on_progress: &mut dyn FnMut(Progress),
+    ) -> Result<SalvageReport, Error> {
         self.check_file()?;
         if is_used_by_etcd(&self.data_dir)? {
             return Err(Error::DataDir(format!(
@@ -65,38 +65,38 @@ impl Save {
                 self.data_dir.display()
             )));
         }
-        let original = &Stopped::find(parts, &self.data_dir, self.wal_dir.as_deref())?;
-        let source = Source::hold([original.log.clone(), original.engine.clone()])?;
+        let original = &StoppedMember::find(parts, &self.data_dir, self.wal_dir.as_deref())?;
+        let source = LockedSource::lock([original.log.clone(), original.engine.clone()])?;
         self.with_scratch(&original.root, &source, |target| {
             let copies = ["log", "engine"].map(|name| target.scratch.join(name));
-            source.copy(&copies, tell)?;
+            source.copy(&copies, on_progress)?;
             let [log, engine] = copies;
-            DamagedCopy { save: self, original, target, log, engine }.salvage(tell)
+            DamagedCopy { save: self, original, target, log, engine }.salvage(on_progress)
         })
     }
 }
 
 impl DamagedCopy<'_> {
-    fn salvage(&self, tell: Tell<'_>) -> Result<Salvaged, Error> {
+    fn salvage(&self, on_progress: ProgressFn<'_>) -> Result<SalvageReport, Error> {
         let damage = if self.original.chosen.engine.is_there(&self.engine) {
-            match self.salvage_with(&self.engine, None, tell) {
+            match self.salvage_with(&self.engine, None, on_progress) {
                 Err(Error::Engine(
                     fault @ (backend::Fault::Corrupt { .. } | backend::Fault::Foreign { .. }),
-                )) => self.describe(&fault),
+                )) => self.describe_with_original_paths(&fault),
                 salvaged => return salvaged,
             }
         } else {
             format!("the engine in {} is missing", self.original.engine.display())
         };
-        self.salvage_with(&self.target.scratch.join("empty"), Some(damage), tell)
+        self.salvage_with(&self.target.scratch.join("empty"), Some(damage), on_progress)
     }
 
     fn salvage_with(
         &self,
         engine: &Path,
         engine_damage: Option<String>,
-        tell: Tell<'_>,
-    ) -> Result<Salvaged, Error> {
+        on_progress: ProgressFn<'_>,
+    ) -> Result<SalvageReport, Error> {
         let backend = self.original.chosen.engine.open_for_tools(engine)?;
         let mut machine = machine::open(&backend, LEARNERS_MAX)?;
         let stored = machine.published().applied.index.0;
@@ -108,9 +108,9 @@ impl DamagedCopy<'_> {
                 "nothing can be salvaged: {engine}; {log}; use another member's data or a backup"
             )));
         }
-        machine::compact(&mut machine)?;
-        let saved = self.save.write(machine.published(), self.target, tell)?;
-        Ok(Salvaged {
+        machine::finish_compaction(&mut machine)?;
+        let saved = self.save.write(machine.published(), self.target, on_progress)?;
+        Ok(SalvageReport {
             revision: saved.revision,
             index: saved.index,
             replayed: saved.index - stored,
@@ -122,22 +122,22 @@ impl DamagedCopy<'_> {
 
     /// Applies the entries that follow the machine's state. Returns what is wrong with the log.
     fn replay(&self, machine: &mut Machine) -> Result<Option<String>, Error> {
-        let (part, site) = (&self.original.chosen.log, site(&self.log));
+        let (log, site) = (&self.original.chosen.log, log_site(&self.log));
         let (marker, shown) = (machine::marker(machine.published()), self.original.log.display());
         let applied = marker.position;
-        if self.original.chosen.names.is_of_journal() {
+        if self.original.chosen.names.uses_journal() {
             return Ok(Some("this member's newest entries are only in its journal".to_owned()));
         }
-        if !part.is_there(&site)? {
+        if !log.is_there(&site)? {
             return Ok(Some(format!(
                 "the raft log in {shown} is missing; if it is elsewhere, set --wal-dir"
             )));
         }
         let mut apply =
             |entries: Vec<Entry>| Ok(machine.apply(Time::default(), &entries).map(drop)?);
-        match part.open(&site) {
+        match log.open(&site) {
             Ok(opened) if Start::of(&opened, &marker).is_ok() => {
-                each_chunk(&opened, applied.index, &mut apply)?;
+                for_each_chunk(&opened, applied.index, &mut apply)?;
                 self.original.check_log_owner(opened.identity, machine)?;
                 Ok(opened.repaired.map(|_| {
                     format!("the last write to the raft log in {shown} is incomplete or damaged")
@@ -148,7 +148,7 @@ impl DamagedCopy<'_> {
                 applied.index
             ))),
             Err(fault @ (raftlog::Fault::Corrupt { .. } | raftlog::Fault::Foreign { .. })) => {
-                let mut entries = part.salvage(&site, applied.index)?.into_iter().peekable();
+                let mut entries = log.salvage(&site, applied.index)?.into_iter().peekable();
                 // With another term at the engine's index, the rest belongs to a replaced log.
                 entries.next_if(|entry| (entry.index, entry.term) == (applied.index, applied.term));
                 let next = applied.index.next();
@@ -158,14 +158,14 @@ impl DamagedCopy<'_> {
                 {
                     entries.try_for_each(|entry| apply(vec![entry]))?;
                 }
-                Ok(Some(self.describe(&fault)))
+                Ok(Some(self.describe_with_original_paths(&fault)))
             }
             Err(fault) => Err(fault.into()),
         }
     }
 
     /// The text of a fault, with the original paths instead of the copy's.
-    fn describe(&self, fault: &impl ToString) -> String {
+    fn describe_with_original_paths(&self, fault: &impl ToString) -> String {
         let paths = [(&self.log, &self.original.log), (&self.engine, &self.original.engine)];
         paths.into_iter().fold(fault.to_string(), |text, (copy, original)| {
             text.replace(&*copy.to_string_lossy(), &original.to_string_lossy())

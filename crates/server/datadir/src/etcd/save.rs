@@ -8,13 +8,13 @@ use bolt::digest::Hasher;
 use state::Published;
 use units::Index;
 
-use super::import::{Import, hold};
-use super::{DB, database, is_used_by_etcd, wal_folder};
-use crate::convert::{LastState, Stopped, check_keeps};
-use crate::directory::{refused, sync};
-use crate::progress::Tell;
-use crate::source::Source;
-use crate::target::{Target, parent, remove};
+use super::import::{EtcdImport, lock_etcd_files};
+use super::{DB, database, default_wal_dir, is_used_by_etcd};
+use crate::convert::{ReplayedState, StoppedMember, check_durable};
+use crate::directory::{io_error, sync_dir};
+use crate::progress::ProgressFn;
+use crate::source::LockedSource;
+use crate::target::{TargetDir, parent_dir, remove_tree};
 use crate::{Error, Parts, Progress, machine};
 
 /// A restore replaces all members, so the limit of learners has no effect on the saved data.
@@ -34,7 +34,7 @@ pub struct Save {
 
 /// The state that a snapshot file has.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Saved {
+pub struct SavedSnapshot {
     /// The newest revision.
     pub revision: i64,
     /// The index of the last entry of the log that was applied.
@@ -55,33 +55,44 @@ impl Save {
     ///
     /// [`Error::InUse`] if a server uses the directory. Otherwise it has no data or is damaged, or
     /// the disk fails.
-    pub fn run(&self, parts: &Parts, tell: &mut dyn FnMut(Progress)) -> Result<Saved, Error> {
+    pub fn run(
+        &self,
+        parts: &Parts,
+        on_progress: &mut dyn FnMut(Progress),
+    ) -> Result<SavedSnapshot, Error> {
         let root = &self.data_dir;
         self.check_file()?;
         if is_used_by_etcd(root)? {
             let chosen = parts.choose(None, None)?;
-            check_keeps(&chosen)?;
-            let source = hold(root, self.wal_dir.clone().unwrap_or_else(|| wal_folder(root)))?;
+            check_durable(&chosen)?;
+            let source = lock_etcd_files(
+                root,
+                self.wal_dir.clone().unwrap_or_else(|| default_wal_dir(root)),
+            )?;
             return self.with_scratch(root, &source, |target| {
-                let import = Import::load(root, &source, (&chosen, LEARNERS_MAX), target, tell)?;
-                let (machine, _) = import.into_last_state()?;
-                self.write(machine.published(), target, tell)
+                let import =
+                    EtcdImport::load(root, &source, (&chosen, LEARNERS_MAX), target, on_progress)?;
+                let (machine, _) = import.replay_log()?;
+                self.write(machine.published(), target, on_progress)
             });
         }
-        let stopped = Stopped::find(parts, root, self.wal_dir.as_deref())?;
-        let source = stopped.hold()?;
+        let stopped = StoppedMember::find(parts, root, self.wal_dir.as_deref())?;
+        let source = stopped.lock()?;
         self.with_scratch(&stopped.root, &source, |target| {
-            let LastState { mut machine, is_log_stale, .. } =
-                stopped.last_state(&source, LEARNERS_MAX, target, tell)?;
-            machine::compact(&mut machine)?;
+            let ReplayedState { mut machine, is_log_stale, .. } =
+                stopped.replay_log(&source, LEARNERS_MAX, target, on_progress)?;
+            machine::finish_compaction(&mut machine)?;
             let outdated_log = is_log_stale.then(|| source.log().to_owned());
-            Ok(Saved { outdated_log, ..self.write(machine.published(), target, tell)? })
+            Ok(SavedSnapshot {
+                outdated_log,
+                ..self.write(machine.published(), target, on_progress)?
+            })
         })
     }
 
     pub(super) fn check_file(&self) -> Result<(), Error> {
         let file = &self.file;
-        if file.file_name().is_none() || file.metadata().is_ok_and(|about| !about.is_file()) {
+        if file.file_name().is_none() || file.metadata().is_ok_and(|metadata| !metadata.is_file()) {
             return Err(Error::DataDir(format!("{} is not a regular file", file.display())));
         }
         Ok(())
@@ -91,35 +102,35 @@ impl Save {
     pub(super) fn with_scratch<T>(
         &self,
         root: &Path,
-        source: &Source,
-        step: impl FnOnce(&Target) -> Result<T, Error>,
+        source: &LockedSource,
+        step: impl FnOnce(&TargetDir) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let folder = parent(&self.file).unwrap_or(&self.file);
-        fs::metadata(folder).map_err(|error| refused("stat", folder, &error))?;
+        let dir = parent_dir(&self.file).unwrap_or(&self.file);
+        fs::metadata(dir).map_err(|error| io_error("stat", dir, &error))?;
         let scratch = self.file.with_added_extension("work");
-        let target = Target::begin(&scratch, &[&root.join("member"), source.log()])?;
+        let target = TargetDir::create(&scratch, &[&root.join("member"), source.log()])?;
         let saved = target.undo_on_error(|| step(&target))?;
         target.discard()?;
         // An interrupted attempt may have created the directory, which `discard` keeps then.
-        remove(&scratch)?;
-        sync(folder)?;
+        remove_tree(&scratch)?;
+        sync_dir(dir)?;
         Ok(saved)
     }
 
     pub(super) fn write(
         &self,
         published: &Published,
-        target: &Target,
-        tell: Tell<'_>,
-    ) -> Result<Saved, Error> {
+        target: &TargetDir,
+        on_progress: ProgressFn<'_>,
+    ) -> Result<SavedSnapshot, Error> {
         if published.applied.index == Index(0) {
             return Err(Error::DataDir(format!("{} holds no data", self.data_dir.display())));
         }
         let path = target.scratch.join(DB);
-        database::dump(&path, published, tell)?;
-        let named = append_digest(&path).and_then(|()| fs::rename(&path, &self.file));
-        named.map_err(|error| refused("writing", &self.file, &error))?;
-        Ok(Saved {
+        database::dump(&path, published, on_progress)?;
+        let renamed = append_digest(&path).and_then(|()| fs::rename(&path, &self.file));
+        renamed.map_err(|error| io_error("writing", &self.file, &error))?;
+        Ok(SavedSnapshot {
             revision: published.snapshot.revision().0,
             index: published.applied.index.0,
             outdated_log: None,

@@ -13,27 +13,28 @@ use state::open::{read_store, read_v2, write_store};
 use state::{Member, Members, Published};
 use units::{NodeId, Position};
 
-use super::v2::V2Store;
+use super::v2::SnapV2Store;
 use crate::Error;
-use crate::directory::refused;
-use crate::target::create;
+use crate::directory::io_error;
+use crate::target::create_file;
 
-fn path_of(folder: &Path, position: Position) -> PathBuf {
-    folder.join(format!("{:016x}-{:016x}.snap", position.term.0, position.index.0))
+fn snap_path(dir: &Path, position: Position) -> PathBuf {
+    dir.join(format!("{:016x}-{:016x}.snap", position.term.0, position.index.0))
 }
 
 /// Reads the members and the v2 store at a marker of the log.
-pub(super) fn read(folder: &Path, position: Position) -> Result<(Members, V2Store), Error> {
+pub(super) fn read(dir: &Path, position: Position) -> Result<(Members, SnapV2Store), Error> {
     if position == Position::default() {
         return Ok(Default::default());
     }
-    let path = path_of(folder, position);
-    let bytes = fs::read(&path).map_err(|error| refused("reading", &path, &error))?;
+    let path = snap_path(dir, position);
+    let bytes = fs::read(&path).map_err(|error| io_error("reading", &path, &error))?;
     let failed = |why| Error::DataDir(format!("{} cannot be converted: {why}", path.display()));
     let damaged = || failed("it is damaged");
     let (json, learners) = decode(bytes.into()).ok_or_else(damaged)?;
     let store: Value = serde_json::from_slice(&json).map_err(|_| damaged())?;
-    let v2 = v2_store(&store).ok_or_else(|| failed("its keys of the v2 API are malformed"))?;
+    let v2 =
+        parse_v2_store(&store).ok_or_else(|| failed("its keys of the v2 API are malformed"))?;
     let members = read_store(&json).map(|store| store.members);
     let members = members.filter(|members| !members.current.is_empty());
     let members = members.ok_or_else(|| failed("its members are malformed"))?;
@@ -49,7 +50,7 @@ fn decode(bytes: Bytes) -> Option<(Bytes, Vec<u64>)> {
 }
 
 /// The part of the store that belongs to clients.
-pub(super) fn v2_store(store: &Value) -> Option<V2Store> {
+pub(super) fn parse_v2_store(store: &Value) -> Option<SnapV2Store> {
     let top = &store["Root"]["Children"];
     let nodes = read_v2(store)?.nodes;
     let events = store["WatcherHub"]["EventHistory"]["Queue"]["Events"].as_array();
@@ -58,7 +59,7 @@ pub(super) fn v2_store(store: &Value) -> Option<V2Store> {
         event["node"]["modifiedIndex"].as_u64()
     });
     let index = store["CurrentIndex"].as_u64()?;
-    Some(V2Store {
+    Some(SnapV2Store {
         nodes,
         index,
         // Without such an event, changes of members have filled the whole history.
@@ -68,7 +69,7 @@ pub(super) fn v2_store(store: &Value) -> Option<V2Store> {
 }
 
 /// Builds a member from its hexadecimal id and from JSON objects with some of its fields.
-pub(super) fn member(id: &str, objects: &[&str]) -> Option<Member> {
+pub(super) fn parse_member(id: &str, objects: &[&str]) -> Option<Member> {
     let mut fields = Map::new();
     for text in objects {
         fields.extend(serde_json::from_str::<Map<_, _>>(text).ok()?);
@@ -78,7 +79,7 @@ pub(super) fn member(id: &str, objects: &[&str]) -> Option<Member> {
 }
 
 /// Writes the file for the applied position of a state, durably.
-pub(super) fn write(folder: &Path, published: &Published) -> Result<(), Error> {
+pub(super) fn write(dir: &Path, published: &Published) -> Result<(), Error> {
     let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
     let conf_state = raftpb::ConfState {
         voters: numbers(&published.conf_state.voters),
@@ -95,10 +96,10 @@ pub(super) fn write(folder: &Path, published: &Published) -> Result<(), Error> {
     };
     let data = snapshot.encode_to_vec();
     let content = snappb::Snapshot { crc: Some(crc32c::crc32c(&data)), data: Some(data.into()) };
-    let path = path_of(folder, published.applied);
-    let written = create(&path).and_then(|mut file| {
+    let path = snap_path(dir, published.applied);
+    let written = create_file(&path).and_then(|mut file| {
         file.write_all(&content.encode_to_vec())?;
         file.sync_all()
     });
-    written.map_err(|error| refused("writing", &path, &error))
+    written.map_err(|error| io_error("writing", &path, &error))
 }

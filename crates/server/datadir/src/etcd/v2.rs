@@ -18,7 +18,7 @@ use crate::Error;
 
 /// The v2 store in a `.snap` file.
 #[derive(Default)]
-pub(super) struct V2Store {
+pub(super) struct SnapV2Store {
     /// The keys, users and roles.
     pub(super) nodes: Vec<Node>,
     pub(super) index: u64,
@@ -29,7 +29,7 @@ pub(super) struct V2Store {
 }
 
 /// The state of etcd after the entries so far. etcd keeps all of it in memory, too.
-pub(super) struct V2Log {
+pub(super) struct V2Replay {
     tables: Overlay,
     index: u64,
     version: Option<Version>,
@@ -37,7 +37,7 @@ pub(super) struct V2Log {
     learners_max: usize,
 }
 
-impl V2Store {
+impl SnapV2Store {
     /// Writes the store to an engine that has none.
     pub(super) fn write(&self, backend: &dyn Backend) -> Result<(), Error> {
         if !self.nodes.is_empty() {
@@ -53,9 +53,9 @@ impl V2Store {
     }
 }
 
-impl V2Log {
+impl V2Replay {
     /// Begins to follow a store.
-    pub(super) fn new(store: &V2Store, members: Members, learners_max: usize) -> Self {
+    pub(super) fn new(store: &SnapV2Store, members: Members, learners_max: usize) -> Self {
         let (tables, members) = (store.tables(), Arc::new(members));
         Self { tables, index: store.index, version: store.version, members, learners_max }
     }
@@ -67,7 +67,7 @@ impl V2Log {
 
     /// Takes the next entry into account. Returns its command if it changes keys, users or roles of
     /// the v2 API. `state` can be any state of the machine.
-    pub(super) fn follow(
+    pub(super) fn apply_entry(
         &mut self,
         entry: &Entry,
         state: &Published,
@@ -75,7 +75,7 @@ impl V2Log {
     ) -> Result<Option<Command>, Error> {
         let Some(mut request) = V2Request::of(entry).and_then(|request| request.to_store_request())
         else {
-            let changes = self.changes_of_cluster(entry, state);
+            let changes = self.apply_cluster_change(entry, state);
             self.index += changes;
             return Ok(None);
         };
@@ -99,7 +99,7 @@ impl V2Log {
     }
 
     /// How often etcd changes its own part of the store for an entry.
-    fn changes_of_cluster(&mut self, entry: &Entry, state: &Published) -> u64 {
+    fn apply_cluster_change(&mut self, entry: &Entry, state: &Published) -> u64 {
         if let Some(change) = MemberChange::of_entry(entry) {
             let before = Arc::clone(&self.members);
             self.members =
@@ -108,7 +108,7 @@ impl V2Log {
             let is_admitted = !Arc::ptr_eq(&before, &self.members);
             return if is_admitted { v2_index_increment(&change) } else { 0 };
         }
-        let (version, member) = published_by(entry);
+        let (version, member) = version_and_member_set_by(entry);
         self.version = version.or(self.version);
         let is_member = member.is_some_and(|id| self.members.current.contains_key(&NodeId(id)));
         u64::from(version.is_some() || is_member)
@@ -116,11 +116,11 @@ impl V2Log {
 }
 
 /// The cluster's version that an entry sets, and the member whose attributes it sets.
-pub(super) fn published_by(entry: &Entry) -> (Option<Version>, Option<u64>) {
+pub(super) fn version_and_member_set_by(entry: &Entry) -> (Option<Version>, Option<u64>) {
     if let Some(request) = V2Request::of(entry) {
         let text = str::from_utf8(&request.value).ok().filter(|_| request.path == "/0/version");
         let path = String::from_utf8_lossy(&request.path);
-        let member = attributes_of(&path).and_then(|id| u64::from_str_radix(id, 16).ok());
+        let member = member_id_in_path(&path).and_then(|id| u64::from_str_radix(id, 16).ok());
         return (text.and_then(|text| text.parse().ok()), member);
     }
     // The translation of the entry reports a malformed command.
@@ -134,7 +134,7 @@ pub(super) fn published_by(entry: &Entry) -> (Option<Version>, Option<u64>) {
 }
 
 /// The hexadecimal id in the path of a member's attributes.
-pub(super) fn attributes_of(path: &str) -> Option<&str> {
+pub(super) fn member_id_in_path(path: &str) -> Option<&str> {
     path.strip_prefix("/0/members/")?.strip_suffix("/attributes")
 }
 

@@ -11,32 +11,32 @@ use state::Command;
 use tempfile::TempDir;
 use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
 
-use super::LocalCopy;
+use super::JournalMemberData;
 use crate::etcd::{JournalRestore, Save, defragment, status};
 use crate::{ChosenStores, Conversion, DataDir, DataLocation, Error, Parts, StateCopy, machine};
 
 const CLUSTER: ClusterId = ClusterId(7);
-const REIGN: HardState = HardState { term: Term(3), vote: Some(NodeId(9)), commit: Index(0) };
+const HARD_STATE: HardState = HardState { term: Term(3), vote: Some(NodeId(9)), commit: Index(0) };
 const APPLIED: Position = Position { term: Term(3), index: Index(1) };
 
 struct Fixture {
-    folder: TempDir,
+    temp_dir: TempDir,
     root: PathBuf,
     chosen: ChosenStores,
 }
 
 impl Fixture {
     fn empty() -> Self {
-        let folder = TempDir::new().unwrap();
+        let temp_dir = TempDir::new().unwrap();
         let chosen = Parts::compiled_in().choose_for_journal(None).unwrap();
-        Self { root: folder.path().join("data"), folder, chosen }
+        Self { root: temp_dir.path().join("data"), temp_dir, chosen }
     }
 
     /// The directory of a stopped member that has seen a leader, and applied a put.
-    fn used() -> Self {
+    fn with_data() -> Self {
         let fixture = Self::empty();
         let (backend, mut opened) = fixture.begin(CLUSTER).unwrap();
-        opened.log.append(&[], Some(REIGN)).unwrap();
+        opened.log.append(&[], Some(HARD_STATE)).unwrap();
         let mut command = Command::default();
         command.put.get_or_insert_default().key = "a".into();
         let (Position { term, index }, data) = (APPLIED, state::encode(&command));
@@ -46,7 +46,7 @@ impl Fixture {
         fixture
     }
 
-    fn site(&self) -> DataLocation<'_> {
+    fn location(&self) -> DataLocation<'_> {
         DataLocation { root: &self.root, wal_dir: None, skips_syncs: false }
     }
 
@@ -55,47 +55,47 @@ impl Fixture {
     }
 
     fn data_for(&self, chosen: &ChosenStores) -> Result<DataDir, Error> {
-        let data = DataDir::at(&self.site(), chosen);
+        let data = DataDir::at(&self.location(), chosen);
         data.inspect(chosen).map(|_| data)
     }
 
-    fn open(&self) -> Result<LocalCopy, Error> {
+    fn open(&self) -> Result<JournalMemberData, Error> {
         let data = self.data()?;
-        data.make(&self.chosen)?;
-        LocalCopy::open(&data, || self.chosen.engine.open_for_tools(&data.engine))
+        data.create(&self.chosen)?;
+        JournalMemberData::open(&data, || self.chosen.engine.open_for_tools(&data.engine))
     }
 
     fn begin(&self, cluster: ClusterId) -> Result<(Arc<dyn Backend>, Opened), Error> {
-        self.open()?.begin(cluster)
+        self.open()?.into_stores(cluster)
     }
 
     /// Saves a snapshot, and returns a restore of it.
-    fn saved(&self) -> JournalRestore {
-        let file = self.folder.path().join("snapshot");
+    fn save_snapshot(&self) -> JournalRestore {
+        let file = self.temp_dir.path().join("snapshot");
         let save = Save { data_dir: self.root.clone(), wal_dir: None, file: file.clone() };
-        let saved = save.run(&Parts::compiled_in(), &mut |_| {}).unwrap();
-        assert_eq!((saved.revision, saved.outdated_log), (2, None));
-        let scratch = self.folder.path().join("scratch");
+        let report = save.run(&Parts::compiled_in(), &mut |_| {}).unwrap();
+        assert_eq!((report.revision, report.outdated_log), (2, None));
+        let scratch = self.temp_dir.path().join("scratch");
         fs::create_dir(&scratch).unwrap();
         JournalRestore { snapshot: file, scratch, skips_hash_check: false, bump: 0 }
     }
 }
 
-fn assert_refused<T>(result: Result<T, Error>, words: &str) {
-    let text = result.err().expect(words).to_string();
-    assert!(text.contains(words), "{text}");
+fn assert_fails_with<T>(result: Result<T, Error>, expected: &str) {
+    let text = result.err().expect(expected).to_string();
+    assert!(text.contains(expected), "{text}");
 }
 
 #[test]
-fn each_start_has_a_new_id_and_continues_after_the_engine_with_the_witness() {
-    let fixture = Fixture::used();
+fn each_start_gets_a_new_id_and_keeps_the_applied_index_and_leader() {
+    let fixture = Fixture::with_data();
     let first = fixture.begin(CLUSTER).unwrap().1.identity;
     let (_backend, opened) = fixture.begin(CLUSTER).unwrap();
     assert_ne!(opened.identity.node, first.node);
-    assert_eq!(opened.hard_state, HardState { commit: APPLIED.index, ..REIGN });
+    assert_eq!(opened.hard_state, HardState { commit: APPLIED.index, ..HARD_STATE });
     assert_eq!((opened.marker.position, opened.last), (APPLIED, APPLIED));
     assert_eq!(opened.log.reader().bounds(), (Index(2), Index(1)));
-    assert_refused(fixture.open(), "in use by another process");
+    assert_fails_with(fixture.open(), "in use by another process");
 }
 
 #[test]
@@ -104,19 +104,19 @@ fn only_a_copy_with_data_is_bound_to_its_cluster() {
     drop(fixture.begin(CLUSTER).unwrap());
     assert_eq!(fixture.open().unwrap().cluster(), None);
     drop(fixture.begin(ClusterId(8)).unwrap());
-    assert_refused(Fixture::used().begin(ClusterId(8)), "belongs to cluster 7");
+    assert_fails_with(Fixture::with_data().begin(ClusterId(8)), "belongs to cluster 7");
 }
 
 #[test]
-fn a_damaged_engine_is_set_aside_and_the_witness_stays() {
-    for is_noted in [false, true] {
-        let fixture = Fixture::used();
+fn a_damaged_engine_is_set_aside_and_the_leader_record_is_kept() {
+    for is_marked in [false, true] {
+        let fixture = Fixture::with_data();
         let data = fixture.data().unwrap();
         let former = data.member.join("repair/former");
-        if is_noted {
-            data.leave_note(lifecycle::RepairNote::Damaged, "a read has failed").unwrap();
+        if is_marked {
+            data.write_repair_note(lifecycle::RepairNote::Damaged, "a read has failed").unwrap();
         }
-        let copy = LocalCopy::open(&data, || {
+        let copy = JournalMemberData::open(&data, || {
             if !former.exists() {
                 return Err(Fault::Corrupt { file: "a".to_owned(), what: "b".to_owned() });
             }
@@ -124,15 +124,15 @@ fn a_damaged_engine_is_set_aside_and_the_witness_stays() {
         });
         let copy = copy.unwrap();
         assert_eq!((copy.has_state(), copy.cluster()), (false, Some(CLUSTER)));
-        assert_eq!(copy.begin(CLUSTER).unwrap().1.hard_state, REIGN);
+        assert_eq!(copy.into_stores(CLUSTER).unwrap().1.hard_state, HARD_STATE);
         assert_eq!(data.inspect(&fixture.chosen).unwrap().note, None);
     }
 }
 
 #[test]
-fn an_engine_is_set_aside_only_if_the_alarm_corrupt_names_its_member() {
+fn an_engine_is_set_aside_only_if_a_corrupt_alarm_names_its_member() {
     for is_named in [false, true] {
-        let fixture = Fixture::used();
+        let fixture = Fixture::with_data();
         let (backend, opened) = fixture.begin(CLUSTER).unwrap();
         let member_id = if is_named { opened.identity.node.0 } else { 0 };
         let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
@@ -143,62 +143,62 @@ fn an_engine_is_set_aside_only_if_the_alarm_corrupt_names_its_member() {
         backend.sync().unwrap();
         drop((backend, opened));
         let copy = fixture.open().unwrap();
-        assert_eq!((copy.has_state(), copy.is_replaced()), (!is_named, is_named));
+        assert_eq!((copy.has_state(), copy.was_replaced()), (!is_named, is_named));
         assert_eq!(fixture.root.join("member/repair/former").exists(), is_named);
     }
 }
 
 #[test]
-fn a_witness_that_is_changed_or_removed_is_refused() {
-    let fixture = Fixture::used();
+fn a_damaged_or_deleted_leader_record_is_rejected() {
+    let fixture = Fixture::with_data();
     let path = fixture.root.join("member/witness/reign");
     let intact = fs::read(&path).unwrap();
     for at in 0..intact.len() {
         let mut changed = intact.clone();
         changed[at] ^= 1;
         fs::write(&path, changed).unwrap();
-        assert_refused(fixture.open(), "is damaged");
+        assert_fails_with(fixture.open(), "is damaged");
     }
     fs::remove_file(&path).unwrap();
-    assert_refused(fixture.open(), "is missing");
+    assert_fails_with(fixture.open(), "is missing");
 }
 
 #[test]
-fn raft_and_a_journal_refuse_the_directories_of_each_other() {
+fn raft_and_journal_members_reject_each_others_directories() {
     let raft = Parts::compiled_in().choose(None, None).unwrap();
-    assert_refused(Fixture::used().data_for(&raft), "needs --consensus=journal");
+    assert_fails_with(Fixture::with_data().data_for(&raft), "needs --consensus=journal");
     let fixture = Fixture::empty();
-    fixture.data_for(&raft).unwrap().make(&raft).unwrap();
-    assert_refused(fixture.data(), "etcdutl snapshot restore --journal");
+    fixture.data_for(&raft).unwrap().create(&raft).unwrap();
+    assert_fails_with(fixture.data(), "etcdutl snapshot restore --journal");
     let fixture = Fixture::empty();
     fs::create_dir_all(fixture.root.join("member/snap")).unwrap();
     fs::write(fixture.root.join("member/snap/db"), "a database of etcd").unwrap();
-    assert_refused(fixture.data(), "etcdutl snapshot restore --journal");
+    assert_fails_with(fixture.data(), "etcdutl snapshot restore --journal");
 }
 
 #[test]
 fn tools_read_the_directory_but_do_not_convert_it() {
-    let (fixture, parts) = (Fixture::used(), Parts::compiled_in());
+    let (fixture, parts) = (Fixture::with_data(), Parts::compiled_in());
     defragment(&parts, &fixture.root).unwrap();
-    assert_eq!(status(&fixture.saved().snapshot).unwrap().revision, 2);
-    let scratch = fixture.folder.path().join("copy");
+    assert_eq!(status(&fixture.save_snapshot().snapshot).unwrap().revision, 2);
+    let scratch = fixture.temp_dir.path().join("copy");
     let copy = StateCopy::of_directory(&parts, &fixture.root, None, &scratch).unwrap();
     assert_eq!(copy.identity.map(|identity| identity.cluster), Some(CLUSTER));
     let conversion = Conversion {
         data_dir: fixture.root.clone(),
         wal_dir: None,
-        output_dir: fixture.folder.path().join("output"),
+        output_dir: fixture.temp_dir.path().join("output"),
         backend: None,
         raft_log: None,
     };
-    assert_refused(conversion.to_etcd(&parts, &mut |_| {}), "cannot be converted");
-    assert_refused(conversion.run(parts, &mut |_| {}), "cannot be converted");
+    assert_fails_with(conversion.to_etcd(&parts, &mut |_| {}), "cannot be converted");
+    assert_fails_with(conversion.run(parts, &mut |_| {}), "cannot be converted");
 }
 
 #[test]
 fn a_restore_creates_a_cluster_without_members_once() {
-    let (fixture, mut journal) = (Fixture::used(), Memory::default());
-    let restore = JournalRestore { bump: 10, ..fixture.saved() };
+    let (fixture, mut journal) = (Fixture::with_data(), Memory::default());
+    let restore = JournalRestore { bump: 10, ..fixture.save_snapshot() };
     let restored = restore.run(&fixture.chosen, &mut journal, &mut |_| {}).unwrap();
     let head = journal.head().unwrap().unwrap();
     assert_eq!((head.cluster, restored.revision), (restored.cluster, 12));
@@ -208,13 +208,13 @@ fn a_restore_creates_a_cluster_without_members_once() {
     assert_eq!(fs::read_dir(&restore.scratch).unwrap().count(), 0);
     // The cluster is checked before the file.
     fs::remove_file(&restore.snapshot).unwrap();
-    assert_refused(restore.run(&fixture.chosen, &mut journal, &mut |_| {}), "already has");
+    assert_fails_with(restore.run(&fixture.chosen, &mut journal, &mut |_| {}), "already has");
 }
 
 #[test]
 fn a_damaged_snapshot_creates_no_cluster_and_leaves_no_files() {
-    let (fixture, mut journal) = (Fixture::used(), Memory::default());
-    let restore = fixture.saved();
+    let (fixture, mut journal) = (Fixture::with_data(), Memory::default());
+    let restore = fixture.save_snapshot();
     let mut bytes = fs::read(&restore.snapshot).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     fs::write(&restore.snapshot, bytes).unwrap();

@@ -88,7 +88,7 @@ pub(super) fn compiled_in() -> Choices<dyn EnginePart> {
             #[cfg(feature = "backend-sled")]
             ("sled", Arc::new(on_disk::SLED)),
             #[cfg(feature = "backend-memory")]
-            ("memory", Arc::new(memory::Memory)),
+            ("memory", Arc::new(memory::MemoryEnginePart)),
         ],
     )
 }
@@ -104,34 +104,39 @@ mod on_disk {
     use super::{Arc, Backend, EnginePart, Fault, Path};
 
     /// The most bytes of an engine's cache, and of all its memtables.
-    type Sizes = (usize, usize);
-    type Opened = Result<Arc<dyn Backend>, Fault>;
+    type MemoryLimits = (usize, usize);
+    type OpenEngineResult = Result<Arc<dyn Backend>, Fault>;
 
     /// An engine with these limits uses its usual options.
-    const USUAL: Sizes = (64 << 20, usize::MAX);
+    const DEFAULT_LIMITS: MemoryLimits = (64 << 20, usize::MAX);
 
-    pub(super) struct OnDisk {
-        for_tools: Sizes,
-        open: fn(&Path, Sizes) -> Opened,
+    pub(super) struct DiskEnginePart {
+        tool_limits: MemoryLimits,
+        open: fn(&Path, MemoryLimits) -> OpenEngineResult,
     }
 
-    impl EnginePart for OnDisk {
-        fn open(&self, directory: &Path) -> Opened {
-            (self.open)(directory, USUAL)
+    impl EnginePart for DiskEnginePart {
+        fn open(&self, directory: &Path) -> OpenEngineResult {
+            (self.open)(directory, DEFAULT_LIMITS)
         }
 
-        fn open_within(&self, directory: &Path, cache: usize, memtables: usize) -> Opened {
+        fn open_within(
+            &self,
+            directory: &Path,
+            cache: usize,
+            memtables: usize,
+        ) -> OpenEngineResult {
             (self.open)(directory, (cache, memtables))
         }
 
-        fn open_for_tools(&self, directory: &Path) -> Opened {
-            (self.open)(directory, self.for_tools)
+        fn open_for_tools(&self, directory: &Path) -> OpenEngineResult {
+            (self.open)(directory, self.tool_limits)
         }
     }
 
     #[cfg(feature = "backend-lsm")]
-    pub(super) const LSM: OnDisk = OnDisk {
-        for_tools: (8 << 20, 32 << 20),
+    pub(super) const LSM: DiskEnginePart = DiskEnginePart {
+        tool_limits: (8 << 20, 32 << 20),
         open: |directory, (cache_bytes, memtables_bytes)| {
             let mut options = backend_lsm::Options::USUAL;
             options.cache_bytes = cache_bytes as u64;
@@ -142,8 +147,8 @@ mod on_disk {
     };
 
     #[cfg(feature = "backend-fjall")]
-    pub(super) const FJALL: OnDisk = OnDisk {
-        for_tools: USUAL,
+    pub(super) const FJALL: DiskEnginePart = DiskEnginePart {
+        tool_limits: DEFAULT_LIMITS,
         open: |directory, (cache_bytes, memtables_bytes)| {
             let mut options = backend_fjall::Options::USUAL;
             options.cache_bytes = cache_bytes as u64;
@@ -154,8 +159,8 @@ mod on_disk {
     };
 
     #[cfg(feature = "backend-redb")]
-    pub(super) const REDB: OnDisk = OnDisk {
-        for_tools: USUAL,
+    pub(super) const REDB: DiskEnginePart = DiskEnginePart {
+        tool_limits: DEFAULT_LIMITS,
         open: |directory, (cache_bytes, memtables_bytes)| {
             let mut options = backend_redb::Options::USUAL;
             // This engine keeps unwritten pages in its cache.
@@ -168,8 +173,8 @@ mod on_disk {
     };
 
     #[cfg(feature = "backend-rocksdb")]
-    pub(super) const ROCKSDB: OnDisk = OnDisk {
-        for_tools: USUAL,
+    pub(super) const ROCKSDB: DiskEnginePart = DiskEnginePart {
+        tool_limits: DEFAULT_LIMITS,
         open: |directory, (cache_bytes, memtables_bytes)| {
             let mut options = backend_rocksdb::Options::USUAL;
             options.cache_bytes = cache_bytes;
@@ -180,8 +185,8 @@ mod on_disk {
     };
 
     #[cfg(feature = "backend-sled")]
-    pub(super) const SLED: OnDisk = OnDisk {
-        for_tools: USUAL,
+    pub(super) const SLED: DiskEnginePart = DiskEnginePart {
+        tool_limits: DEFAULT_LIMITS,
         open: |directory, (cache_bytes, _)| {
             tracing::warn!("--backend=sled: a power failure can destroy all data of this member");
             let options = backend_sled::Options {
@@ -201,9 +206,9 @@ mod memory {
 
     /// An engine without files. Its data is lost when the process exits, so a member never finds
     /// one when it starts.
-    pub(super) struct Memory;
+    pub(super) struct MemoryEnginePart;
 
-    impl EnginePart for Memory {
+    impl EnginePart for MemoryEnginePart {
         fn open(&self, _directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
             Ok(Arc::new(MemBackend::open(&MemDisk::new())?))
         }

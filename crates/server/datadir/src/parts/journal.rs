@@ -40,7 +40,7 @@ pub struct JournalLocation {
 /// Opens connections to the journal of one cluster. It is displayed without a password.
 #[derive(Clone)]
 pub struct JournalConnector {
-    shown: String,
+    display_name: String,
     open: Arc<dyn Fn() -> Box<dyn Journal> + Send + Sync>,
 }
 
@@ -58,11 +58,14 @@ impl JournalLocation {
 }
 
 impl JournalConnector {
-    /// `shown` names the journal in the log, so it must contain no password. `open` must not block:
+    /// `display_name` names the journal in the log, so it must contain no password. `open` must not block:
     /// a journal connects at its first call.
     #[must_use]
-    pub fn new(shown: String, open: impl Fn() -> Box<dyn Journal> + Send + Sync + 'static) -> Self {
-        Self { shown, open: Arc::new(open) }
+    pub fn new(
+        display_name: String,
+        open: impl Fn() -> Box<dyn Journal> + Send + Sync + 'static,
+    ) -> Self {
+        Self { display_name, open: Arc::new(open) }
     }
 
     /// Opens a journal. Its calls block, so asynchronous code must neither call nor drop it.
@@ -136,13 +139,13 @@ impl fmt::Debug for JournalLocation {
 
 impl fmt::Display for JournalConnector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.shown)
+        f.write_str(&self.display_name)
     }
 }
 
 impl fmt::Debug for JournalConnector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("JournalConnector").field(&self.shown).finish()
+        f.debug_tuple("JournalConnector").field(&self.display_name).finish()
     }
 }
 
@@ -173,9 +176,9 @@ mod tests {
     use super::{Choices, JournalLocation, Journals, KIND};
 
     #[test]
-    fn refusals_name_the_remedy_and_no_password() {
+    fn errors_suggest_a_fix_and_never_contain_the_password() {
         let none = Journals(Choices::of(KIND, []));
-        for (url, cluster, words) in [
+        for (url, cluster, expected) in [
             ("postgres://a:secret@b/c", "d", "build with the feature journal-postgres"),
             ("mysql://a:secret@b/c", "d", "--journal=mysql: there is no such kind of journal"),
             ("postgres://a:secret@b/c", "", "--journal needs --journal-cluster"),
@@ -184,7 +187,7 @@ mod tests {
         ] {
             let location = JournalLocation::new(url, cluster, "");
             let text = none.connector(&location).unwrap_err().0;
-            assert!(text.contains(words), "{text}");
+            assert!(text.contains(expected), "{text}");
             assert!(!format!("{text} {location:?}").contains("secret"), "{text}");
         }
     }

@@ -254,13 +254,13 @@ mod memory {
 
     /// A raft log without files. Its data is lost when the process exits, so a member never finds
     /// one when it starts.
-    struct Memory;
+    struct MemoryLogPart;
 
     pub(super) fn part() -> Arc<dyn LogPart> {
-        Arc::new(Memory)
+        Arc::new(MemoryLogPart)
     }
 
-    impl LogPart for Memory {
+    impl LogPart for MemoryLogPart {
         fn is_there(&self, _site: &LogSite<'_>) -> Result<bool, Fault> {
             Ok(false)
         }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use consensus::JournalEvent;
 use go::{format_duration, format_size};
-use hosting::checkpoint::{self, StoreError};
+use hosting::checkpoint::{self, CheckpointStoreError};
 use hosting::{Spool, entropy};
 use journal::{Checkpoint, CheckpointId, Error, Fault, FaultKind, Fence, Head, Journal};
 use lifecycle::checkpoints::StateSummary;
@@ -162,8 +162,8 @@ impl CheckpointTransfers {
         let records = self.pace.awaited_records(Box::new(state::StateExport::new(&state)));
         let (id, marker) = (CheckpointId(entropy()), machine_etcd::marker(&state));
         checkpoint::store(journal, id, &marker, records).map_err(|error| match error {
-            StoreError::Journal(fault) => fault.into(),
-            StoreError::Engine(fault) => {
+            CheckpointStoreError::Journal(fault) => fault.into(),
+            CheckpointStoreError::Engine(fault) => {
                 self.shutdown.stop(fault.into());
                 Error::Fenced
             }

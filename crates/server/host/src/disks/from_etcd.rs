@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use backend::{Fault, Records, Table};
-use bolt::Reader;
+use bolt::BoltReader;
 use bytes::Bytes;
 use consensus::Body;
 use hosting::Spool;
@@ -156,7 +156,7 @@ impl EtcdSnapshotReceiver {
     }
 
     /// The buckets of a file. Reading them fails once the member has stopped.
-    fn buckets<'a>(&'a self, reader: &'a Reader) -> DatabaseFile<'a> {
+    fn buckets<'a>(&'a self, reader: &'a BoltReader) -> DatabaseFile<'a> {
         let bucket = move |name: &str| -> Result<BucketRecords<'a>, Fault> {
             let records = reader.records(name.as_bytes()).map_err(conversion_fault)?;
             Ok(Box::new(records.map(move |record| {
@@ -213,8 +213,8 @@ fn read_header(
 }
 
 /// Opens a file. Without the check of its buckets, any bbolt file would pass as an empty keyspace.
-fn open_database(path: &Path) -> Result<Reader, EtcdSnapshotError> {
-    let reader = Reader::open(path)?;
+fn open_database(path: &Path) -> Result<BoltReader, EtcdSnapshotError> {
+    let reader = BoltReader::open(path)?;
     let buckets = reader.buckets()?;
     match [KEY, META].into_iter().find(|name| !buckets.iter().any(|bucket| bucket == name)) {
         Some(name) => Err(EtcdSnapshotError::MissingBucket(name)),

@@ -18,7 +18,7 @@ use state::{Published, read};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Notify, Semaphore, watch};
 use units::{NodeId, Revision};
-use upkeep::question::Hashed;
+use upkeep::peer_rpc::Hashed;
 use upkeep::{COMPACTION_HASHES_MAX, Checks};
 
 use super::pace::Pace;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use backend::{Fault, ImageReader, Records, Table};
 use bytes::{Buf, Bytes};
-use hosting::{Chunks, Import, Spool};
+use hosting::{ChunkReader, SnapshotDecoder, Spool};
 use machine::Snapshot;
 use node::SpoolTicket;
 use parking_lot::Mutex;
@@ -88,7 +88,8 @@ impl ImageSnapshots {
             result.inspect_err(|fault| self.fall_back_to_records(fault)).map_err(rejected)
         };
         checked(self.stores.begin_image())?;
-        let mut chunks = Import::new("the snapshot".into(), Chunks::new(source), &[CHUNKS]);
+        let mut chunks =
+            SnapshotDecoder::new("the snapshot".into(), ChunkReader::new(source), &[CHUNKS]);
         let unreadable = |fault: Fault| match fault {
             // A lost connection is no sign of damage.
             Fault::Corrupt { what, .. } => UnreadableSnapshot(what),

@@ -6,7 +6,7 @@ use std::{fmt, fs, io};
 
 use backend::{Backend, Fault};
 use bytes::Bytes;
-use hosting::{Chunks, Clock, Import};
+use hosting::{ChunkReader, Clock, SnapshotDecoder};
 use node::Marker;
 use parking_lot::Mutex;
 use state::{Machine, StateExport, TABLES};
@@ -15,7 +15,7 @@ use tokio::task::{JoinError, spawn_blocking};
 use tracing::info;
 use transport::{Source, UnreadableSnapshot};
 use units::{NodeId, Time};
-use upkeep::{Output, ReceivedCopy, TaskError};
+use upkeep::{ReceivedCopy, TaskError, TaskOutput};
 
 use super::SharedStores;
 use super::pace::{Pace, PacedRecords};
@@ -91,7 +91,7 @@ impl SecondEngine {
         config: state::Config,
         pace: Arc<Pace>,
         spare: S,
-    ) -> impl Future<Output = Result<Output, TaskError>> + use<S> {
+    ) -> impl Future<Output = Result<TaskOutput, TaskError>> + use<S> {
         let name = format!("the copy from member {}", origin.0);
         let mut copy =
             Arc::clone(&self.copy).try_lock_owned().expect("the last copy was discarded");
@@ -102,7 +102,7 @@ impl SecondEngine {
             let engine = scratch.create()?;
             let mut content = CopySource { chunks, bytes: 0, spare, is_too_large: false };
             let stored = engine.replace(&mut PacedRecords::new(
-                &mut Import::new(name, Chunks::new(&mut content), &TABLES),
+                &mut SnapshotDecoder::new(name, ChunkReader::new(&mut content), &TABLES),
                 pace,
             ));
             if content.is_too_large {
@@ -111,7 +111,7 @@ impl SecondEngine {
             stored?;
             drop(content);
             let machine = copy.insert(Machine::open(engine, config)?);
-            Ok(Output::Copy(ReceivedCopy::of(machine.published())?))
+            Ok(TaskOutput::Copy(ReceivedCopy::of(machine.published())?))
         });
         async move {
             // If this future is dropped, the channel closes, and the thread stops waiting for it.
@@ -258,13 +258,14 @@ mod tests {
     use crate::testing::config;
 
     /// Offers the content of an empty engine to a member that awaits a copy from member 2.
-    async fn receive(from: u64, spare: u64) -> Result<Output, TaskError> {
+    async fn receive(from: u64, spare: u64) -> Result<TaskOutput, TaskError> {
         let open: OpenEngine = Arc::new(|_| Ok(Arc::new(MemBackend::open(&MemDisk::new())?)));
         let directory = tempfile::tempdir().expect("a temporary directory");
         let scratch = Scratch { directory: directory.path().join("copy"), open };
         let (engine, config) = (Arc::new(SecondEngine::default()), config(NodeId(1), "".into()));
         let empty = Machine::open((scratch.open)(directory.path())?, config.state)?;
-        let mut content = hosting::Export::new(Box::new(StateExport::new(empty.published())));
+        let mut content =
+            hosting::SnapshotEncoder::new(Box::new(StateExport::new(empty.published())));
         let pace = Arc::new(Pace::new(0));
         let copy =
             engine.receive((NodeId(2), "a".into()), scratch, config.state, pace, move || spare);
@@ -277,7 +278,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_copy_is_stored_only_from_the_expected_sender_and_with_enough_space() {
-        assert!(matches!(receive(2, u64::MAX).await, Ok(Output::Copy(_))));
+        assert!(matches!(receive(2, u64::MAX).await, Ok(TaskOutput::Copy(_))));
         assert!(matches!(receive(3, u64::MAX).await, Err(TaskError::Engine(_))));
         assert!(matches!(receive(2, 10).await, Err(TaskError::NoRoom)));
     }

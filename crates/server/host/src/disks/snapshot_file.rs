@@ -9,7 +9,7 @@ use std::mem;
 use std::time::{Duration, Instant};
 
 use bolt::digest::Hasher;
-use bolt::{Head, Writer};
+use bolt::{BoltWriter, FileHead};
 use scheduler::{Priority, TimeSlicer};
 use state::database::{DumpItem, dump};
 use state::{Fault, Published};
@@ -45,8 +45,8 @@ pub fn send_snapshot_file(
     pace: &Pace,
 ) -> Result<io::Result<()>, Fault> {
     let (began, mut time_slice) = (Instant::now(), TimeSlicer::default());
-    let mut write_pass = |out: &mut dyn Write| -> Result<io::Result<Head>, Fault> {
-        let mut writer = Writer::new(out);
+    let mut write_pass = |out: &mut dyn Write| -> Result<io::Result<FileHead>, Fault> {
+        let mut writer = BoltWriter::new(out);
         let dumped = dump(published, &mut |item| match item {
             _ if sender.is_closed() => Err(io::ErrorKind::BrokenPipe.into()),
             DumpItem::BucketRecords(name) => writer.bucket(name.as_bytes()),

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use backend::Stats;
 use home::{SpaceDemand, SpaceLimits};
-use hosting::Pause;
+use hosting::Sleeper;
 use node::{Event, Intake};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -227,7 +227,7 @@ impl WatchedDisk {
 
     /// The free bytes from which a member that refuses requests accepts them again.
     fn needed_bytes(&self) -> u64 {
-        self.limits.ample + if self.reserved == 0 { self.limits.reserve } else { 0 }
+        self.limits.resume + if self.reserved == 0 { self.limits.reserve } else { 0 }
     }
 
     fn reserve_action(&self) -> ReserveAction {
@@ -282,7 +282,7 @@ pub(crate) fn run(
     mut space: SpaceMonitor,
     stores: &SharedStores,
     queues: &WorkQueues,
-    pause: &Pause,
+    pause: &Sleeper,
 ) {
     loop {
         if space.check(stores.stats()) {

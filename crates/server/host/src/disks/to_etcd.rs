@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{Builder, JoinHandle};
 
-use bolt::{Head, Writer};
+use bolt::{BoltWriter, FileHead};
 use bytes::Bytes;
 use consensus::Body;
 use hosting::panic_message;
@@ -126,8 +126,8 @@ impl DatabaseDump {
     }
 
     /// Writes all pages after the head, and flushes them.
-    fn write_pages(&self, out: &mut dyn Write) -> io::Result<Head> {
-        let mut writer = Writer::new(out);
+    fn write_pages(&self, out: &mut dyn Write) -> io::Result<FileHead> {
+        let mut writer = BoltWriter::new(out);
         let is_cancelled =
             || self.is_abandoned.load(Ordering::Relaxed) || self.stopped.borrow().is_some();
         let dumped = dump_for_etcd(&self.state, &mut |item| match item {

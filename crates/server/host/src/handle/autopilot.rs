@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tracing::warn;
 use units::{Index, NodeId};
 use upkeep::Incident;
-use upkeep::question::{Answer, Question};
+use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
 use super::Handle;
 use crate::data_extent::data_extent;
@@ -127,7 +127,7 @@ impl Handle {
     }
 
     /// The answer of a member, which may be this one; `None` if it gives none.
-    pub async fn query_member(&self, member: NodeId, request: Question) -> Option<Answer> {
+    pub async fn query_member(&self, member: NodeId, request: PeerRequest) -> Option<PeerResponse> {
         if member == self.identity().node {
             return self.0.peer_rpc.serve(request).await;
         }

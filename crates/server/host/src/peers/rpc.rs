@@ -8,7 +8,7 @@ use state::Version;
 use tokio::time::sleep;
 use transport::{CallError, CallTicket};
 use units::NodeId;
-use upkeep::question::{Answer, PeerFeatures, Question};
+use upkeep::peer_rpc::{PeerFeatures, PeerRequest, PeerResponse};
 
 use super::PeerNetwork;
 use crate::error::{Error, TimeoutCause};
@@ -40,8 +40,8 @@ impl PeerNetwork {
     pub(crate) async fn request(
         &self,
         to: NodeId,
-        peer_request: Question,
-    ) -> Result<Answer, Error> {
+        peer_request: PeerRequest,
+    ) -> Result<PeerResponse, Error> {
         decode(self.call(to, peer_request).await?)
     }
 
@@ -49,7 +49,7 @@ impl PeerNetwork {
     pub(crate) async fn call(
         &self,
         to: NodeId,
-        peer_request: Question,
+        peer_request: PeerRequest,
     ) -> Result<Result<Bytes, CallError>, Error> {
         self.call_with_token(to, peer_request, None).await
     }
@@ -57,10 +57,10 @@ impl PeerNetwork {
     async fn call_with_token(
         &self,
         to: NodeId,
-        peer_request: Question,
+        peer_request: PeerRequest,
         token: Option<&str>,
     ) -> Result<Result<Bytes, CallError>, Error> {
-        let ticket = Ticket(self.ids.draw());
+        let ticket = Ticket(self.ids.next_id());
         let receiver = self.calls.register(ticket)?;
         let pending = PeerRpcGuard { peers: self, ticket };
         let transport = self.transport().ok_or(Error::Stopped)?;
@@ -83,10 +83,10 @@ impl PeerNetwork {
     /// this member asks, if etcd would check it.
     pub(crate) async fn request_from_leader(
         &self,
-        peer_request: Question,
+        peer_request: PeerRequest,
         token: Option<&str>,
-    ) -> Result<Answer, Error> {
-        let is_idempotent = !matches!(peer_request, Question::Promote(_));
+    ) -> Result<PeerResponse, Error> {
+        let is_idempotent = !matches!(peer_request, PeerRequest::Promote(_));
         loop {
             let leadership = self
                 .latest
@@ -146,15 +146,15 @@ impl PeerNetwork {
     /// A member's features; `None` if it does not report any.
     pub(crate) async fn features_of(&self, id: NodeId) -> Result<Option<PeerFeatures>, CallError> {
         let call = async || {
-            self.call(id, Question::Features(())).await.unwrap_or(Err(CallError::Unreachable))
+            self.call(id, PeerRequest::Features(())).await.unwrap_or(Err(CallError::Unreachable))
         };
         let response = match call().await {
             // The first call after the peer's restart can fail on the old connection.
             Err(CallError::Unreachable) => call().await,
             response => response,
         };
-        let features = match response.map(|bytes| Answer::from_wire(&bytes)) {
-            Ok(Some(Answer::Features(features))) => Some(features),
+        let features = match response.map(|bytes| PeerResponse::from_wire(&bytes)) {
+            Ok(Some(PeerResponse::Features(features))) => Some(features),
             Ok(_) | Err(CallError::NoAnswer) => None,
             Err(error) => return Err(error),
         };
@@ -171,15 +171,15 @@ impl PeerNetwork {
 
     /// The version of etcd that a member implements; `None` if it does not answer.
     pub(crate) async fn version_of(&self, id: NodeId) -> Option<Version> {
-        match self.request(id, Question::Version(())).await {
-            Ok(Answer::Version(text)) => text.parse().ok(),
+        match self.request(id, PeerRequest::Version(())).await {
+            Ok(PeerResponse::Version(text)) => text.parse().ok(),
             _ => None,
         }
     }
 }
 
 /// The answer or the error in the transport's result.
-fn decode(result: Result<Bytes, CallError>) -> Result<Answer, Error> {
+fn decode(result: Result<Bytes, CallError>) -> Result<PeerResponse, Error> {
     let bytes = result.map_err(|_| Error::TimedOut(TimeoutCause::ConnectionLost))?;
-    Answer::from_wire(&bytes).ok_or(Error::TimedOut(TimeoutCause::Unknown))?.into_result()
+    PeerResponse::from_wire(&bytes).ok_or(Error::TimedOut(TimeoutCause::Unknown))?.into_result()
 }

@@ -7,7 +7,7 @@ use proto::ApplyRule;
 use tokio::task::JoinSet;
 use transport::{CallError, PeerProgram};
 use units::NodeId;
-use upkeep::question::{Answer, Question};
+use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
 use super::PeerNetwork;
 
@@ -55,11 +55,11 @@ impl PeerNetwork {
         if id == self.node {
             return Some(ETCDD.to_owned());
         }
-        match self.call(id, Question::Standing(())).await.ok()? {
+        match self.call(id, PeerRequest::Status(())).await.ok()? {
             Ok(bytes)
                 if matches!(
-                    Answer::from_wire(&bytes),
-                    Some(Answer::Standing(_) | Answer::OutOfService(_))
+                    PeerResponse::from_wire(&bytes),
+                    Some(PeerResponse::Status(_) | PeerResponse::OutOfService(_))
                 ) =>
             {
                 return Some(ETCDD.to_owned());
@@ -69,7 +69,7 @@ impl PeerNetwork {
             _ => {}
         }
         // The transport keeps the last program of a peer that is down, so the peer must answer.
-        self.request(id, Question::Version(())).await.ok()?;
+        self.request(id, PeerRequest::Version(())).await.ok()?;
         let etcd = self.etcd_release(id).map(PeerProgram::Etcd);
         Some(etcd.map_or_else(|| ETCDD.to_owned(), |etcd| etcd.to_string()))
     }

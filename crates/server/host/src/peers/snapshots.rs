@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use hosting::Export;
+use hosting::SnapshotEncoder;
 use parking_lot::Mutex;
 use state::Published;
 use tokio::sync::oneshot;
@@ -62,7 +62,7 @@ impl PeerNetwork {
     ) -> Result<(), TaskError> {
         let (report, arrived) = oneshot::channel();
         let content: Box<dyn Source> =
-            Box::new(Export::new(Box::new(state::StateExport::new(state))));
+            Box::new(SnapshotEncoder::new(Box::new(state::StateExport::new(state))));
         if !self.send_snapshot(to, (header, content), SnapshotPurpose::Repair(report)) {
             return Err(TaskError::Busy);
         }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use lifecycle::checkpoints::{Checkpointing, Effect, Event, Observation};
+use lifecycle::checkpoints::{CheckpointObservation, CheckpointScheduler, Effect, Event};
 use tokio::time::sleep;
-use upkeep::question::Answer;
+use upkeep::peer_rpc::PeerResponse;
 
 use super::{LocalRequests, PeerRpcService};
 use crate::disks::CheckpointTransfers;
@@ -15,7 +15,7 @@ pub(crate) async fn run(
     requests: Arc<LocalRequests>,
     peer_rpc: Arc<PeerRpcService>,
 ) {
-    let mut machine = Checkpointing::new(store.bytes_min, store.election_timeout);
+    let mut machine = CheckpointScheduler::new(store.bytes_min, store.election_timeout);
     let mut event = Some(Event::Done);
     while let Some(previous) = event {
         event = execute(machine.next(previous), &store, &requests, &peer_rpc).await;
@@ -46,8 +46,9 @@ async fn execute(
                 }
             };
             let bytes = store.health.head().map_or(0, |head| head.bytes);
-            let observation =
-                requests.latest.peek(|state| Observation::of(clock.now(), &status, state, bytes));
+            let observation = requests
+                .latest
+                .peek(|state| CheckpointObservation::of(clock.now(), &status, state, bytes));
             Event::Observed(observation)
         }
         Effect::Pause(duration) => {
@@ -63,7 +64,7 @@ async fn execute(
         }
         Effect::Verify => {
             match shutdown.unless_stopped(peer_rpc.query_upkeep(upkeep::Event::Verify)).await? {
-                Ok(Some(Answer::Done(()))) => Event::Verified,
+                Ok(Some(PeerResponse::Done(()))) => Event::Verified,
                 _ => Event::Done,
             }
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use journal::{Fault, FaultKind};
 use tokio::time::{sleep, timeout};
-use upkeep::question::{Answer, Question};
+use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
 use super::LocalRequests;
 use crate::latest::{JournalAccess, JournalHealth};
@@ -40,9 +40,9 @@ async fn poll_leader(requests: &LocalRequests) -> Option<bool> {
     let LocalRequests { config, latest, peers, .. } = requests;
     let leader = latest.leader_status().leadership.leader;
     let leader = leader.filter(|id| *id != latest.identity.node && peers.is_connected(*id))?;
-    let response = peers.request(leader, Question::JournalFull(()));
+    let response = peers.request(leader, PeerRequest::JournalFull(()));
     match timeout(config.consensus.election_timeout, response).await {
-        Ok(Ok(Answer::JournalFull(is_full))) => Some(is_full),
+        Ok(Ok(PeerResponse::JournalFull(is_full))) => Some(is_full),
         _ => None,
     }
 }

@@ -42,7 +42,7 @@ impl LeadershipHandover {
     pub(crate) async fn transfer(&self, to: NodeId) -> Result<(), Error> {
         let mut status = self.latest.watch_leader_status();
         let began = transfers::log_starting(self.latest.identity.node, to);
-        let ticket = Ticket(self.requests.ids.draw());
+        let ticket = Ticket(self.requests.ids.next_id());
         let sent = self.requests.send(ticket, Event::Transfer { ticket, to });
         let rejection = wait_for_result(sent, self.config.request_timeout);
         // The node answers this request only if it refuses it. A new leader shows that it has

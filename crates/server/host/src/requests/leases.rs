@@ -9,7 +9,7 @@ use state::read::lease_keys;
 use state::{RenewalOutcome, TimeToLive};
 use tokio::time::timeout;
 use units::LeaseId;
-use upkeep::question::{Answer, LeaseAsked, Question};
+use upkeep::peer_rpc::{LeaseTtlQuery, PeerRequest, PeerResponse};
 
 use super::LocalRequests;
 use crate::config::Config;
@@ -56,7 +56,7 @@ impl LeaseRequests {
                 return self.keep_alive_as_leader(id).await;
             }
             self.peers
-                .request_from_leader(Question::KeepAlive(id.0), None)
+                .request_from_leader(PeerRequest::KeepAlive(id.0), None)
                 .await
                 .and_then(parse_keep_alive)
         }))
@@ -74,7 +74,7 @@ impl LeaseRequests {
             if self.latest.is_leader() {
                 return self.time_to_live_as_leader(id, keys).await;
             }
-            let request = Question::TimeToLive(LeaseAsked { id: id.0, keys: false });
+            let request = PeerRequest::TimeToLive(LeaseTtlQuery { id: id.0, keys: false });
             let response = self.peers.request_from_leader(request, None).await?;
             let Some(mut ttl) = parse_time_to_live(response)? else { return Ok(None) };
             // The leader names no keys to callers of its peer port.
@@ -153,7 +153,7 @@ impl LeaseRequests {
         let ttl_s = result.map_err(|reason| shutdown.stop(reason)).ok()?;
         queues.applier.put_back(applier);
         // This follows the renewal, because the process can be stopped at any moment.
-        let is_still_leader = effects.stalls.unconfirmed(effects.clock.now()).is_none()
+        let is_still_leader = effects.stalls.unconfirmed_stalls(effects.clock.now()).is_none()
             && self.latest.leader_status().leadership == initial.leadership;
         ttl_s.filter(|_| is_still_leader).inspect(|_| self.metrics.leases.renewed.add(1))
     }
@@ -260,7 +260,9 @@ impl LeaseRequests {
     /// another leader may have been elected, so this asks a quorum again.
     async fn ensure_leadership(&self) -> Result<(), Error> {
         let effects = &self.requests.effects;
-        let Some(stalls) = effects.stalls.unconfirmed(effects.clock.now()) else { return Ok(()) };
+        let Some(stalls) = effects.stalls.unconfirmed_stalls(effects.clock.now()) else {
+            return Ok(());
+        };
         let time_limit = self.config.request_timeout;
         self.requests.linearize(time_limit).await.map_err(|_| Error::NotPrimary)?;
         effects.stalls.confirm(stalls);
@@ -302,17 +304,17 @@ impl LeaseRequests {
 }
 
 /// The TTL in a leader's answer to a keep-alive.
-fn parse_keep_alive(response: Answer) -> Result<Option<i64>, Error> {
+fn parse_keep_alive(response: PeerResponse) -> Result<Option<i64>, Error> {
     match response {
-        Answer::Renewed(ttl_s) => Ok((ttl_s > 0).then_some(ttl_s)),
+        PeerResponse::Renewed(ttl_s) => Ok((ttl_s > 0).then_some(ttl_s)),
         _ => Err(Error::TimedOut(TimeoutCause::Unknown)),
     }
 }
 
 /// The remaining time in a leader's answer.
-fn parse_time_to_live(response: Answer) -> Result<Option<TimeToLive>, Error> {
+fn parse_time_to_live(response: PeerResponse) -> Result<Option<TimeToLive>, Error> {
     match response {
-        Answer::Left(ttl) => Ok(ttl.known.then_some(TimeToLive {
+        PeerResponse::TimeToLive(ttl) => Ok(ttl.exists.then_some(TimeToLive {
             remaining_s: ttl.remaining_s,
             ttl_s: ttl.ttl_s,
             keys: ttl.keys,

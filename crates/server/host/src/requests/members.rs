@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lifecycle::changes::ChangeRules;
+use lifecycle::changes::ReconfigRules;
 use state::admission::{ProposedWrite, admit};
 use state::{Level, Member, MemberChange, Members, Refusal};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 use tracing::{error, warn};
 use units::NodeId;
-use upkeep::question::{Answer, Question};
+use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
 use super::{LocalRequests, Proposer};
 use crate::config::Config;
@@ -30,7 +30,7 @@ pub(crate) struct MembershipChanges {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) peers: Arc<PeerNetwork>,
     pub(crate) requests: Arc<LocalRequests>,
-    pub(crate) rules: ChangeRules,
+    pub(crate) rules: ReconfigRules,
     /// Is held while a learner is added.
     pub(crate) add_learner_lock: Mutex<()>,
 }
@@ -108,16 +108,16 @@ impl MembershipChanges {
         token: Option<&str>,
     ) -> Result<Arc<Members>, Error> {
         // Members that register themselves are no learners, so the leader need not be asked.
-        if self.latest.is_leader() || self.rules.members_register {
+        if self.latest.is_leader() || self.rules.members_self_register {
             match self.promote_as_leader(id).await {
                 // This member has just lost the leadership, so the new leader is asked.
                 Err(Error::NotLeader) => {}
                 promoted => return promoted,
             }
         }
-        let response = self.peers.request_from_leader(Question::Promote(id.0), token);
+        let response = self.peers.request_from_leader(PeerRequest::Promote(id.0), token);
         match timeout(self.config.request_timeout, response).await {
-            Ok(Ok(Answer::Done(_))) => {
+            Ok(Ok(PeerResponse::Done(_))) => {
                 // The list of members that this returns must show the change.
                 self.requests.linearize(self.config.request_timeout).await?;
                 Ok(Arc::clone(&self.latest.published().members))
@@ -139,7 +139,7 @@ impl MembershipChanges {
         id: NodeId,
         proposer: Proposer,
     ) -> Result<Arc<Members>, Error> {
-        if self.rules.members_register {
+        if self.rules.members_self_register {
             return Err(Error::NotCapable);
         }
         let promoted = self.promote_if_ready(id, proposer).await;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use hosting::Ids;
+use hosting::RequestIdGenerator;
 use journal::FaultKind;
 use mvcc::HashCache;
 use node::Ticket;
@@ -14,8 +14,10 @@ use state::open::ClusterTransition;
 use state::read::{cached_hash_kv, hash_kv};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use units::{LeaseId, NodeId, Revision};
-use upkeep::question::{Answer, Hashed, LeaseAsked, LeaseLeft, PeerFeatures, Question};
-use upkeep::{Event, QuestionId, UpgradeAction};
+use upkeep::peer_rpc::{
+    Hashed, LeaseTtlQuery, LeaseTtlReply, PeerFeatures, PeerRequest, PeerResponse,
+};
+use upkeep::{Event, PeerRequestId, UpgradeAction};
 
 use super::{LeaseKeys, LeaseRequests, MembershipChanges};
 use crate::config::Config;
@@ -33,7 +35,7 @@ const LEASE_KEYS_LEVEL_MAX: Level = Level(4);
 /// Answers the questions about requests of clients and the journal. Upkeep gets the others.
 pub(crate) struct PeerRpcService {
     pub(crate) config: Arc<Config>,
-    pub(crate) ids: Arc<Ids>,
+    pub(crate) ids: Arc<RequestIdGenerator>,
     pub(crate) images: Arc<ImageSnapshots>,
     pub(crate) latest: Arc<LatestState>,
     pub(crate) metrics: Arc<Metrics>,
@@ -48,41 +50,39 @@ pub(crate) struct PeerRpcService {
 
 impl PeerRpcService {
     /// Answers a question of another member; `None` if it gets no answer.
-    pub(crate) async fn serve(&self, request: Question) -> Option<Answer> {
+    pub(crate) async fn serve(&self, request: PeerRequest) -> Option<PeerResponse> {
         let response = match request {
-            Question::KeepAlive(id) => self.renew_lease(LeaseId(id)).await,
-            Question::TimeToLive(query) => self.lease_time_to_live(query).await,
-            Question::Promote(id) => {
-                self.members.promote_as_leader(NodeId(id)).await.map(|_| Answer::Done(()))
+            PeerRequest::KeepAlive(id) => self.renew_lease(LeaseId(id)).await,
+            PeerRequest::TimeToLive(query) => self.lease_time_to_live(query).await,
+            PeerRequest::Promote(id) => {
+                self.members.promote_as_leader(NodeId(id)).await.map(|_| PeerResponse::Done(()))
             }
-            Question::Hash(revision) => {
-                self.local_hash(Revision(revision)).await.map(Answer::Hashed)
+            PeerRequest::Hash(revision) => {
+                self.local_hash(Revision(revision)).await.map(PeerResponse::Hashed)
             }
-            Question::JournalFull(()) => {
-                Ok(Answer::JournalFull(self.latest.journal_refusal() == Some(FaultKind::Full)))
+            PeerRequest::JournalFull(()) => Ok(PeerResponse::JournalFull(
+                self.latest.journal_refusal() == Some(FaultKind::Full),
+            )),
+            PeerRequest::Probe(()) => {
+                Ok(PeerResponse::Probe(self.latest.probe.lock().report.into()))
             }
-            Question::Probe(()) => Ok(Answer::Probe(self.latest.probe.lock().report.into())),
-            Question::Events(()) => {
-                Ok(Answer::Events(proto::message!(EventList { events: self.latest.events.list() })))
-            }
-            Question::Features(()) => Ok(Answer::Features(PeerFeatures {
+            PeerRequest::Events(()) => Ok(PeerResponse::Events(proto::message!(EventList {
+                events: self.latest.events.list()
+            }))),
+            PeerRequest::Features(()) => Ok(PeerResponse::Features(PeerFeatures {
                 image_format: self.images.format().unwrap_or_default().to_owned(),
                 checks_compactions: self.config.checks.compactions.is_some(),
             })),
-            _ => match self
-                .query_upkeep(|id| Event::Asked { id, question: request })
-                .await
-                .ok()??
-            {
-                Answer::Candidacy(mut candidacy) => {
+            _ => match self.query_upkeep(|id| Event::PeerRequest { id, request }).await.ok()?? {
+                PeerResponse::ReconcilerSettings(mut candidacy) => {
                     let can_save = *self.latest.saves_backups.lock();
                     candidacy.saves_backups = can_save.unwrap_or(candidacy.saves_backups);
-                    Ok(Answer::Candidacy(candidacy))
+                    Ok(PeerResponse::ReconcilerSettings(candidacy))
                 }
                 response => Ok(response),
             },
         };
-        Some(response.unwrap_or_else(Answer::from))
+        Some(response.unwrap_or_else(PeerResponse::from))
     }
 
     /// Has upkeep close or open the cluster. The inner error lists the reasons that prevent it.
@@ -96,8 +96,8 @@ impl PeerRpcService {
         }
         let response = self.query_upkeep(|id| Event::Migrate { id, transition }).await?;
         match response.ok_or(Error::Stopped)?.into_result()? {
-            Answer::Done(()) => Ok(Ok(())),
-            Answer::Prevented(obstacles) => Ok(Err(obstacles.reasons)),
+            PeerResponse::Done(()) => Ok(Ok(())),
+            PeerResponse::Blocked(obstacles) => Ok(Err(obstacles.reasons)),
             _ => Err(Error::TimedOut(TimeoutCause::Unknown)),
         }
     }
@@ -106,7 +106,7 @@ impl PeerRpcService {
     pub(crate) async fn upgrade(&self, action: UpgradeAction) -> Result<StatusResponse, Error> {
         let response = self.query_upkeep(|id| Event::Upgrade { id, action }).await?;
         match response.ok_or(Error::Stopped)?.into_result()? {
-            Answer::Releases(status) => Ok(status),
+            PeerResponse::Releases(status) => Ok(status),
             _ => Err(Error::TimedOut(TimeoutCause::Unknown)),
         }
     }
@@ -114,30 +114,30 @@ impl PeerRpcService {
     /// Gives upkeep an event with a new id, and waits for its answer.
     pub(crate) async fn query_upkeep(
         &self,
-        event: impl FnOnce(QuestionId) -> Event,
-    ) -> Result<Option<Answer>, Error> {
-        let id = self.ids.draw();
+        event: impl FnOnce(PeerRequestId) -> Event,
+    ) -> Result<Option<PeerResponse>, Error> {
+        let id = self.ids.next_id();
         let response = self.queues.upkeep_requests.register(Ticket(id))?;
-        self.queues.upkeep.post(event(QuestionId(id)));
+        self.queues.upkeep.post(event(PeerRequestId(id)));
         response.await.map_err(|_| Error::Stopped)
     }
 
-    async fn renew_lease(&self, id: LeaseId) -> Result<Answer, Error> {
+    async fn renew_lease(&self, id: LeaseId) -> Result<PeerResponse, Error> {
         // 0 means that there is no such lease.
-        Ok(Answer::Renewed(self.leases.keep_alive_as_leader(id).await?.unwrap_or(0)))
+        Ok(PeerResponse::Renewed(self.leases.keep_alive_as_leader(id).await?.unwrap_or(0)))
     }
 
     async fn lease_time_to_live(
         &self,
-        LeaseAsked { id, keys }: LeaseAsked,
-    ) -> Result<Answer, Error> {
+        LeaseTtlQuery { id, keys }: LeaseTtlQuery,
+    ) -> Result<PeerResponse, Error> {
         if keys && self.latest.published().level > LEASE_KEYS_LEVEL_MAX {
             return Err(Error::NotCapable);
         }
         let keys = if keys { LeaseKeys::Named } else { LeaseKeys::Omitted };
         let ttl = self.leases.time_to_live_as_leader(LeaseId(id), keys).await?;
-        Ok(Answer::Left(ttl.map_or_else(LeaseLeft::default, |ttl| LeaseLeft {
-            known: true,
+        Ok(PeerResponse::TimeToLive(ttl.map_or_else(LeaseTtlReply::default, |ttl| LeaseTtlReply {
+            exists: true,
             remaining_s: ttl.remaining_s,
             ttl_s: ttl.ttl_s,
             keys: ttl.keys,
@@ -189,8 +189,8 @@ impl PeerRpcService {
         let hash = if member == self.latest.identity.node {
             self.local_hash(revision).await?
         } else {
-            match self.peers.request(member, Question::Hash(revision.0)).await? {
-                Answer::Hashed(hash) => hash,
+            match self.peers.request(member, PeerRequest::Hash(revision.0)).await? {
+                PeerResponse::Hashed(hash) => hash,
                 _ => return Err(Error::TimedOut(TimeoutCause::Unknown)),
             }
         };

@@ -1,15 +1,15 @@
-//! Makes the probes and asks the questions from which [`Fitness`] follows.
+//! Makes the probes and asks the questions from which [`ServingHealth`] follows.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lifecycle::{Fitness, Patience, PeerReports};
+use lifecycle::{PeerReports, ProbeGracePeriod, ServingHealth};
 use node::{Event, Intake, Ticket};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use transport::CallError;
-use upkeep::question::{Answer, ProbeReport, Question};
+use upkeep::peer_rpc::{PeerRequest, PeerResponse, ProbeReport};
 
 use super::{LocalRequests, wait_for_result};
 use crate::latest::ProbeState;
@@ -21,16 +21,16 @@ pub(crate) struct HealthProber<'a, R> {
     pub(crate) report: R,
 }
 
-impl<R: Fn(Fitness)> HealthProber<'_, R> {
+impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
     /// Probes until the future is dropped. With the election timeout E, a probe begins at most E/2
     /// after a fault, and counts as late after E/4. So when one member has waited for E, all others
     /// with the same cause know that they are late.
     pub(crate) async fn run(&self) {
         let (election_timeout, mut low_since) = (self.election_timeout(), None);
-        let (mut patience, mut health) = (Patience::default(), Fitness::Fit);
+        let (mut patience, mut health) = (ProbeGracePeriod::default(), ServingHealth::Healthy);
         loop {
             let (began, mut probe, mut verdict) =
-                (Instant::now(), pin!(self.requests.probe()), Fitness::Fit);
+                (Instant::now(), pin!(self.requests.probe()), ServingHealth::Healthy);
             let is_late = timeout(election_timeout / 4, &mut probe).await.is_err();
             if is_late {
                 self.requests.latest.probe.lock().report = ProbeReport::Late;
@@ -43,10 +43,13 @@ impl<R: Fn(Fitness)> HealthProber<'_, R> {
                     () = self.assess_while_late(since, patience, &mut verdict) => {}
                 }
             }
-            patience.learn(began.elapsed(), self.requests.config.request_timeout);
+            patience.record(began.elapsed(), self.requests.config.request_timeout);
             // The member serves again, but only a timely probe shows that it has caught up.
-            if matches!(verdict, Fitness::Behind | Fitness::Slow | Fitness::Full) {
-                (self.report)(Fitness::Slow);
+            if matches!(
+                verdict,
+                ServingHealth::Behind | ServingHealth::Slow | ServingHealth::BehindAndFull
+            ) {
+                (self.report)(ServingHealth::Slow);
                 continue;
             }
             let is_low = !self.requests.free_space.is_ample();
@@ -62,12 +65,12 @@ impl<R: Fn(Fitness)> HealthProber<'_, R> {
                 Some(since) if since.elapsed() >= election_timeout => {
                     // Over slow links, an answer takes about as long as the probe.
                     let wait = (2 * began.elapsed()).clamp(election_timeout / 4, election_timeout);
-                    self.collect_peer_reports(wait).await.judge_low_on_space().unwrap_or(health)
+                    self.collect_peer_reports(wait).await.assess_low_on_space().unwrap_or(health)
                 }
-                _ => Fitness::Fit,
+                _ => ServingHealth::Healthy,
             };
             (self.report)(match (health, self.requests.free_space.intake()) {
-                (Fitness::LowOnSpace, Intake::Closed) => Fitness::OutOfSpace,
+                (ServingHealth::LowOnSpace, Intake::Closed) => ServingHealth::OutOfSpace,
                 _ => health,
             });
             sleep_until(began + election_timeout / 2).await;
@@ -79,7 +82,12 @@ impl<R: Fn(Fitness)> HealthProber<'_, R> {
     }
 
     /// Judges this member again and again, once its probe has waited for an election timeout.
-    async fn assess_while_late(&self, began: Instant, patience: Patience, verdict: &mut Fitness) {
+    async fn assess_while_late(
+        &self,
+        began: Instant,
+        patience: ProbeGracePeriod,
+        verdict: &mut ServingHealth,
+    ) {
         let LocalRequests { free_space, latest, .. } = self.requests;
         let (local_id, election_timeout) = (latest.identity.node, self.election_timeout());
         sleep_until(began + election_timeout).await;
@@ -89,14 +97,19 @@ impl<R: Fn(Fitness)> HealthProber<'_, R> {
             let members = latest.peek(|state| Arc::clone(&state.members));
             // A learner has no election timer, so consensus keeps its leader for ever.
             let is_learner = members.current.get(&local_id).is_some_and(|member| member.is_learner);
-            let has_working_leader =
-                latest.leader_status().leadership.leader.is_some_and(|id| reports.confirms(id));
+            let has_working_leader = latest
+                .leader_status()
+                .leadership
+                .leader
+                .is_some_and(|id| reports.confirms_leader(id));
             latest.probe.lock().has_lost_leader =
                 is_learner && !has_working_leader && !patience.covers(waited);
-            *verdict = match reports.judge_late(local_id, &members, waited, election_timeout) {
-                Fitness::Behind if free_space.intake() == Intake::Closed => Fitness::Full,
-                Fitness::Behind if patience.covers(waited) => Fitness::Slow,
-                Fitness::CutOff if patience.covers(waited) => Fitness::Fit,
+            *verdict = match reports.assess_late(local_id, &members, waited, election_timeout) {
+                ServingHealth::Behind if free_space.intake() == Intake::Closed => {
+                    ServingHealth::BehindAndFull
+                }
+                ServingHealth::Behind if patience.covers(waited) => ServingHealth::Slow,
+                ServingHealth::Partitioned if patience.covers(waited) => ServingHealth::Healthy,
                 health => health,
             };
             (self.report)(*verdict);
@@ -112,9 +125,9 @@ impl<R: Fn(Fitness)> HealthProber<'_, R> {
         for &id in members.current.keys().filter(|id| **id != latest.identity.node) {
             let peers = Arc::clone(peers);
             requests.spawn(async move {
-                let response = peers.call(id, Question::Probe(())).await.ok()?;
-                match response.map(|bytes| Answer::from_wire(&bytes)) {
-                    Ok(Some(Answer::Probe(report))) => Some((id, report.try_into().ok()?)),
+                let response = peers.call(id, PeerRequest::Probe(())).await.ok()?;
+                match response.map(|bytes| PeerResponse::from_wire(&bytes)) {
+                    Ok(Some(PeerResponse::Probe(report))) => Some((id, report.try_into().ok()?)),
                     Ok(_) | Err(CallError::NoAnswer) => Some((id, ProbeReport::Unknown)),
                     Err(CallError::TimedOut | CallError::Unreachable) => None,
                 }
@@ -130,7 +143,7 @@ impl LocalRequests {
     pub(crate) async fn probe(&self) {
         let LocalRequests { config, ids, latest, .. } = self;
         while latest.peek(|state| state.members.current.len()) > 1 {
-            let ticket = Ticket(ids.draw());
+            let ticket = Ticket(ids.next_id());
             let sent = self.send(ticket, Event::Read { ticket });
             if let Some(Ok(_)) = wait_for_result(sent, config.request_timeout).await {
                 return;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lifecycle::registration::{self, EXPIRY_ROUNDS, Effect, Event, Observation};
+use lifecycle::registration::{self, EXPIRY_ROUNDS, Effect, Event, RegistrationObservation};
 use state::{Member, MemberChange};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
@@ -33,7 +33,7 @@ impl RegistrationDriver {
         let consensus::Config { heartbeat, election_timeout, .. } = self.config.consensus;
         let (own, expiry_rounds) = (self.local_member(), EXPIRY_ROUNDS);
         let config = registration::Config { own, heartbeat, election_timeout, expiry_rounds };
-        let (mut machine, mut event) = (registration::Registration::new(config), Event::Done);
+        let (mut machine, mut event) = (registration::MemberRegistration::new(config), Event::Done);
         loop {
             event = match machine.next(event) {
                 Effect::Stop(StopReason::Removed) => return self.shutdown.stop_removed(),
@@ -77,7 +77,9 @@ impl RegistrationDriver {
     /// Returns the event of an effect that has succeeded.
     async fn execute(&self, effect: Effect) -> Option<Event> {
         let done = match effect {
-            Effect::Ask(id) => return self.peers.version_of(id).await.map(|_| Event::Answered(id)),
+            Effect::Ping(id) => {
+                return self.peers.version_of(id).await.map(|_| Event::Responded(id));
+            }
             Effect::AwaitLeader => {
                 self.latest
                     .wait_for_leader_status(|status| status.leadership.leader.is_some())
@@ -96,17 +98,17 @@ impl RegistrationDriver {
             .ok()
     }
 
-    async fn observe(&self) -> Observation {
+    async fn observe(&self) -> RegistrationObservation {
         let leader_status = self.latest.leader_status();
         let status = if leader_status.ready { self.requests.status().await.ok() } else { None };
         let (members, applied) =
             self.latest.peek(|state| (Arc::clone(&state.members), state.applied.index));
-        Observation {
+        RegistrationObservation {
             now: self.requests.effects.clock.now(),
             members,
             applied,
             has_leader: leader_status.leadership.leader.is_some(),
-            leading: status.and_then(|status| Observation::leading(&status.consensus)),
+            leading: status.and_then(|status| RegistrationObservation::leading(&status.consensus)),
             head: self.health.head(),
         }
     }

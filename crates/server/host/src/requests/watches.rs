@@ -49,7 +49,7 @@ impl WatchStream {
         memory: &Memory,
     ) -> Result<Self, Error> {
         let (queues, metrics) = (Arc::clone(&requests.queues), Arc::clone(&requests.metrics));
-        let id = StreamId(requests.ids.draw());
+        let id = StreamId(requests.ids.next_id());
         let responses = queues.streams.open(id, memory);
         if let Err(error) =
             queues.offer_request(MachineRequest::Watch(Event::Open { stream: id }), QUEUE_LEN_MAX)

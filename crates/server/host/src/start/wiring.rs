@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use budget::Memory;
-use hosting::{Clock, Ids, Spool};
-use lifecycle::Stalls;
-use lifecycle::changes::ChangeRules;
+use hosting::{Clock, RequestIdGenerator, Spool};
+use lifecycle::StallDetector;
+use lifecycle::changes::ReconfigRules;
 use node::Event;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Mutex, Semaphore, mpsc};
@@ -57,7 +57,7 @@ pub(super) struct StartupContext {
     pub(super) clock: Clock,
     pub(super) high_water_mark: Option<home::HighWaterMark>,
     pub(super) removal_claims: Option<Arc<RemovalClaims>>,
-    pub(super) ids: Arc<Ids>,
+    pub(super) ids: Arc<RequestIdGenerator>,
     pub(super) latest: Arc<LatestState>,
     pub(super) memory: Memory,
     pub(super) metrics: Arc<Metrics>,
@@ -201,7 +201,7 @@ impl StartupContext {
             images, snapshot_sender,
             lease_memory: LeaseMemory::new(&self.memory, self.latest.published().leases),
             tokens: Arc::new(SimpleTokens::new(config.token_ttl)),
-            stalls: Stalls::new(config.consensus.heartbeat)
+            stalls: StallDetector::new(config.consensus.heartbeat)
         }));
         if let Some(journaling) = &self.journaling {
             journal_calls::start(&effects, Arc::clone(&journaling.open), queued_calls);
@@ -271,10 +271,10 @@ impl StartupContext {
         let members = Arc::new(wire!(MembershipChanges {
             requests: [config, latest, metrics, peers];
             requests: Arc::clone(&requests), add_learner_lock: Mutex::default(),
-            rules: ChangeRules {
+            rules: ReconfigRules {
                 is_strict: self.config.strict_changes,
                 members_max: self.config.members_max,
-                members_register: self.latest.policy.members_self_register,
+                members_self_register: self.latest.policy.members_self_register,
             }
         }));
         let peer_rpc = wire!(PeerRpcService {

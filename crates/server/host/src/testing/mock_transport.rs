@@ -12,7 +12,7 @@ use transport::{
     CallTicket, Lane, Peer, PeerProgram, Source, Standing, Traffic, Transport, UnreadableSnapshot,
 };
 use units::NodeId;
-use upkeep::question::Question;
+use upkeep::peer_rpc::PeerRequest;
 
 use crate::Inbox;
 
@@ -63,7 +63,7 @@ impl Transport for MockTransport {
     fn call(&self, to: NodeId, ticket: CallTicket, request: Bytes) {
         // etcd does not answer this question, and no member answers an empty one.
         let is_unsupported = self.state.etcd_releases.lock().contains_key(&to)
-            && matches!(Question::from_wire(&request), Some(Question::Standing(())));
+            && matches!(PeerRequest::from_wire(&request), Some(PeerRequest::Status(())));
         let request = if is_unsupported { Bytes::new() } else { request };
         self.memory.call(to, ticket, request);
     }

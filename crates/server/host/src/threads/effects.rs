@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use backend::Records;
 use consensus::JournalEffect;
-use hosting::{BlockingQueue, Clock, Spool, on_the_wire, read_entries};
+use hosting::{BlockingQueue, Clock, Spool, read_entries, transport_lane};
 use journal::RequestTicket;
-use lifecycle::Stalls;
+use lifecycle::StallDetector;
 use machine::Snapshot;
 use machine_etcd::{Effect as MachineEffect, MachineContext, MachineRequest, upkeep_event};
 use node::{Event, Marker, SpoolTicket, Ticket};
@@ -94,7 +94,7 @@ pub(crate) struct EffectExecutor {
     pub(crate) upkeep_effects: mpsc::UnboundedSender<upkeep::Effect>,
     pub(crate) snapshot_sender: Arc<SnapshotSender>,
     pub(crate) images: Arc<ImageSnapshots>,
-    pub(crate) stalls: Stalls,
+    pub(crate) stalls: StallDetector,
 }
 
 impl Environment for EffectExecutor {
@@ -152,13 +152,13 @@ impl Environment for EffectExecutor {
         }
         match effect {
             Effect::Respond { ticket, response: NodeResponse::Rejected(rejection) } => {
-                self.queues.waiters.answer(ticket, Err(rejection.into()));
+                self.queues.waiters.complete(ticket, Err(rejection.into()));
             }
             Effect::Respond { ticket, response: NodeResponse::Readable } => {
-                self.queues.waiters.answer(ticket, Ok(None));
+                self.queues.waiters.complete(ticket, Ok(None));
             }
             Effect::Respond { ticket, response: NodeResponse::Status(status) } => {
-                self.queues.status_requests.answer(ticket, Ok(status));
+                self.queues.status_requests.complete(ticket, Ok(status));
             }
             Effect::DiscardSnapshot { spool } => {
                 // The spool admits the next image as soon as it is free.
@@ -185,7 +185,7 @@ impl Environment for EffectExecutor {
             Effect::Removed => self.shutdown.stop_removed(),
             Effect::Send { to, lane, frame } => {
                 if let Some(transport) = self.peers.transport() {
-                    transport.send(to, on_the_wire(lane), frame);
+                    transport.send(to, transport_lane(lane), frame);
                 }
             }
             Effect::SendSnapshot { to, header, records } => {
@@ -193,7 +193,7 @@ impl Environment for EffectExecutor {
             }
             Effect::SnapshotInstalled { marker } => {
                 log_lines::log_applied_snapshot(&self.latest, marker);
-                let removed = self.spool.installed();
+                let removed = self.spool.finish_install();
                 removed.map_err(|error| {
                     crate::error::io_failure("removing an installed snapshot", &error)
                 })?;
@@ -206,7 +206,7 @@ impl Environment for EffectExecutor {
     }
 
     fn release_reads(&self, tickets: &[Ticket]) -> Result<(), StopReason> {
-        self.queues.waiters.answer_all(tickets.iter().map(|ticket| (*ticket, Ok(None))));
+        self.queues.waiters.complete_all(tickets.iter().map(|ticket| (*ticket, Ok(None))));
         Ok(())
     }
 
@@ -234,14 +234,14 @@ impl MachineContext<StopReason> for EffectExecutor {
     fn execute(&self, effect: MachineEffect<'_>) -> Result<(), StopReason> {
         match effect {
             MachineEffect::Respond { ticket, response: result } => {
-                self.queues.machine_requests.answer(ticket, Ok(result))
+                self.queues.machine_requests.complete(ticket, Ok(result))
             }
             MachineEffect::Applied { entries, applied, took } => {
                 self.note_applied(entries, applied, took)
             }
             MachineEffect::Compacted { step, took } => self.note_compaction_step(step, took),
             MachineEffect::Completed(completions) => {
-                self.queues.waiters.answer_all(completions.into_iter().map(|completion| {
+                self.queues.waiters.complete_all(completions.into_iter().map(|completion| {
                     (Ticket(completion.request), completion.result.map(Some).map_err(Error::from))
                 }));
             }
@@ -283,8 +283,8 @@ impl MachineContext<StopReason> for EffectExecutor {
 
     fn perform_upkeep(&self, effect: upkeep::Effect) {
         match effect {
-            upkeep::Effect::Answer { id, answer: result } => {
-                self.queues.upkeep_requests.answer(Ticket(id.0), result)
+            upkeep::Effect::Respond { id, response: result } => {
+                self.queues.upkeep_requests.complete(Ticket(id.0), result)
             }
             // The receiver is gone if the member has stopped.
             effect => drop(self.upkeep_effects.send(effect)),
@@ -332,7 +332,7 @@ impl EffectExecutor {
 
     /// Counts if a leader has handled its timers so late that its followers missed a heartbeat.
     fn note_timers_handled(&self, now: Time) {
-        let is_late = self.stalls.timers_handled(now) > 2 * self.config.consensus.heartbeat;
+        let is_late = self.stalls.record_tick(now) > 2 * self.config.consensus.heartbeat;
         if is_late && self.latest.is_leader() && self.latest.published().members.current.len() > 1 {
             self.metrics.late_heartbeats.add(1);
         }

@@ -154,6 +154,6 @@ pub(crate) fn fail_pending_requests(effects: &EffectExecutor) {
     let queues = &effects.queues;
     for ticket in queues.waiters.tickets() {
         queues.post(Event::Withdraw { ticket });
-        queues.waiters.answer(ticket, Err(error::Error::TimedOut(TimeoutCause::Unknown)));
+        queues.waiters.complete(ticket, Err(error::Error::TimedOut(TimeoutCause::Unknown)));
     }
 }

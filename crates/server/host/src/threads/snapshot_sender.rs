@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use hosting::Export;
+use hosting::SnapshotEncoder;
 use machine::Snapshot;
 use node::Event;
 use parking_lot::Mutex;
@@ -159,7 +159,10 @@ impl SnapshotSender {
         if self.peers.etcd_release(to).is_none() {
             let image = state.and_then(|it| self.images.export(&it, &snapshot.0, image_format));
             let (header, records) = image.unwrap_or(snapshot);
-            return Ok((header, Box::new(Export::new(self.stores.pace.awaited_records(records)))));
+            return Ok((
+                header,
+                Box::new(SnapshotEncoder::new(self.stores.pace.awaited_records(records))),
+            ));
         }
         let closed = || UnreadableSnapshot("it was taken while the cluster was closed".into());
         let state = state

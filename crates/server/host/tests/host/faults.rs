@@ -14,7 +14,7 @@ use state::Published;
 use tokio::sync::mpsc::unbounded_channel;
 use transport::{Lane, Peer, Transport};
 use units::{EntryKind, NodeId};
-use upkeep::question::Question;
+use upkeep::peer_rpc::PeerRequest;
 
 use crate::cluster::{CLUSTER, TestCluster, poll, put, read, read_local, urls, within, write};
 use crate::non_members::RecordingSink;
@@ -162,9 +162,9 @@ async fn a_malformed_proposal_of_a_peer_stops_no_member() {
 async fn a_pending_peer_rpc_does_not_keep_a_stopped_members_transport_alive() {
     let (mut cluster, one) = (TestCluster::new(2), NodeId(1));
     let (member, mut context) = (cluster.member(one).clone(), Context::from_waker(Waker::noop()));
-    let mut request = pin!(member.query_member(NodeId(2), Question::Probe(())));
+    let mut request = pin!(member.query_member(NodeId(2), PeerRequest::Probe(())));
     while request.as_mut().poll(&mut context).is_ready() {
-        request.set(member.query_member(NodeId(2), Question::Probe(())));
+        request.set(member.query_member(NodeId(2), PeerRequest::Probe(())));
     }
     cluster.stop(one).await;
     // The network refuses a member whose former transport exists.

@@ -156,7 +156,7 @@ async fn a_snapshot_for_etcd_is_a_database_file_that_a_member_can_install() {
         cluster.transports.last_snapshot.lock().clone().expect("a snapshot was sent");
     let stored = tempfile::NamedTempFile::new().expect("there is room for a file");
     fs::write(stored.path(), file).expect("there is room for its content");
-    let database = bolt::Reader::open(stored.path()).expect("it is a database");
+    let database = bolt::BoltReader::open(stored.path()).expect("it is a database");
     let auth_revision = database.get(b"auth", b"authRevision").expect("it is sound");
     assert_eq!(auth_revision.as_deref(), Some(&1_u64.to_be_bytes()[..]), "etcd would assume 0");
     let json = message_of(&header).snapshot.and_then(|snapshot| snapshot.data).expect("JSON");

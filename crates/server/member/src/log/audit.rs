@@ -26,30 +26,30 @@ use crate::log::error::LogOutputError;
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 
 /// How often an idle writer checks whether it must stop, or report dropped records.
-const IDLE_CHECK: Duration = Duration::from_millis(250);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The time between warnings about dropped records.
-const REPORT_EVERY: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a stopping member waits for a slow output.
-const STOP_WAIT: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The threads of an audit log. They exit when this is dropped.
 pub(crate) struct AuditWriter {
     log: Arc<AuditLog>,
-    outputs: Vec<Arc<OutputState>>,
+    outputs: Vec<Arc<AuditOutputState>>,
 }
 
 #[derive(Default)]
-struct OutputState {
+struct AuditOutputState {
     queue: Arc<AuditQueue>,
     /// The lines that were taken from the queue last.
-    writing: Mutex<Arc<Vec<u8>>>,
+    in_flight: Mutex<Arc<Vec<u8>>>,
     is_stopping: AtomicBool,
     stopped: Notify,
     last_error: Mutex<Option<io::Error>>,
     /// The dropped records that the main log has counted.
-    warned: AtomicU64,
+    reported_drops: AtomicU64,
 }
 
 impl AuditWriter {
@@ -59,18 +59,20 @@ impl AuditWriter {
         filter.includes_reads = config.includes_reads;
         filter.excluded_prefixes =
             config.excluded_prefixes.iter().cloned().map(Into::into).collect();
-        let outputs: Vec<Arc<OutputState>> =
+        let outputs: Vec<Arc<AuditOutputState>> =
             config.outputs.iter().map(|_| Arc::default()).collect();
         let queues = outputs.iter().map(|state| Arc::clone(&state.queue)).collect();
         let writer = Self { log: Arc::new(AuditLog::new(filter, queues)), outputs };
         for (name, state) in config.outputs.iter().zip(&writer.outputs) {
             let output = AuditOutput::open(name, config.rotation.as_ref())
                 .map_err(|why| LogOutputError::Audit { why: Box::new(why) })?;
-            let (writing, reporting) = (Arc::clone(state), Arc::clone(state));
+            let (writer_state, reporter_state) = (Arc::clone(state), Arc::clone(state));
             let named = |name: &str| thread::Builder::new().name(name.to_owned());
             named("audit-log")
-                .spawn(move || writing.write(output))
-                .and_then(|_| named("audit-drops").spawn(move || reporting.keep_reporting()))
+                .spawn(move || writer_state.run_writer(output))
+                .and_then(|_| {
+                    named("audit-drops").spawn(move || reporter_state.run_drop_reporter())
+                })
                 .map_err(|error| LogOutputError::AuditThread { error })?;
         }
         Ok(Some(writer).filter(|writer| !writer.outputs.is_empty()))
@@ -92,24 +94,26 @@ impl Drop for AuditWriter {
     }
 }
 
-impl OutputState {
-    fn write(&self, mut output: AuditOutput) {
-        let (mut lines, mut announced, mut is_last) = (Arc::new(Vec::new()), 0, false);
+impl AuditOutputState {
+    fn run_writer(&self, mut output: AuditOutput) {
+        let (mut lines, mut noted_drops, mut is_last) = (Arc::new(Vec::new()), 0, false);
         while !is_last {
             thread::sleep(BATCH_DELAY);
             is_last = self.is_stopping.load(Ordering::Acquire);
-            self.queue
-                .take(Arc::make_mut(&mut lines), if is_last { Duration::ZERO } else { IDLE_CHECK });
-            *self.writing.lock() = Arc::clone(&lines);
+            self.queue.take(
+                Arc::make_mut(&mut lines),
+                if is_last { Duration::ZERO } else { IDLE_CHECK_INTERVAL },
+            );
+            *self.in_flight.lock() = Arc::clone(&lines);
             let mut unwritten = &lines[..];
             if let Err(error) = output.write(&mut unwritten) {
                 *self.last_error.lock() = Some(error);
                 self.count_dropped(unwritten);
             }
-            *self.writing.lock() = Arc::default();
-            let dropped = self.queue.dropped() - announced;
+            *self.in_flight.lock() = Arc::default();
+            let dropped = self.queue.dropped() - noted_drops;
             if dropped > 0 && output.write(&mut &AuditQueue::dropped_line(dropped)[..]).is_ok() {
-                announced += dropped;
+                noted_drops += dropped;
             }
         }
         self.stopped.notify_one();
@@ -117,29 +121,29 @@ impl OutputState {
 
     async fn stop(&self) {
         self.is_stopping.store(true, Ordering::Release);
-        if timeout(STOP_WAIT, self.stopped.notified()).await.is_err() {
+        if timeout(STOP_TIMEOUT, self.stopped.notified()).await.is_err() {
             let mut queued = Vec::new();
             self.queue.take(&mut queued, Duration::ZERO);
             self.count_dropped(&queued);
-            self.count_dropped(&self.writing.lock());
+            self.count_dropped(&self.in_flight.lock());
         }
-        self.report();
+        self.report_drops();
     }
 
     fn count_dropped(&self, lines: &[u8]) {
         self.queue.count_dropped(lines.iter().filter(|byte| **byte == b'\n').count() as u64);
     }
 
-    fn keep_reporting(&self) {
+    fn run_drop_reporter(&self) {
         while !self.is_stopping.load(Ordering::Acquire) {
-            thread::sleep(REPORT_EVERY);
-            self.report();
+            thread::sleep(REPORT_INTERVAL);
+            self.report_drops();
         }
     }
 
-    fn report(&self) {
+    fn report_drops(&self) {
         let total = self.queue.dropped();
-        let dropped = total.saturating_sub(self.warned.fetch_max(total, Ordering::Relaxed));
+        let dropped = total.saturating_sub(self.reported_drops.fetch_max(total, Ordering::Relaxed));
         if dropped > 0 {
             let cause = "an output is too slow, or a user has too many refused calls";
             let error = self.last_error.lock().take().map_or(cause.to_owned(), |it| it.to_string());

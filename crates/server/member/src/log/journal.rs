@@ -14,21 +14,21 @@ pub(super) const SOCKET: &str = "/run/systemd/journal/socket";
 /// The name under which `journalctl --identifier` finds the lines. As in etcd, it is that of the
 /// program's file.
 fn identifier() -> String {
-    let program = std::env::args_os().next().map(PathBuf::from);
-    let name = program.as_deref().and_then(Path::file_name);
+    let binary = std::env::args_os().next().map(PathBuf::from);
+    let name = binary.as_deref().and_then(Path::file_name);
     name.map_or_else(|| "etcdd".to_owned(), |name| name.to_string_lossy().into_owned())
 }
 
 /// The journal behind a socket.
 #[derive(Debug)]
-pub(super) struct Journal {
+pub(super) struct SystemdJournal {
     /// Not connected, so that it also reaches a journal that was started again.
     socket: UnixDatagram,
     path: PathBuf,
     identifier: String,
 }
 
-impl Journal {
+impl SystemdJournal {
     /// Checks that the journal exists. The error has etcd's words.
     pub(super) fn open(path: &Path) -> Result<Self, LogOutputError> {
         let connected = UnixDatagram::unbound().and_then(|socket| socket.connect(path));
@@ -49,7 +49,7 @@ impl Journal {
             ("PACKAGE", package),
             ("SYSLOG_IDENTIFIER", &self.identifier),
         ] {
-            push(&mut message, name, value);
+            push_field(&mut message, name, value);
         }
         match self.socket.send_to(&message, &self.path) {
             Ok(_) => Ok(()),
@@ -91,7 +91,7 @@ impl Journal {
 
 fn is_too_long(error: &io::Error) -> bool {
     let errors = [rustix::io::Errno::MSGSIZE, rustix::io::Errno::NOBUFS];
-    errors.iter().any(|known| error.raw_os_error() == Some(known.raw_os_error()))
+    errors.iter().any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
 /// The level as a number of syslog.
@@ -106,7 +106,7 @@ fn priority(level: LogLevel) -> &'static str {
 }
 
 /// Adds a field. A value of several lines has its length before it.
-fn push(message: &mut Vec<u8>, name: &str, value: &str) {
+fn push_field(message: &mut Vec<u8>, name: &str, value: &str) {
     message.extend(name.as_bytes());
     if value.contains('\n') {
         message.push(b'\n');
@@ -122,19 +122,19 @@ fn push(message: &mut Vec<u8>, name: &str, value: &str) {
 mod tests {
     use std::os::unix::net::UnixDatagram;
 
-    use super::{Journal, push};
+    use super::{SystemdJournal, push_field};
     use config::LogLevel;
 
     #[test]
     fn the_journal_receives_fields() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let path = folder.path().join("socket");
-        let error = Journal::open(&path).expect_err("there is no journal").to_string();
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().join("socket");
+        let error = SystemdJournal::open(&path).expect_err("there is no journal").to_string();
         assert!(error.starts_with("can't find journal (dial unixgram /"), "{error}");
         assert!(error.ends_with("socket: connect: no such file or directory)"), "{error}");
 
         let listener = UnixDatagram::bind(&path).expect("it is free");
-        let journal = Journal::open(&path).expect("there is a listener");
+        let journal = SystemdJournal::open(&path).expect("there is a listener");
         journal.send(LogLevel::Warn, "server/run.rs:7", "{\"a\":1}\n").expect("it is sent");
         let mut buffer = [0; 512];
         let length = listener.recv(&mut buffer).expect("a message was sent");
@@ -160,10 +160,10 @@ mod tests {
 
         use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let path = folder.path().join("socket");
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().join("socket");
         let listener = UnixDatagram::bind(&path).expect("it is free");
-        let journal = Journal::open(&path).expect("there is a listener");
+        let journal = SystemdJournal::open(&path).expect("there is a listener");
         let long = "x".repeat(16 << 20);
         journal.send(LogLevel::Info, "a.rs:1", &long).expect("it is sent");
         let mut space = [std::mem::MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
@@ -184,9 +184,9 @@ mod tests {
     }
 
     #[test]
-    fn values_of_several_lines_have_a_length() {
+    fn multiline_values_are_length_prefixed() {
         let mut message = Vec::new();
-        push(&mut message, "MESSAGE", "a\nb");
+        push_field(&mut message, "MESSAGE", "a\nb");
         assert_eq!(message, b"MESSAGE\n\x03\0\0\0\0\0\0\0a\nb\n");
     }
 }

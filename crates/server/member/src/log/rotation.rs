@@ -21,14 +21,14 @@ use jiff::{SignedDuration, Timestamp};
 use config::Rotation;
 
 /// The time in the name of a full file.
-const TIME: &str = "%Y-%m-%dT%H-%M-%S%.3f";
+const TIME_FORMAT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 
 /// The end of the name of a compressed file.
-const COMPRESSED: &str = ".gz";
+const COMPRESSED_SUFFIX: &str = ".gz";
 
 /// The log file, and what happens to it when it is full.
 #[derive(Debug)]
-pub(super) struct Rotated {
+pub(super) struct RotatingFile {
     path: PathBuf,
     file: File,
     bytes: u64,
@@ -38,24 +38,24 @@ pub(super) struct Rotated {
     wake: SyncSender<()>,
 }
 
-impl Rotated {
+impl RotatingFile {
     /// Opens or creates the file, and the directories above it.
-    pub(super) fn open(path: &Path, rules: &Rotation) -> io::Result<Self> {
+    pub(super) fn open(path: &Path, config: &Rotation) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o755).create(directory(path))?;
         let mut options = OpenOptions::new();
         let file = options.create(true).append(true).mode(0o600).open(path)?;
         let bytes = file.metadata()?.len();
-        let full = Full::of(path, rules);
+        let rotated = RotatedFiles::new(path, config);
         // The thread looks at all files each time, so one message covers those that follow soon.
-        let (wake, awake) = sync_channel(1);
+        let (wake, wakeups) = sync_channel(1);
         thread::Builder::new().name("log-files".to_owned()).spawn(move || {
             // Errors are ignored, because a member must not stop if its log files cannot be
             // changed. The next full file leads to another attempt.
-            awake.iter().for_each(|()| drop(full.tidy(Timestamp::now())));
+            wakeups.iter().for_each(|()| drop(rotated.clean_up(Timestamp::now())));
         })?;
         // An earlier run may have ended before its files were compressed.
         wake.send(()).expect("the thread has just begun");
-        let (bytes_max, is_local_time) = (rules.bytes_max, rules.is_local_time);
+        let (bytes_max, is_local_time) = (config.bytes_max, config.is_local_time);
         Ok(Self { path: path.to_owned(), file, bytes, bytes_max, is_local_time, wake })
     }
 
@@ -77,7 +77,7 @@ impl Rotated {
 
     /// Renames the file, and begins a new one with the same owner and permissions.
     fn rotate(&mut self) -> io::Result<()> {
-        let full = self.file.metadata()?;
+        let metadata = self.file.metadata()?;
         match fs::rename(&self.path, unused_name(&self.path, self.is_local_time, Timestamp::now()))
         {
             // The file was removed, perhaps with its directory.
@@ -87,12 +87,12 @@ impl Rotated {
             renamed => renamed?,
         }
         let mut options = OpenOptions::new();
-        options.create(true).append(true).mode(full.mode());
+        options.create(true).append(true).mode(metadata.mode());
         self.file = options.open(&self.path)?;
         self.bytes = 0;
         // This fails if the thread is awake already.
         let _ = self.wake.try_send(());
-        chown(&self.path, Some(full.uid()), Some(full.gid()))
+        chown(&self.path, Some(metadata.uid()), Some(metadata.gid()))
     }
 }
 
@@ -100,7 +100,7 @@ impl Rotated {
 /// the name has the next one.
 fn unused_name(path: &Path, is_local_time: bool, mut now: Timestamp) -> PathBuf {
     loop {
-        let name = full_name(path, is_local_time, now);
+        let name = rotated_name(path, is_local_time, now);
         if !name.exists() && !compressed_name(&name).exists() {
             return name;
         }
@@ -110,14 +110,14 @@ fn unused_name(path: &Path, is_local_time: bool, mut now: Timestamp) -> PathBuf 
 
 fn compressed_name(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
-    name.push(COMPRESSED);
+    name.push(COMPRESSED_SUFFIX);
     name.into()
 }
 
-fn full_name(path: &Path, is_local_time: bool, now: Timestamp) -> PathBuf {
+fn rotated_name(path: &Path, is_local_time: bool, now: Timestamp) -> PathBuf {
     let zone = if is_local_time { TimeZone::system() } else { TimeZone::UTC };
-    let (beginning, end) = halves(path);
-    path.with_file_name(format!("{beginning}{}{end}", now.to_zoned(zone).strftime(TIME)))
+    let (beginning, end) = name_affixes(path);
+    path.with_file_name(format!("{beginning}{}{end}", now.to_zoned(zone).strftime(TIME_FORMAT)))
 }
 
 /// The directory of a file. It is `.` for a name alone.
@@ -127,38 +127,38 @@ fn directory(path: &Path) -> &Path {
 }
 
 /// The parts of a full file's name before and after the time.
-fn halves(path: &Path) -> (String, String) {
+fn name_affixes(path: &Path) -> (String, String) {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let (stem, end) = name.split_at(name.rfind('.').unwrap_or(name.len()));
-    (format!("{stem}-"), end.to_owned())
+    let (stem, suffix) = name.split_at(name.rfind('.').unwrap_or(name.len()));
+    (format!("{stem}-"), suffix.to_owned())
 }
 
 /// The full files of a log, and how long they are kept.
 #[derive(Debug)]
-struct Full {
+struct RotatedFiles {
     directory: PathBuf,
-    beginning: String,
-    end: String,
+    prefix: String,
+    suffix: String,
     files_max: usize,
     age_max: Option<Duration>,
     compresses: bool,
 }
 
-impl Full {
-    fn of(path: &Path, rules: &Rotation) -> Self {
-        let (beginning, end) = halves(path);
+impl RotatedFiles {
+    fn new(path: &Path, config: &Rotation) -> Self {
+        let (prefix, suffix) = name_affixes(path);
         Self {
             directory: directory(path).to_owned(),
-            beginning,
-            end,
-            files_max: rules.files_max,
-            age_max: rules.age_max,
-            compresses: rules.compresses,
+            prefix,
+            suffix,
+            files_max: config.files_max,
+            age_max: config.age_max,
+            compresses: config.compresses,
         }
     }
 
     /// Deletes the files that are too old or too many, and compresses the others.
-    fn tidy(&self, now: Timestamp) -> io::Result<()> {
+    fn clean_up(&self, now: Timestamp) -> io::Result<()> {
         if self.files_max == usize::MAX && self.age_max.is_none() && !self.compresses {
             return Ok(());
         }
@@ -167,7 +167,7 @@ impl Full {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             if entry.file_type()?.is_file()
-                && let Some(time) = self.time(&name)
+                && let Some(time) = self.parse_time(&name)
             {
                 files.push((time, name));
             }
@@ -176,15 +176,15 @@ impl Full {
         let oldest = self.age_max.and_then(|age| now.checked_sub(age).ok());
         let oldest = oldest.map(|oldest| oldest.to_zoned(TimeZone::UTC).datetime());
         // A file can exist twice if its compression was interrupted.
-        let (mut count, mut former) = (0, None);
+        let (mut count, mut previous) = (0, None);
         for (time, name) in files {
-            if former.replace(time) != Some(time) {
+            if previous.replace(time) != Some(time) {
                 count += 1;
             }
             let path = self.directory.join(&name);
             if count > self.files_max || oldest.is_some_and(|oldest| time < oldest) {
                 fs::remove_file(path)?;
-            } else if self.compresses && !name.ends_with(COMPRESSED) {
+            } else if self.compresses && !name.ends_with(COMPRESSED_SUFFIX) {
                 compress(&path)?;
             }
         }
@@ -192,24 +192,25 @@ impl Full {
     }
 
     /// The time in a full file's name, or `None` if the file does not belong to this log.
-    fn time(&self, name: &str) -> Option<DateTime> {
-        let name = name.strip_prefix(&self.beginning)?;
-        let time = |name: &str| DateTime::strptime(TIME, name.strip_suffix(&self.end)?).ok();
-        time(name).or_else(|| time(name.strip_suffix(COMPRESSED)?))
+    fn parse_time(&self, name: &str) -> Option<DateTime> {
+        let name = name.strip_prefix(&self.prefix)?;
+        let time =
+            |name: &str| DateTime::strptime(TIME_FORMAT, name.strip_suffix(&self.suffix)?).ok();
+        time(name).or_else(|| time(name.strip_suffix(COMPRESSED_SUFFIX)?))
     }
 }
 
 /// Replaces a file with its compressed form, with the same owner and permissions.
 fn compress(path: &Path) -> io::Result<()> {
     let mut source = File::open(path)?;
-    let about = source.metadata()?;
+    let metadata = source.metadata()?;
     let target = compressed_name(path);
     let mut options = OpenOptions::new();
-    options.create(true).write(true).truncate(true).mode(about.mode());
+    options.create(true).write(true).truncate(true).mode(metadata.mode());
     let mut encoder = GzEncoder::new(options.open(&target)?, Compression::default());
     io::copy(&mut source, &mut encoder)?;
     encoder.finish()?;
-    chown(&target, Some(about.uid()), Some(about.gid()))?;
+    chown(&target, Some(metadata.uid()), Some(metadata.gid()))?;
     fs::remove_file(path)
 }
 

@@ -5,23 +5,23 @@ use serde_json::Value;
 use tracing::subscriber::with_default;
 use tracing::{debug, info, warn};
 
-use super::{CRATES, Log, caller, is_ours, last_word};
+use super::{CRATES_DIR, Logger, caller, is_first_party, log_exit};
 use config::{LogConfig, LogFormat, LogLevel, LogOutput};
 
-/// The lines that `what` logs in this format.
-fn written(level: LogLevel, format: LogFormat, what: impl FnOnce(Log)) -> String {
+/// The lines that `emit` logs in this format.
+fn capture(level: LogLevel, format: LogFormat, emit: impl FnOnce(Logger)) -> String {
     // All threads share the cache in which `tracing` notes whether a line is enabled.
-    static TURN: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
-    let _turn = TURN.lock();
+    static LOCK: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let _guard = LOCK.lock();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("log");
     let outputs = vec![LogOutput::File(path.clone())];
     let config = LogConfig { level, format, outputs, rotation: None };
-    what(Log::open(&config).expect("the file can be made"));
+    emit(Logger::open(&config).expect("the file can be made"));
     fs::read_to_string(path).expect("it is text")
 }
 
-fn talk(log: Log) {
+fn emit_sample_events(log: Logger) {
     with_default(log, || {
         debug!("quiet");
         info!("member-id" = %"8e9e", count = 3, ok = true, "urls" = ?["http://a:1"], "said \"it\"");
@@ -31,7 +31,7 @@ fn talk(log: Log) {
 
 #[test]
 fn lines_are_json() {
-    let text = written(LogLevel::Info, LogFormat::Json, talk);
+    let text = capture(LogLevel::Info, LogFormat::Json, emit_sample_events);
     let lines: Vec<Value> =
         text.lines().map(|line| serde_json::from_str(line).expect("it is JSON")).collect();
     assert_eq!(lines.len(), 2, "{text}");
@@ -48,27 +48,29 @@ fn lines_are_json() {
 }
 
 #[test]
-fn an_object_of_fields_is_part_of_the_line() {
+fn a_json_object_of_fields_is_flattened_into_the_line() {
     let count = || info!(one = 1, fields = %r#"{"two":2,"three":["3"]}"#, "counted");
-    let text = written(LogLevel::Info, LogFormat::Json, |log| with_default(log, count));
+    let text = capture(LogLevel::Info, LogFormat::Json, |log| with_default(log, count));
     let end = "\"msg\":\"counted\",\"one\":1,\"two\":2,\"three\":[\"3\"]}\n";
     assert!(text.ends_with(end), "{text}");
 }
 
 #[test]
-fn lines_are_text() {
-    let text = written(LogLevel::Warn, LogFormat::Console, talk);
-    let parts: Vec<&str> = text.trim_end().split('\t').collect();
-    assert_eq!(parts[1], "warn");
-    assert_eq!(parts[3..], ["slow", "{\"took\":\"12ms\"}"]);
-    assert!(!written(LogLevel::Debug, LogFormat::Console, talk).contains("\tsaid it"));
-    assert!(written(LogLevel::Debug, LogFormat::Console, talk).contains("\tquiet\n"));
+fn console_lines_are_tab_separated() {
+    let text = capture(LogLevel::Warn, LogFormat::Console, emit_sample_events);
+    let columns: Vec<&str> = text.trim_end().split('\t').collect();
+    assert_eq!(columns[1], "warn");
+    assert_eq!(columns[3..], ["slow", "{\"took\":\"12ms\"}"]);
+    assert!(
+        !capture(LogLevel::Debug, LogFormat::Console, emit_sample_events).contains("\tsaid it")
+    );
+    assert!(capture(LogLevel::Debug, LogFormat::Console, emit_sample_events).contains("\tquiet\n"));
 }
 
 #[test]
-fn the_end_is_always_written() {
-    let text = written(LogLevel::Fatal, LogFormat::Json, |log| {
-        last_word(&log, LogLevel::Warn, "the end", ("why", "a reason"));
+fn the_exit_reason_is_logged_at_any_level() {
+    let text = capture(LogLevel::Fatal, LogFormat::Json, |log| {
+        log_exit(&log, LogLevel::Warn, "the end", ("why", "a reason"));
     });
     let line: Value = serde_json::from_str(&text).expect("it is JSON");
     assert_eq!((&line["level"], &line["why"]), (&"warn".into(), &"a reason".into()));
@@ -85,9 +87,9 @@ fn the_caller_is_a_crate_and_a_file() {
 }
 
 #[test]
-fn programs_that_embed_the_server_do_not_count_as_libraries() {
-    for file in [file!(), &format!("{CRATES}server/host/src/lib.rs"), "src/main.rs"] {
-        assert!(is_ours(file), "{file}");
+fn embedding_applications_do_not_count_as_libraries() {
+    for file in [file!(), &format!("{CRATES_DIR}server/host/src/lib.rs"), "src/main.rs"] {
+        assert!(is_first_party(file), "{file}");
     }
-    assert!(!is_ours("/home/x/registry/src/h2-0.4/src/proto/streams.rs"));
+    assert!(!is_first_party("/home/x/registry/src/h2-0.4/src/proto/streams.rs"));
 }

@@ -27,11 +27,11 @@ pub(super) fn compiled_in() -> Choices<dyn ConsensusPart> {
         KIND,
         [
             #[cfg(feature = "raft")]
-            ("raft", raft::part()),
+            ("raft", raft::factory()),
             #[cfg(feature = "consensus-raftrs")]
-            ("raftrs", raftrs::part()),
+            ("raftrs", raftrs::factory()),
             #[cfg(feature = "solo")]
-            ("solo", solo::part()),
+            ("solo", solo::factory()),
         ],
     )
 }
@@ -46,7 +46,7 @@ mod raft {
 
     struct RaftPart;
 
-    pub(super) fn part() -> Arc<dyn ConsensusPart> {
+    pub(super) fn factory() -> Arc<dyn ConsensusPart> {
         Arc::new(RaftPart)
     }
 
@@ -67,7 +67,7 @@ mod raftrs {
 
     struct RaftrsPart;
 
-    pub(super) fn part() -> Arc<dyn ConsensusPart> {
+    pub(super) fn factory() -> Arc<dyn ConsensusPart> {
         Arc::new(RaftrsPart)
     }
 
@@ -88,7 +88,7 @@ mod solo {
 
     struct SoloPart;
 
-    pub(super) fn part() -> Arc<dyn ConsensusPart> {
+    pub(super) fn factory() -> Arc<dyn ConsensusPart> {
         Arc::new(SoloPart)
     }
 

@@ -10,16 +10,16 @@ use crate::Config;
 const NAME: &str = "journal";
 
 /// Creates the machine.
-pub(super) type MakeJournaled =
+pub(super) type JournalConsensusFactory =
     fn(Time, ::consensus::Config, Start, ClusterId) -> Box<dyn Consensus>;
 
 #[cfg(feature = "consensus-journal")]
-const MAKE: Option<MakeJournaled> = Some(|now, config, start, cluster| {
+const FACTORY: Option<JournalConsensusFactory> = Some(|now, config, start, cluster| {
     Box::new(consensus_journal::Journaled::new(now, config, start, cluster))
 });
 
 #[cfg(not(feature = "consensus-journal"))]
-const MAKE: Option<MakeJournaled> = None;
+const FACTORY: Option<JournalConsensusFactory> = None;
 
 /// Why the flags do not describe a member with a journal.
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +37,7 @@ pub(super) enum JournalFlagError {
 }
 
 /// The machine for a configuration with a journal; `None` for other configurations.
-pub(super) fn choose(config: &Config) -> Result<Option<MakeJournaled>, JournalFlagError> {
+pub(super) fn choose(config: &Config) -> Result<Option<JournalConsensusFactory>, JournalFlagError> {
     let journal = match (config.consensus.as_deref() == Some(NAME), &config.cluster.journal) {
         (false, None) => return Ok(None),
         (false, Some(_)) => {
@@ -45,29 +45,33 @@ pub(super) fn choose(config: &Config) -> Result<Option<MakeJournaled>, JournalFl
         }
         (true, journal) => journal.as_ref().filter(|journal| !journal.location.url.is_empty()),
     };
-    let make = MAKE.ok_or(JournalFlagError::NotCompiledIn)?;
+    let factory = FACTORY.ok_or(JournalFlagError::NotCompiledIn)?;
     let journal = journal.ok_or(JournalFlagError::NoUrl)?;
     if journal.checkpoint_bytes_min == 0 {
         return Err(JournalFlagError::ZeroCheckpointBytes);
     }
-    match contradiction(config) {
+    match conflicting_flag(config) {
         Some((flag, why)) => {
             Err(JournalFlagError::Conflict { flag: flag.to_string(), why: why.to_string() })
         }
-        None => Ok(Some(make)),
+        None => Ok(Some(factory)),
     }
 }
 
 /// A setting that assumes raft, and why a journal's member has no use for it.
-fn contradiction(config: &Config) -> Option<(&'static str, &'static str)> {
-    const REGISTERS: &str = "members find each other through the journal";
+fn conflicting_flag(config: &Config) -> Option<(&'static str, &'static str)> {
+    const SELF_REGISTRATION: &str = "members find each other through the journal";
     const NO_LOG: &str = "the journal is the log";
     let cluster = &config.cluster;
     let has_log = config.raft_log.as_deref().is_some_and(|log| log != "memory");
     [
-        (config.initial_cluster.len() > 1, "--initial-cluster with several members", REGISTERS),
-        (cluster.discovery_srv.is_some(), "--discovery-srv", REGISTERS),
-        (!cluster.discovery_token.is_empty(), "--discovery-endpoints", REGISTERS),
+        (
+            config.initial_cluster.len() > 1,
+            "--initial-cluster with several members",
+            SELF_REGISTRATION,
+        ),
+        (cluster.discovery_srv.is_some(), "--discovery-srv", SELF_REGISTRATION),
+        (!cluster.discovery_token.is_empty(), "--discovery-endpoints", SELF_REGISTRATION),
         (cluster.force_new, "--force-new-cluster", "a single member needs no quorum"),
         (cluster.auto_promote_learners, "--auto-promote-learners", "there are no learners"),
         (config.wal_dir.is_some(), "--wal-dir", NO_LOG),

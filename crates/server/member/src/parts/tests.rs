@@ -3,7 +3,7 @@ use std::sync::Arc;
 use super::{ConsensusPart, Parts};
 use crate::Config;
 
-fn refused(parts: &Parts, flags: &[&str]) -> String {
+fn choice_error(parts: &Parts, flags: &[&str]) -> String {
     let config = Config::from_flags(flags.iter().copied()).expect("the flags are valid");
     match parts.choose(&config) {
         Ok(_) => panic!("{flags:?} can be chosen"),
@@ -12,9 +12,9 @@ fn refused(parts: &Parts, flags: &[&str]) -> String {
 }
 
 /// A part that etcdd does not have, for clusters of two members.
-struct Pair;
+struct PairConsensus;
 
-impl ConsensusPart for Pair {
+impl ConsensusPart for PairConsensus {
     fn make(
         &self,
         _now: units::Time,
@@ -30,87 +30,87 @@ impl ConsensusPart for Pair {
 }
 
 #[test]
-fn the_first_part_is_the_default() {
+fn the_first_component_is_the_default() {
     let parts = Parts::compiled_in();
     let chosen = |flags: &[&str]| {
         let config = Config::from_flags(flags.iter().copied()).expect("the flags are valid");
         let chosen = parts.choose(&config).expect("the parts are available");
         (chosen.stores.names.log, chosen.stores.names.engine)
     };
-    let usual = ("wal".to_owned(), "lsm".to_owned());
-    assert_eq!(chosen(&[]), usual);
-    assert_eq!(chosen(&["--backend=lsm", "--raft-log", "wal", "--consensus=raft"]), usual);
+    let defaults = ("wal".to_owned(), "lsm".to_owned());
+    assert_eq!(chosen(&[]), defaults);
+    assert_eq!(chosen(&["--backend=lsm", "--raft-log", "wal", "--consensus=raft"]), defaults);
 }
 
 #[test]
-fn the_error_for_a_missing_part_names_its_feature() {
+fn the_error_for_a_missing_component_names_its_feature() {
     let mut parts = Parts::compiled_in();
     for name in ["fjall", "redb", "rocksdb", "sled", "memory"] {
         parts.engines.withdraw(name);
     }
     assert_eq!(
-        refused(&parts, &["--backend=memory"]),
+        choice_error(&parts, &["--backend=memory"]),
         "--backend=memory is not compiled in: build with the feature backend-memory (this build \
          has lsm)"
     );
     assert_eq!(
-        refused(&parts, &["--backend=bolt"]),
+        choice_error(&parts, &["--backend=bolt"]),
         "--backend=bolt: there is no such engine (this build has lsm)"
     );
     parts.engines.withdraw("lsm");
     assert_eq!(
-        refused(&parts, &["--backend=lsm"]),
+        choice_error(&parts, &["--backend=lsm"]),
         "--backend=lsm is not compiled in: build with the feature backend-lsm (this build has none)"
     );
-    let text = refused(&parts, &[]);
+    let text = choice_error(&parts, &[]);
     assert!(text.starts_with("no engine is compiled in: build with one of the features backend-"));
 }
 
 #[test]
 #[cfg(feature = "parts-in-rust")]
-fn the_other_consensus_is_named_with_its_feature() {
+fn the_error_for_missing_raftrs_names_its_feature() {
     let mut parts = Parts::compiled_in();
-    let asked = Config::from_flags(["--consensus=raftrs"]).expect("the flags are valid");
-    assert!(parts.choose(&asked).is_ok());
+    let config = Config::from_flags(["--consensus=raftrs"]).expect("the flags are valid");
+    assert!(parts.choose(&config).is_ok());
     parts.consensus.withdraw("raftrs");
     assert_eq!(
-        refused(&parts, &["--consensus=raftrs"]),
+        choice_error(&parts, &["--consensus=raftrs"]),
         "--consensus=raftrs is not compiled in: build with the feature consensus-raftrs (this \
          build has raft, solo)"
     );
 }
 
 #[test]
-fn names_that_are_taken_are_refused() {
+fn invalid_and_reserved_component_names_are_rejected() {
     for name in ["", "Upper", "a/b", "wal", "spool", "raft-sled"] {
         let mut parts = Parts::compiled_in();
-        let offer = || parts.consensus.offer(name, Arc::new(Pair));
+        let offer = || parts.consensus.offer(name, Arc::new(PairConsensus));
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(offer)).expect_err(name);
     }
 }
 
 #[test]
-fn parts_of_others_are_chosen_like_ours() {
+fn custom_components_are_chosen_like_built_in_ones() {
     let mut parts = Parts::compiled_in();
-    parts.consensus.offer("pair", Arc::new(Pair));
+    parts.consensus.offer("pair", Arc::new(PairConsensus));
     assert_eq!(parts.consensus.names().last(), Some("pair"));
     let cluster = "--initial-cluster=default=http://localhost:2380,b=http://b:1,c=http://c:1";
     assert_eq!(
-        refused(&parts, &["--consensus=pair", cluster]),
+        choice_error(&parts, &["--consensus=pair", cluster]),
         "--consensus=pair supports a cluster size of at most 2, but --initial-cluster has 3 members"
     );
     for name in ["raft", "raftrs", "solo"] {
         parts.consensus.withdraw(name);
     }
     // If there is only one, it is the default.
-    assert!(refused(&parts, &[cluster]).starts_with("--consensus=pair"));
+    assert!(choice_error(&parts, &[cluster]).starts_with("--consensus=pair"));
 }
 
 /// The peer URLs of the configuration with these flags, adapted to the transport.
 #[cfg(feature = "parts-in-rust")]
 fn peer_urls(parts: &Parts, flags: &[&str]) -> Vec<String> {
     let config = Config::from_flags(flags.iter().copied()).expect("the flags are valid");
-    let (config, _) = parts.settle(config).expect("the parts are available");
+    let (config, _) = parts.resolve(config).expect("the parts are available");
     config.peer_urls().map(ToString::to_string).collect()
 }
 
@@ -125,7 +125,7 @@ fn default_peer_urls_follow_the_transport() {
     parts.transports.withdraw("grpc");
     assert_eq!(peer_urls(&parts, &[]), over_quic);
     assert_eq!(
-        refused(&parts, &["--listen-peer-urls=http://127.0.0.1:2380"]),
+        choice_error(&parts, &["--listen-peer-urls=http://127.0.0.1:2380"]),
         "this build has no transport for the peer URL http://127.0.0.1:2380: use quic:// peer \
          URLs, or build with the feature transport-grpc"
     );
@@ -133,23 +133,23 @@ fn default_peer_urls_follow_the_transport() {
 
 #[test]
 #[cfg(feature = "parts-in-rust")]
-fn a_transport_is_known_by_the_urls_that_it_understands() {
+fn the_transport_is_inferred_from_the_peer_url_scheme() {
     let mut parts = Parts::compiled_in();
     let quic = parts.transports.get("quic").expect("it is compiled in");
     parts.transports.withdraw("quic");
     let urls = ["--listen-peer-urls", "--initial-advertise-peer-urls", "--initial-cluster=default"];
     let flags = urls.map(|flag| format!("{flag}=quic://127.0.0.1:2380"));
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    assert!(refused(&parts, &flags).contains("the feature transport-quic"));
+    assert!(choice_error(&parts, &flags).contains("the feature transport-quic"));
     parts.transports.offer("mine", quic);
     assert_eq!(peer_urls(&parts, &flags), ["quic://127.0.0.1:2380"; 3]);
 }
 
 #[test]
-fn a_journal_excludes_the_settings_of_raft() {
+fn raft_flags_are_rejected_with_a_journal() {
     let parts = Parts::compiled_in();
     let journal = ["--consensus=journal", "--journal=postgres://a:secret@localhost/b"];
-    for (more, words) in [
+    for (more, expected) in [
         ("--consensus=raft", "--journal and its flags need --consensus=journal"),
         ("--journal=", "--consensus=journal needs --journal"),
         ("--journal-checkpoint-bytes=0", "--journal-checkpoint-bytes must be >0"),
@@ -162,8 +162,8 @@ fn a_journal_excludes_the_settings_of_raft() {
         ("--raft-log=wal", "--raft-log cannot"),
     ] {
         let flags: Vec<&str> = journal.into_iter().chain(more.split(' ')).collect();
-        let text = refused(&parts, &flags);
-        assert!(text.starts_with(words), "{text}");
+        let text = choice_error(&parts, &flags);
+        assert!(text.starts_with(expected), "{text}");
     }
     assert!(!format!("{:?}", Config::from_flags(journal)).contains("secret"));
 }

@@ -140,7 +140,7 @@ pub struct Carrier {
 }
 
 /// The name of etcdd's own transport for URLs with this scheme, compiled in or not.
-pub(super) fn usual_for(scheme: Scheme) -> Option<&'static str> {
+pub(super) fn builtin_for(scheme: Scheme) -> Option<&'static str> {
     match scheme {
         Scheme::Http | Scheme::Https | Scheme::Unix | Scheme::Unixs => Some("grpc"),
         Scheme::Quic => Some("quic"),
@@ -181,23 +181,23 @@ mod grpc {
             sink: Arc<dyn Sink>,
             revocations: Option<&Revocations>,
         ) -> io::Result<Carrier> {
-            let (TransportSite { options, tls, runtime, .. }, mut served) = (site, Router::new());
+            let (TransportSite { options, tls, runtime, .. }, mut router) = (site, Router::new());
             let start_grpc = |sink| -> Arc<dyn Transport> {
                 let (options, runtime) = (options.clone(), runtime.clone());
                 let grpc = Grpc::with_revocations(options, &tls, runtime, sink, revocations);
-                served = grpc.router();
+                router = grpc.router();
                 Arc::new(grpc)
             };
             #[cfg(feature = "transport-etcd")]
             let transport = {
                 let (options, runtime) = (options.clone(), runtime.clone());
                 let mixed = transport_etcd::Mixed::new(options, &tls, runtime, sink, start_grpc);
-                served = served.merge(mixed.router());
+                router = router.merge(mixed.router());
                 Arc::new(mixed)
             };
             #[cfg(not(feature = "transport-etcd"))]
             let transport = { start_grpc }(sink);
-            Ok(Carrier { transport, served, visitors: None })
+            Ok(Carrier { transport, served: router, visitors: None })
         }
 
         fn schemes(&self) -> &'static [Scheme] {
@@ -226,12 +226,12 @@ mod quic {
         fn start(&self, site: TransportSite, sink: Arc<dyn Sink>) -> io::Result<Carrier> {
             let TransportSite { options, sockets, tls, runtime } = site;
             let (quic, incoming) = Quic::new(options, &tls, sockets, runtime, sink)?;
-            let visitors = stream::unfold(incoming, |mut incoming| async {
+            let tunnels = stream::unfold(incoming, |mut incoming| async {
                 let tunnel: Box<dyn Tunnel> = Box::new(incoming.recv().await?);
                 Some((tunnel, incoming))
             });
-            let visitors = Some(Box::pin(visitors) as _);
-            Ok(Carrier { transport: Arc::new(quic), served: Router::new(), visitors })
+            let tunnels = Some(Box::pin(tunnels) as _);
+            Ok(Carrier { transport: Arc::new(quic), served: Router::new(), visitors: tunnels })
         }
 
         fn schemes(&self) -> &'static [Scheme] {

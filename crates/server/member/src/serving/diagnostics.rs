@@ -13,40 +13,40 @@ use tracing::info;
 use crate::{BadConfig, DiagnosticsConfig, TracingConfig};
 
 /// Makes the future that sends the waiting spans to their collector.
-type Flush = Box<dyn FnOnce() -> BoxFuture<'static, ()> + Send + Sync>;
+type FlushSpans = Box<dyn FnOnce() -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The optional pages and the tracers of a member.
 #[derive(Default)]
-pub(crate) struct Diagnostics {
-    pub(crate) pages: Router,
+pub(crate) struct MemberDiagnostics {
+    pub(crate) routes: Router,
     pub(crate) tracers: Vec<Arc<dyn Tracer>>,
-    flush: Option<Flush>,
+    flush: Option<FlushSpans>,
 }
 
-impl Diagnostics {
+impl MemberDiagnostics {
     /// Must be called before the engine is opened, so that heap profiles contain its memory.
     pub(crate) fn start(config: &DiagnosticsConfig) -> Result<Self, BadConfig> {
-        let mut started = Self::default();
+        let mut diagnostics = Self::default();
         #[cfg(feature = "profile")]
         if config.profiles {
             profile::sample_heap();
-            started.pages = debug::profile_pages(&config::secrets::command_line());
+            diagnostics.routes = debug::profile_pages(&config::secrets::command_line());
             info!("path" = "/debug/pprof", "pprof is enabled");
         }
         #[cfg(feature = "front-debug")]
         if config.call_log {
             let log = debug::CallLog::default();
-            started.pages = started.pages.merge(log.pages());
-            started.tracers.push(Arc::new(log));
+            diagnostics.routes = diagnostics.routes.merge(log.pages());
+            diagnostics.tracers.push(Arc::new(log));
         }
         if let Some(tracing) = &config.tracing {
             let (tracer, flush) =
                 distributed_tracer(tracing).map_err(|why| BadConfig::Tracing(why.to_string()))?;
-            started.tracers.push(tracer);
-            started.flush = Some(flush);
+            diagnostics.tracers.push(tracer);
+            diagnostics.flush = Some(flush);
             info!("distributed tracing setup enabled");
         }
-        Ok(started)
+        Ok(diagnostics)
     }
 
     /// Sends the spans that still wait.
@@ -69,12 +69,14 @@ enum TracingError {
 }
 
 #[cfg(feature = "distributed-tracing")]
-fn distributed_tracer(config: &TracingConfig) -> Result<(Arc<dyn Tracer>, Flush), TracingError> {
-    let spans = spans::Spans::start(config)?;
+fn distributed_tracer(
+    config: &TracingConfig,
+) -> Result<(Arc<dyn Tracer>, FlushSpans), TracingError> {
+    let spans = spans::OtlpTracer::start(config)?;
     Ok((Arc::new(spans.clone()), Box::new(|| Box::pin(spans.stop()))))
 }
 
 #[cfg(not(feature = "distributed-tracing"))]
-fn distributed_tracer(_: &TracingConfig) -> Result<(Arc<dyn Tracer>, Flush), TracingError> {
+fn distributed_tracer(_: &TracingConfig) -> Result<(Arc<dyn Tracer>, FlushSpans), TracingError> {
     Err(TracingError::NotCompiledIn)
 }

@@ -27,7 +27,7 @@ pub(crate) struct FrontEnds {
 #[cfg_attr(not(feature = "front-console"), expect(dead_code, reason = "the console is left out"))]
 pub(crate) struct ConsoleSettings {
     pub(crate) name: String,
-    pub(crate) asks_for_certificates: bool,
+    pub(crate) requires_client_certs: bool,
     /// The advertised ones.
     pub(crate) client_urls: Vec<String>,
     pub(crate) host_whitelist: Vec<String>,
@@ -39,7 +39,7 @@ impl FrontEnds {
         not(all(feature = "front-console", feature = "front-gateway", feature = "front-v2")),
         expect(unused_variables, reason = "some settings are for front ends that are left out")
     )]
-    pub(crate) fn serve(self, api: Api) -> (Api, ClientPort) {
+    pub(crate) fn mount(self, api: Api) -> (Api, ClientPort) {
         let Self { access, options, has_gateway, has_v2, console } = self;
         #[cfg(feature = "front-locks")]
         let api = api.with_locks(concurrency::over);
@@ -51,25 +51,25 @@ impl FrontEnds {
 
         // The gateway and the console make gRPC calls, even if the port does not offer them.
         #[cfg(any(feature = "front-console", feature = "front-gateway", feature = "front-grpc"))]
-        let calls = grpc::Grpc::new(api.services(), options);
+        let rpcs = grpc::Grpc::new(api.services(), options);
         #[cfg(feature = "front-gateway")]
-        let gateway = match gateway::Gateway::new(calls.clone()) {
+        let gateway = match gateway::Gateway::new(rpcs.clone()) {
             gateway if access.refuses_other_origins => gateway.with_certificate_logins(),
             gateway => gateway,
         };
         #[cfg(feature = "front-grpc")]
-        let port = Port::new(calls.clone(), access);
+        let port = Port::new(rpcs.clone(), access);
         #[cfg(not(feature = "front-grpc"))]
         let port = Port::new(port::NoCalls, access);
         #[cfg(feature = "front-gateway")]
         let port = if has_gateway { port.with(gateway) } else { port };
         #[cfg(feature = "front-console")]
-        let console = console.map(|settings| (settings, calls.clone()));
+        let console = console.map(|settings| (settings, rpcs.clone()));
         #[cfg(any(feature = "front-console", feature = "front-gateway", feature = "front-grpc"))]
-        let api = api.with_metrics(move |page| calls.show(page));
+        let api = api.with_metrics(move |metrics| rpcs.show(metrics));
         #[cfg(feature = "front-console")]
         let port = match console {
-            Some((settings, calls)) => port.with(settings.serve(calls, api.clone())),
+            Some((settings, rpcs)) => port.with(settings.into_console(rpcs, api.clone())),
             None => port,
         };
         #[cfg(feature = "front-v2")]
@@ -79,7 +79,7 @@ impl FrontEnds {
         };
 
         #[cfg(feature = "front-debug")]
-        let port = port.with_router(vars_page(api.clone()));
+        let port = port.with_router(vars_endpoint(api.clone()));
         #[cfg(feature = "profile")]
         let api = api.with_metrics(debug::show_allocations);
 
@@ -90,10 +90,10 @@ impl FrontEnds {
 
 #[cfg(feature = "front-console")]
 impl ConsoleSettings {
-    fn serve(self, calls: grpc::Grpc, api: Api) -> console::Console {
-        let Self { name, asks_for_certificates, client_urls, host_whitelist } = self;
+    fn into_console(self, rpcs: grpc::Grpc, api: Api) -> console::Console {
+        let Self { name, requires_client_certs, client_urls, host_whitelist } = self;
         tracing::info!("path" = "/console/", "serving the console at the client URLs");
-        let certificates = if asks_for_certificates {
+        let certificates = if requires_client_certs {
             console::ClientCertificates::Required
         } else {
             console::ClientCertificates::Optional
@@ -104,12 +104,12 @@ impl ConsoleSettings {
                 let api = api.clone();
                 Box::pin(async move { api.metrics_text().await })
             });
-        console::Console::new(calls, source, &[client_urls, host_whitelist].concat())
+        console::Console::new(rpcs, source, &[client_urls, host_whitelist].concat())
     }
 }
 
 #[cfg(feature = "front-debug")]
-fn vars_page(api: Api) -> axum::Router {
+fn vars_endpoint(api: Api) -> axum::Router {
     debug::vars_page(config::secrets::command_line(), move || {
         let api = api.clone();
         async move { vec![("raft.status", api.raft_status().await)] }

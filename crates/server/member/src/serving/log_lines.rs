@@ -2,19 +2,22 @@
 
 use config::Config;
 use host::Handle;
-use lifecycle::Contents;
+use lifecycle::DataDirContents;
 use tracing::{info, warn};
 use units::{Index, NodeId};
 use urls::Urls;
 
-use crate::plan::Plan;
+use crate::plan::MemberPlan;
 
 /// etcd warns of higher limits than these, and operators search their logs for its lines.
 const RECOMMENDED_REQUEST_BYTES: usize = 10 << 20;
 const RECOMMENDED_QUOTA_BYTES: u64 = 8 << 30;
 
 /// Logs the settings, and warns if a limit is very high or a part keeps nothing on disk.
-pub(crate) fn starting(Plan { config, chosen, release, .. }: &Plan, data: &Contents) {
+pub(crate) fn starting(
+    MemberPlan { config, chosen, release, .. }: &MemberPlan,
+    data: &DataDirContents,
+) {
     let (kind, message) = if data.has_log {
         ("member", "server has already been initialized")
     } else {
@@ -23,7 +26,7 @@ pub(crate) fn starting(Plan { config, chosen, release, .. }: &Plan, data: &Conte
     info!("data-dir" = %config.data_dir.display(), "dir-type" = kind, "{message}");
     let fields = config.shown(data.has_log, release);
     let fields = fields.into_iter().map(|(name, value)| format!("\"{name}\":{value}"));
-    // One field for all; see `log::FIELDS`.
+    // One field for all; see `log::FLATTENED_FIELD`.
     let fields = format!("{{{}}}", fields.collect::<Vec<_>>().join(","));
     info!(fields = %fields, "starting an etcd server");
     match config.local_address() {
@@ -83,9 +86,9 @@ pub(crate) fn peer_traffic(config: &Config, doing: &str) {
 
 /// Logs that the cluster knows this member. Warns if the cluster has users whose permissions the
 /// peer URLs do not protect.
-pub(crate) fn joined(Plan { config, security, .. }: &Plan, handle: &Handle) {
+pub(crate) fn joined(MemberPlan { config, security, .. }: &MemberPlan, handle: &Handle) {
     if handle.peek(|state| state.auth.is_enabled()) {
-        security.warn_of_open_peer_urls(&config.listen_peer_urls);
+        security.warn_if_peers_unauthenticated(&config.listen_peer_urls);
     }
     let identity = handle.identity();
     let client_urls = config.advertise_client_urls.to_strings().join(" ");

@@ -8,13 +8,13 @@ use identity::{AuthToken, Passwords};
 use port::{Access, MetricsLevel};
 use tokio::sync::watch;
 
-use super::diagnostics::Diagnostics;
+use super::diagnostics::MemberDiagnostics;
 use super::front_ends::{ClientPort, ConsoleSettings, FrontEnds};
 use crate::autopilot_tasks::AutopilotTasks;
-use crate::plan::Plan;
+use crate::plan::MemberPlan;
 
 /// How users log in. Reads the files with the keys of tokens.
-pub(super) fn logins(config: &Config) -> Result<Logins, Error> {
+pub(super) fn load_logins(config: &Config) -> Result<Logins, Error> {
     let tokens = AuthToken::parse(&config.auth_token);
     Ok(Logins {
         tokens: tokens.map_err(|error| Error::Bootstrap(error.to_string()))?,
@@ -25,28 +25,28 @@ pub(super) fn logins(config: &Config) -> Result<Logins, Error> {
 
 /// The API of a member, and the service of its client URLs. Its metrics show facts about the
 /// program, and settings.
-pub(super) fn api_of(
+pub(super) fn build_api(
     (handle, autopilot_tasks): (&Handle, &AutopilotTasks),
-    plan: &Plan,
+    plan: &MemberPlan,
     logins: Logins,
-    diagnostics: &Diagnostics,
+    diagnostics: &MemberDiagnostics,
     (stopping, wait): (watch::Receiver<bool>, watch::Receiver<Option<String>>),
 ) -> (Api, ClientPort) {
     let (config, limits) = (&plan.config, api_options(plan));
     let (gates, release) = (config.features().into_iter(), plan.release);
     let features = gates.map(|(name, stage, is_on)| FeatureGate { name, stage, is_on }).collect();
-    let facts = BuildInfo { features, runtime: GO_VERSION, release };
-    let mut introduction = host::Introduction::default();
-    introduction.release = release.to_owned();
-    introduction.is_replica = config.cluster.learner_serves;
-    let (steering, settings) =
-        (introduction.steering.insert(Default::default()), &config.cluster.autopilot);
-    steering.replace_after = settings.is_on.then_some(settings.replace_after);
-    steering.priority = settings.leader_priority;
-    steering.saves_backups = settings.backups.is_some();
-    handle.introduce(introduction);
+    let build_info = BuildInfo { features, runtime: GO_VERSION, release };
+    let mut member_info = host::Introduction::default();
+    member_info.release = release.to_owned();
+    member_info.is_replica = config.cluster.learner_serves;
+    let (autopilot, settings) =
+        (member_info.steering.insert(Default::default()), &config.cluster.autopilot);
+    autopilot.replace_after = settings.is_on.then_some(settings.replace_after);
+    autopilot.priority = settings.leader_priority;
+    autopilot.saves_backups = settings.backups.is_some();
+    handle.introduce(member_info);
     let api = Api::new(handle.clone(), limits, logins, stopping.clone())
-        .with_facts(facts)
+        .with_facts(build_info)
         .with_times(plan.times.clone())
         .with_wait(wait);
     let api = if config.cluster.serves_as_learner() { api.with_serving_learner() } else { api };
@@ -60,9 +60,9 @@ pub(super) fn api_of(
         let value = if config.cluster.force_acts_once() { "once" } else { "true" };
         settings.push(("force-new-cluster", value.into()));
     }
-    let api = api.with_metrics(move |page| {
+    let api = api.with_metrics(move |metrics| {
         for (name, value) in &settings {
-            page.add("etcdd_setting", &[("name", *name), ("value", value.as_str())], true);
+            metrics.add("etcdd_setting", &[("name", *name), ("value", value.as_str())], true);
         }
     });
     let mut options = port::Options::new(limits.message_bytes_max(), stopping);
@@ -79,18 +79,18 @@ pub(super) fn api_of(
     let (has_gateway, has_v2) = (http.enable_grpc_gateway, config.cluster.enable_v2);
     let console = config.cluster.enable_console.then(|| ConsoleSettings {
         name: config.name.clone(),
-        asks_for_certificates: (config.client_tls.asks_clients
+        requires_client_certs: (config.client_tls.asks_clients
             || config.client_tls.trusted.is_some())
             && !config.cluster.client_cert_optional,
         client_urls: config.advertise_client_urls.to_strings(),
         host_whitelist: http.host_whitelist.iter().cloned().collect(),
     });
     let front_ends = FrontEnds { access, options, has_gateway, has_v2, console };
-    let (api, port) = front_ends.serve(autopilot_tasks.extend(api));
-    (api, port.with_router(diagnostics.pages.clone()))
+    let (api, port) = front_ends.mount(autopilot_tasks.extend_api(api));
+    (api, port.with_router(diagnostics.routes.clone()))
 }
 
-fn api_options(Plan { config, chosen, .. }: &Plan) -> api::Options {
+fn api_options(MemberPlan { config, chosen, .. }: &MemberPlan) -> api::Options {
     api::Options {
         txn_ops_max: config.txn_ops_max,
         request_bytes_max: config.request_bytes_max,

@@ -4,31 +4,31 @@
 use autopilot::backups;
 use autopilot::presence;
 use config::{Config, Error};
-use lifecycle::discovery::{DataDirState, Presence};
-use lifecycle::{Effect, Event, Origin};
+use lifecycle::discovery::{DataDirState, MachinePresence};
+use lifecycle::{Effect, Event, InitialCluster};
 use raftlog::Identity;
 use state::Member;
 use units::NodeId;
 use urls::{Urls, ids};
 
-use super::early_peer_port::PeerPort;
-use crate::plan::Plan;
+use super::early_peer_port::EarlyPeerPort;
+use crate::plan::MemberPlan;
 
-pub(super) async fn carry_out(
-    plan: &Plan,
-    port: &mut PeerPort,
+pub(super) async fn execute(
+    plan: &MemberPlan,
+    port: &mut EarlyPeerPort,
     effect: Effect,
 ) -> Result<Event, Error> {
-    let (config, connector) = (&plan.config, plan.reach().connector);
-    let mut show = |presence| port.show(presence, plan.security.peers.as_ref());
-    let occupied = |what: &str| Presence::Occupied(what.to_owned());
+    let (config, connector) = (&plan.config, plan.dialer().connector);
+    let mut publish = |presence| port.publish_presence(presence, plan.security.peers.as_ref());
+    let occupied = |what: &str| MachinePresence::Occupied(what.to_owned());
     Ok(match effect {
         Effect::FindCluster(dir_state) => {
-            show(match dir_state {
-                DataDirState::Nothing if plan.data.has_former_data() => {
+            publish(match dir_state {
+                DataDirState::Nothing if plan.data.has_replaced_data() => {
                     occupied("has member.replaced")
                 }
-                DataDirState::Nothing => presence::empty(config),
+                DataDirState::Nothing => presence::empty_presence(config),
                 DataDirState::Engine | DataDirState::Log(_) => occupied("has data, and waits too"),
             })?;
             Event::RoundFinished(
@@ -37,7 +37,7 @@ pub(super) async fn carry_out(
                     .map_err(|why| Error::Bootstrap(why.to_string()))?,
             )
         }
-        Effect::Enlist(contact) => presence::enlist(config, &connector, &contact)
+        Effect::RequestJoin(address) => presence::request_join(config, &connector, &address)
             .await
             .map_or_else(|why| Event::Declined(why.to_string()), |()| Event::Done),
         Effect::ListBackups => match &config.cluster.autopilot.backups {
@@ -52,17 +52,19 @@ pub(super) async fn carry_out(
             }
             _ => Event::BackupsListed(false),
         },
-        Effect::Draw(founders) => {
-            show(occupied("founds the cluster"))?;
-            Event::Drawn(draw(config, founders).map_err(|why| Error::Bootstrap(why.to_string()))?)
+        Effect::GenerateIds(members) => {
+            publish(occupied("founds the cluster"))?;
+            Event::IdsGenerated(
+                generate_ids(config, members).map_err(|why| Error::Bootstrap(why.to_string()))?,
+            )
         }
         #[cfg(feature = "backups")]
-        Effect::Restore(founders) => {
-            show(occupied("restores a backup"))?;
+        Effect::Restore(members) => {
+            publish(occupied("restores a backup"))?;
             if plan.data.member.exists() {
-                plan.data.set_aside(lifecycle::Aside::Unused)?;
+                plan.data.set_aside(lifecycle::SetAsideReason::Unused)?;
             }
-            backups::restore(config, &plan.chosen.stores, &founders)
+            backups::restore(config, &plan.chosen.stores, &members)
                 .await
                 .map_err(|why| Error::Bootstrap(why.to_string()))?;
             Event::Done
@@ -71,7 +73,7 @@ pub(super) async fn carry_out(
     })
 }
 
-fn draw(config: &Config, mut members: Vec<Member>) -> Result<Origin, urls::BadUrl> {
+fn generate_ids(config: &Config, mut members: Vec<Member>) -> Result<InitialCluster, urls::BadUrl> {
     let token = pki::new_secret();
     for member in &mut members {
         let urls = Urls::parse(&member.peer_urls)?;
@@ -81,5 +83,5 @@ fn draw(config: &Config, mut members: Vec<Member>) -> Result<Origin, urls::BadUr
     members.dedup_by_key(|member| member.id);
     let node = ids::founding_member(&config.advertise_peer_urls, &token);
     let cluster = ids::cluster(members.iter().map(|member| NodeId(member.id)));
-    Ok(Origin { identity: Identity { node, cluster }, members })
+    Ok(InitialCluster { identity: Identity { node, cluster }, members })
 }

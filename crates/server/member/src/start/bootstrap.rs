@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::ids;
 use config::{ClusterState, Config, Error, listing};
-use lifecycle::{Event, Membership, Origin};
+use lifecycle::{Event, InitialCluster, Membership};
 use raftlog::Identity;
 use state::Member;
 use tokio::time;
@@ -13,14 +13,14 @@ use units::NodeId;
 use urls::{Url, Urls};
 
 /// How long to retry the lookup of host names, as in etcd.
-const RESOLVE_PATIENCE: Duration = Duration::from_secs(30);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause between two lookups.
-const RESOLVE_AGAIN: Duration = Duration::from_millis(500);
+const RESOLVE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Checks the flags. Returns the cluster that they would found, which is the same on every member
 /// with the same flags. The errors have etcd's texts.
-pub(super) async fn origin(config: &Config) -> Result<Origin, Error> {
+pub(super) async fn initial_cluster(config: &Config) -> Result<InitialCluster, Error> {
     let (cluster, name) = (&config.initial_cluster, &config.name);
     let unknown =
         || format!("couldn't find local name {name:?} in the initial cluster configuration");
@@ -30,28 +30,29 @@ pub(super) async fn origin(config: &Config) -> Result<Origin, Error> {
         check_advertised(config, own).await.map_err(|why| Error::Bootstrap(why.to_string()))?;
     }
     check_duplicates(cluster).map_err(|why| Error::Bootstrap(why.to_string()))?;
-    let members = datadir::etcd::founders(cluster, &config.initial_cluster_token);
+    let members = datadir::etcd::bootstrap_members(cluster, &config.initial_cluster_token);
     let own = members.iter().find(|member| member.name == *name).expect("the name is listed");
     let cluster = ids::cluster(members.iter().map(|member| NodeId(member.id)));
-    Ok(Origin { identity: Identity { node: NodeId(own.id), cluster }, members })
+    Ok(InitialCluster { identity: Identity { node: NodeId(own.id), cluster }, members })
 }
 
 /// The peer URLs of the other members in the flags.
-pub(super) fn other_urls(config: &Config) -> Vec<Url> {
+pub(super) fn other_peer_urls(config: &Config) -> Vec<Url> {
     let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
     others.flat_map(|(_, urls)| urls.iter().cloned()).collect()
 }
 
 /// Matches the members of the running cluster with those that the flags list, by their peer URLs.
-pub(super) async fn compare(config: &Config, known: Membership) -> Event {
-    match match_all(config, &known).await {
-        Ok(own) => Event::Matched { known, own: Some(own), mismatch: None },
+pub(super) async fn match_members(config: &Config, membership: Membership) -> Event {
+    match match_all(config, &membership).await {
+        Ok(own) => Event::Matched { known: membership, own: Some(own), mismatch: None },
         Err(why) => {
-            let mismatch = Some(format!("error validating peerURLs {}: {why}", in_words(&known)));
+            let mismatch =
+                Some(format!("error validating peerURLs {}: {why}", format_like_etcd(&membership)));
             // Names are not resolved, because that can wait long for a member that is gone.
             let urls = config.initial_cluster[&config.name].to_strings();
-            let own = known.members.iter().find(|member| member.peer_urls == urls);
-            Event::Matched { own: own.map(|member| NodeId(member.id)), known, mismatch }
+            let own = membership.members.iter().find(|member| member.peer_urls == urls);
+            Event::Matched { own: own.map(|member| NodeId(member.id)), known: membership, mismatch }
         }
     }
 }
@@ -83,8 +84,11 @@ enum ClusterFlagMismatch {
 }
 
 /// This member's ID, if each member of the cluster matches one in the flags.
-async fn match_all(config: &Config, known: &Membership) -> Result<NodeId, ClusterFlagMismatch> {
-    let mut members: Vec<&Member> = known.members.iter().collect();
+async fn match_all(
+    config: &Config,
+    membership: &Membership,
+) -> Result<NodeId, ClusterFlagMismatch> {
+    let mut members: Vec<&Member> = membership.members.iter().collect();
     members.sort_by_key(|member| member.id);
     if members.len() != config.initial_cluster.len() {
         return Err(ClusterFlagMismatch::MemberCount);
@@ -98,7 +102,7 @@ async fn match_all(config: &Config, known: &Membership) -> Result<NodeId, Cluste
         let mut last_mismatch = String::new();
         let mut matching = None;
         for (at, (_, urls)) in listed.iter().enumerate() {
-            match same_places(&member.peer_urls, &urls.to_strings()).await {
+            match check_same_addresses(&member.peer_urls, &urls.to_strings()).await {
                 Ok(()) => {
                     matching = Some(at);
                     break;
@@ -121,7 +125,7 @@ async fn match_all(config: &Config, known: &Membership) -> Result<NodeId, Cluste
 }
 
 /// The members of a cluster as etcd's errors show them.
-fn in_words(known: &Membership) -> String {
+fn format_like_etcd(membership: &Membership) -> String {
     let member = |member: &Member| {
         let Member { id, peer_urls, is_learner, name, client_urls } = member;
         format!(
@@ -132,9 +136,9 @@ fn in_words(known: &Membership) -> String {
             client_urls.join(" ")
         )
     };
-    let members: Vec<String> = known.members.iter().map(member).collect();
+    let members: Vec<String> = membership.members.iter().map(member).collect();
     // The answer of another member does not contain the removed members.
-    let (cluster, members) = (known.cluster, members.join(" "));
+    let (cluster, members) = (membership.cluster, members.join(" "));
     format!("{{ClusterID:{cluster} Members:[{members}] RemovedMemberIDs:[]}}")
 }
 
@@ -151,7 +155,7 @@ fn check_duplicates(cluster: &BTreeMap<String, Urls>) -> Result<(), ClusterFlagM
 /// member.
 async fn check_advertised(config: &Config, listed: &Urls) -> Result<(), ClusterFlagMismatch> {
     let (advertised, own) = (config.advertise_peer_urls.to_strings(), listed.to_strings());
-    let Err(why) = same_places(&advertised, &own).await else { return Ok(()) };
+    let Err(why) = check_same_addresses(&advertised, &own).await else { return Ok(()) };
     let missing = |from: &[String], all: &[String]| {
         all.iter().filter(|url| !from.contains(url)).cloned().collect::<Vec<_>>()
     };
@@ -189,7 +193,7 @@ enum UrlMismatch {
 
 /// Checks whether two lists of URLs are equal, either literally or after their host names are
 /// resolved. The error describes the difference in etcd's words.
-async fn same_places(one: &[String], other: &[String]) -> Result<(), UrlMismatch> {
+async fn check_same_addresses(one: &[String], other: &[String]) -> Result<(), UrlMismatch> {
     if one.len() != other.len() {
         return Err(UrlMismatch::Count { one: go::quote_each(one), other: go::quote_each(other) });
     }
@@ -197,9 +201,9 @@ async fn same_places(one: &[String], other: &[String]) -> Result<(), UrlMismatch
         return Ok(());
     }
     let (one, other) = (Urls::parse(one)?, Urls::parse(other)?);
-    let both = async { (places(&one).await, places(&other).await) };
+    let both = async { (resolve_all(&one).await, resolve_all(&other).await) };
     let (one, other) =
-        time::timeout(RESOLVE_PATIENCE, both).await.map_err(|_| UrlMismatch::ResolveTimeout)?;
+        time::timeout(RESOLVE_TIMEOUT, both).await.map_err(|_| UrlMismatch::ResolveTimeout)?;
     match one.iter().zip(&other).find(|(one, other)| one != other) {
         Some((one, other)) => {
             Err(UrlMismatch::Addresses { one: one.to_string(), other: other.to_string() })
@@ -209,24 +213,24 @@ async fn same_places(one: &[String], other: &[String]) -> Result<(), UrlMismatch
 }
 
 /// The URLs with addresses instead of host names, sorted. Retries until every name is resolved.
-async fn places(urls: &Urls) -> Vec<String> {
-    let mut places = Vec::new();
+async fn resolve_all(urls: &Urls) -> Vec<String> {
+    let mut resolved = Vec::new();
     for url in urls.iter() {
         loop {
             match resolve(url).await {
                 Ok(place) => {
-                    places.push(format!("{}://{place}", url.scheme()));
+                    resolved.push(format!("{}://{place}", url.scheme()));
                     break;
                 }
                 Err(error) => {
                     tracing::warn!("url" = %url, "error" = %error, "failed to resolve URL Host");
-                    time::sleep(RESOLVE_AGAIN).await;
+                    time::sleep(RESOLVE_RETRY_DELAY).await;
                 }
             }
         }
     }
-    places.sort();
-    places
+    resolved.sort();
+    resolved
 }
 
 async fn resolve(url: &Url) -> std::io::Result<String> {

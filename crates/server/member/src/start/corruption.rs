@@ -26,18 +26,18 @@ use crate::Error;
 pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
     let own = handle.identity().node;
     info!("local-member-id" = %own, "starting initial corruption check");
-    let fetch =
+    let fetch_error =
         |error: HostError| Error::Inconsistent(format!("{own} failed to fetch hash ({error})"));
-    let here = handle.hash(own, Revision(0)).await.map_err(fetch)?;
+    let local = handle.hash(own, Revision(0)).await.map_err(fetch_error)?;
     let members = Arc::clone(&handle.published().members);
-    let (mut differ, mut agreeing) = (false, vec![own]);
+    let (mut has_mismatch, mut agreeing) = (false, vec![own]);
     for id in members.current.keys().copied().filter(|id| *id != own) {
-        match handle.hash(id, here.revision).await {
-            Ok(there) if there.hash == here.hash => agreeing.push(id),
-            Ok(_) if has_other_rules(handle, &here, id).await => {
+        match handle.hash(id, local.revision).await {
+            Ok(remote) if remote.hash == local.hash => agreeing.push(id),
+            Ok(_) if is_empty_compaction_hash(handle, &local, id).await => {
                 warn!("remote-peer-id" = %id, "cannot compare hashes: remote peer has compacted");
             }
-            Ok(there) => differ |= proves_difference(&here, &there, id),
+            Ok(remote) => has_mismatch |= report_mismatch(&local, &remote, id),
             Err(error) => warn!(
                 "remote-peer-id" = %id,
                 "error" = %error,
@@ -45,7 +45,7 @@ pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
             ),
         }
     }
-    if differ {
+    if has_mismatch {
         // The member that differs may need this one for its repair.
         if members.is_majority(|id| agreeing.contains(&id)) {
             warn!("local-member-id" = %own, "a peer differs; the majority has this member's hash");
@@ -59,31 +59,33 @@ pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
 
 /// Whether a peer has answered with the hash of a compaction to a revision without keys. By etcd's
 /// rules, that hash covers other versions than the one of a member that has not compacted yet.
-async fn has_other_rules(handle: &Handle, here: &KeyspaceHash, id: NodeId) -> bool {
-    let (key, range_end, revision) = ("\0".into(), "\0".into(), here.revision.0);
+async fn is_empty_compaction_hash(handle: &Handle, local: &KeyspaceHash, id: NodeId) -> bool {
+    let (key, range_end, revision) = ("\0".into(), "\0".into(), local.revision.0);
     let all = RangeRequest { key, range_end, revision, count_only: true, ..Default::default() };
     let counted = handle.read(move |state| read::range(state, &all)).await;
     if !matches!(counted, Ok(Ok(found)) if found.count == 0) {
         return false;
     }
     // The hash of a negative revision reads nothing, and has the current compacted revision.
-    let now = handle.hash(id, Revision(-1)).await;
-    now.is_ok_and(|now| now.compacted >= here.revision && now.compacted > here.compacted)
+    let current = handle.hash(id, Revision(-1)).await;
+    current.is_ok_and(|current| {
+        current.compacted >= local.revision && current.compacted > local.compacted
+    })
 }
 
 /// Logs two different hashes, and returns whether they can be compared.
-fn proves_difference(here: &KeyspaceHash, there: &KeyspaceHash, id: NodeId) -> bool {
-    let what = if here.compacted == there.compacted { "hash" } else { "compact revision" };
+fn report_mismatch(local: &KeyspaceHash, remote: &KeyspaceHash, id: NodeId) -> bool {
+    let what = if local.compacted == remote.compacted { "hash" } else { "compact revision" };
     warn!(
-        "local-member-revision" = here.revision.0,
-        "local-member-compact-revision" = here.compacted.0,
-        "local-member-hash" = here.hash,
+        "local-member-revision" = local.revision.0,
+        "local-member-compact-revision" = local.compacted.0,
+        "local-member-hash" = local.hash,
         "remote-peer-id" = %id,
-        "remote-peer-revision" = there.revision.0,
-        "remote-peer-compact-revision" = there.compacted.0,
-        "remote-peer-hash" = there.hash,
+        "remote-peer-revision" = remote.revision.0,
+        "remote-peer-compact-revision" = remote.compacted.0,
+        "remote-peer-hash" = remote.hash,
         "found different {what} values from remote peer"
     );
     // If only one of the members has compacted, different hashes prove nothing.
-    here.compacted == there.compacted
+    local.compacted == remote.compacted
 }

@@ -3,15 +3,15 @@
 mod dns;
 mod service;
 
-use crate::plan::Plan;
+use crate::plan::MemberPlan;
 use crate::{ClusterState, Config, Error};
 
 /// The configuration that lists the discovered members, as `--initial-cluster` would.
-pub(crate) async fn discover(plan: &Plan) -> Result<Config, Error> {
+pub(crate) async fn discover(plan: &MemberPlan) -> Result<Config, Error> {
     let mut config = plan.config.clone();
     let token = &plan.config.cluster.discovery_token;
     let found = if let Some(domain) = &config.cluster.discovery_srv {
-        let found = dns::members(&config, domain).await;
+        let found = dns::discover_members(&config, domain).await;
         found.map_err(|why| format!("error setting up initial cluster: {why}"))
     } else if token.is_empty() {
         return Ok(config);
@@ -19,7 +19,7 @@ pub(crate) async fn discover(plan: &Plan) -> Result<Config, Error> {
         Err("discovery URL should not be set when joining existing initial cluster".to_owned())
     } else {
         config.initial_cluster_token.clone_from(token);
-        let found = service::members(&config).await;
+        let found = service::discover_members(&config).await;
         found.map_err(|why| format!("failed to join discovery cluster ({why})"))
     };
     config.initial_cluster = found.map_err(Error::Bootstrap)?;

@@ -13,43 +13,43 @@ use axum::Router;
 use axum::http::StatusCode;
 use config::Config;
 use lifecycle::ConversionStatus;
-use lifecycle::discovery::Presence;
+use lifecycle::discovery::MachinePresence;
 use listen::{BindError, Bound, Ports, Workers};
 use tls::Acceptor;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use urls::Urls;
 
-use crate::peer_client::text_of;
-use crate::serving::{ports, with_guests};
+use crate::peer_client::status_text;
+use crate::serving::{peer_routes, port_sharing};
 
 /// Without these headers, a peer would take the notice for a malformed message of gRPC.
-const FOR_GRPC: [(&str, &str); 2] =
+const GRPC_UNAVAILABLE_HEADERS: [(&str, &str); 2] =
     [("grpc-status", "14"), ("grpc-message", "it does not run yet")];
 
 /// Keeps the peer URLs until the member runs. After an announcement, it answers all requests with
 /// the status 503 and the notice. etcd and etcdd retry such requests. Dropping it ends the server.
-pub(super) struct PeerPort {
+pub(super) struct EarlyPeerPort {
     urls: Urls,
     ports: Ports,
     /// The addresses, while they are not served.
     bound: Option<Bound>,
     status: watch::Sender<ConversionStatus>,
-    presence: watch::Sender<Presence>,
+    presence: watch::Sender<MachinePresence>,
     /// The page that shows the presence.
-    page: Router,
-    for_guests: Option<Router>,
+    presence_route: Router,
+    enrollment_routes: Option<Router>,
     stop: watch::Sender<bool>,
     serving: JoinSet<()>,
 }
 
-impl PeerPort {
+impl EarlyPeerPort {
     pub(super) fn new(bound: Bound, config: &Config) -> Self {
-        let (urls, ports) = (config.listen_peer_urls.clone(), ports(config));
+        let (urls, ports) = (config.listen_peer_urls.clone(), port_sharing(config));
         let (status, stop) =
             (watch::Sender::new(ConversionStatus::Starting), watch::Sender::new(false));
-        let presence = watch::Sender::new(Presence::Occupied("has data of etcd".into()));
-        let page = presence::starting_page(config, presence.subscribe());
+        let presence = watch::Sender::new(MachinePresence::Occupied("has data of etcd".into()));
+        let presence_route = presence::startup_routes(config, presence.subscribe());
         let machine_dir = config.cluster.autopilot.machine_dir.as_ref();
         Self {
             urls,
@@ -57,17 +57,17 @@ impl PeerPort {
             bound: Some(bound),
             status,
             presence,
-            page,
-            for_guests: machine_dir.map(|_| enrolment::starting_page()),
+            presence_route,
+            enrollment_routes: machine_dir.map(|_| enrolment::startup_routes()),
             stop,
             serving: JoinSet::new(),
         }
     }
 
     /// Serves this presence.
-    pub(super) fn show(
+    pub(super) fn publish_presence(
         &mut self,
-        presence: Presence,
+        presence: MachinePresence,
         acceptor: Option<&Acceptor>,
     ) -> Result<(), BindError> {
         self.presence.send_replace(presence);
@@ -75,7 +75,7 @@ impl PeerPort {
     }
 
     /// Serves this notice. Connections use TLS if there is an acceptor.
-    pub(super) fn announce(
+    pub(super) fn announce_conversion(
         &mut self,
         status: ConversionStatus,
         acceptor: Option<&Acceptor>,
@@ -90,10 +90,15 @@ impl PeerPort {
         // Only a transport can serve these.
         drop(bound.take_udp());
         let current = self.status.subscribe();
-        let pages = self.page.clone().fallback(move || {
-            ready((StatusCode::SERVICE_UNAVAILABLE, FOR_GRPC, text_of(*current.borrow())))
+        let router = self.presence_route.clone().fallback(move || {
+            ready((
+                StatusCode::SERVICE_UNAVAILABLE,
+                GRPC_UNAVAILABLE_HEADERS,
+                status_text(*current.borrow()),
+            ))
         });
-        let (routes, options) = with_guests(pages, self.for_guests.clone(), acceptor.cloned());
+        let (routes, options) =
+            peer_routes(router, self.enrollment_routes.clone(), acceptor.cloned());
         let (workers, stop) = (Workers::threads(), self.stop.subscribe());
         let serving = bound.listen()?.serve(routes, workers, options, stop, Duration::ZERO);
         self.serving.spawn(serving);

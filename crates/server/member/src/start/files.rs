@@ -5,35 +5,35 @@ use std::sync::Arc;
 
 use config::Error;
 use datadir::etcd::former_files;
-use datadir::{LocalCopy, shell_word};
+use datadir::{JournalMemberData, shell_word};
 use host::SpaceMonitor;
 use lifecycle::fencing::{DataExtent, TimelineRecord};
-use lifecycle::{Directory, Effect, Event, LogSummary, RepairNote};
+use lifecycle::{DataDirKind, Effect, Event, LogSummary, RepairNote};
 use raftlog::Opened;
 use state::{Machine, Member};
 use tracing::{info, warn};
 use transport::Peer;
 use units::{Index, NodeId};
 
-use super::{recovery_effects, refusals};
-use crate::plan::{Engine, OpenedStorage, Plan};
+use super::{errors, recovery_effects};
+use crate::plan::{MemberPlan, OpenedEngine, OpenedStorage};
 use crate::serving::log_lines;
 
 /// The engine and the log, once they are open.
 #[derive(Default)]
-pub(super) struct Files {
-    engine: Option<Engine>,
+pub(super) struct StartupStorage {
+    engine: Option<OpenedEngine>,
     log: Option<Opened>,
-    copy: Option<(LocalCopy, SpaceMonitor)>,
+    local_copy: Option<(JournalMemberData, SpaceMonitor)>,
 }
 
-impl Files {
-    pub(super) fn carry_out(&mut self, plan: &Plan, effect: Effect) -> Result<Event, Error> {
+impl StartupStorage {
+    pub(super) fn execute(&mut self, plan: &MemberPlan, effect: Effect) -> Result<Event, Error> {
         match effect {
             Effect::Inspect => return inspect(plan).map(Event::Inspected),
             Effect::Open => {
-                // The engine comes first, because `Plan::engine` frees the reserve of a full disk.
-                let log = plan.open_log_of(&*self.engine(plan)?.0)?;
+                // The engine comes first, because `MemberPlan::prepare_engine` frees the reserve of a full disk.
+                let log = plan.open_log_for(&*self.engine(plan)?.0)?;
                 return Ok(Event::Opened(LogSummary::of(self.log.insert(log))));
             }
             Effect::OpenEngine => {
@@ -44,14 +44,14 @@ impl Files {
                     state?.published().applied.index.max(Index(synced)),
                 ));
             }
-            Effect::Identify => return Ok(Event::Identified(plan.open_log()?.identity)),
+            Effect::ReadIdentity => return Ok(Event::IdentityRead(plan.open_log()?.identity)),
             Effect::SetAside(why) => {
                 *self = Self::default();
                 let path = plan.data.set_aside(why)?;
                 warn!("path" = %path.display(), "reason" = ?why, "set this member's data aside");
             }
             Effect::MakeDirectory => {
-                plan.data.make(&plan.chosen.stores)?;
+                plan.data.create(&plan.chosen.stores)?;
                 // An operator may have removed only the log and the engine of a former member.
                 if self.log.is_none() {
                     plan.data.high_water_mark().reset().map_err(datadir::Error::from)?;
@@ -59,30 +59,31 @@ impl Files {
                 }
             }
             Effect::CreateEngine => drop(self.engine(plan)?),
-            Effect::OpenForEtcd(version) => {
+            Effect::EnableMixedMode(version) => {
                 state::open::seed(&*self.engine(plan)?.0, version).map_err(Error::Engine)?;
             }
             Effect::CreateLog(identity) => {
                 let created = plan.chosen.stores.log.create(&plan.data.log_site(), identity);
                 self.log = Some(created.map_err(Error::Raftlog)?);
             }
-            Effect::Found(members) => {
+            Effect::Bootstrap(members) => {
                 let log = self.log.as_mut().expect("the log is open");
                 host::bootstrap(log, &members).map_err(Error::Raftlog)?;
             }
-            Effect::NoteEmptied(id) => {
-                plan.data.leave_note(RepairNote::Outdated, &refusals::emptied(id, plan))?;
+            Effect::NoteWiped(id) => {
+                plan.data
+                    .write_repair_note(RepairNote::Outdated, &errors::emptied_message(id, plan))?;
             }
             Effect::MeasureData(index) => {
-                return Ok(Event::Measured(measured(measure(plan, index))));
+                return Ok(Event::Measured(extent_or_warn(measure_extent(plan, index))));
             }
             Effect::SaveTimeline(_) | Effect::SaveForce(_) | Effect::FinishForce(_) => {
-                recovery_effects::save(plan, effect)?;
+                recovery_effects::save_record(plan, effect)?;
             }
-            Effect::OpenCopy => return self.open_copy(plan),
-            Effect::BeginCopy(cluster) => {
-                let (copy, space) = self.copy.take().expect("the copy is open");
-                let (backend, log) = copy.begin(cluster)?;
+            Effect::OpenLocalCopy => return self.open_local_copy(plan),
+            Effect::ResumeLocalCopy(cluster) => {
+                let (copy, space) = self.local_copy.take().expect("the copy is open");
+                let (backend, log) = copy.into_stores(cluster)?;
                 (self.engine, self.log) = (Some((backend, space)), Some(log));
             }
             effect => unreachable!("{effect:?} uses no file"),
@@ -91,16 +92,16 @@ impl Files {
     }
 
     /// Hands the engine and the log over to a member that is about to run.
-    pub(super) fn begin(
+    pub(super) fn take_for_run(
         &mut self,
-        plan: &Plan,
+        plan: &MemberPlan,
         peers: &[Member],
         is_restarted: bool,
-        forces: bool,
+        force_new_cluster: bool,
     ) -> Result<OpenedStorage, Error> {
         let (engine, log) = self.engine.take().zip(self.log.take()).expect("both are open");
         // An interrupted repair leaves its copy behind.
-        plan.data.end_repair()?;
+        plan.data.clean_up_repair()?;
         plan.data.clear_clean_stop()?;
         if let Some(repaired) = &log.repaired {
             warn!("what" = repaired, "repaired WAL");
@@ -119,53 +120,59 @@ impl Files {
             if is_restarted { "restarting" } else { "starting" }
         );
         let peer = |member: &Member| Peer { id: NodeId(member.id), urls: member.peer_urls.clone() };
-        Ok(OpenedStorage { engine, log, peers: peers.iter().map(peer).collect(), forces })
+        Ok(OpenedStorage {
+            engine,
+            log,
+            peers: peers.iter().map(peer).collect(),
+            force_new_cluster,
+        })
     }
 
     /// The engine, which is opened or created at the first call.
-    fn engine(&mut self, plan: &Plan) -> Result<&Engine, Error> {
-        let engine = self.engine.take().map_or_else(|| plan.engine(), Ok)?;
+    fn engine(&mut self, plan: &MemberPlan) -> Result<&OpenedEngine, Error> {
+        let engine = self.engine.take().map_or_else(|| plan.prepare_engine(), Ok)?;
         Ok(self.engine.insert(engine))
     }
 
-    fn open_copy(&mut self, plan: &Plan) -> Result<Event, Error> {
+    fn open_local_copy(&mut self, plan: &MemberPlan) -> Result<Event, Error> {
         if !plan.data.inspect(&plan.chosen.stores)?.has_log {
-            plan.data.make(&plan.chosen.stores)?;
+            plan.data.create(&plan.chosen.stores)?;
         }
-        let space = plan.space();
-        let (copy, _) =
-            self.copy.insert((LocalCopy::open(&plan.data, || plan.open_engine())?, space));
+        let space = plan.check_disks();
+        let (copy, _) = self
+            .local_copy
+            .insert((JournalMemberData::open(&plan.data, || plan.open_engine())?, space));
         let (cluster, has_state) = (copy.cluster(), copy.has_state());
-        Ok(Event::CopyOpened { cluster, has_state, is_replaced: copy.is_replaced() })
+        Ok(Event::LocalCopyOpened { cluster, has_state, is_replaced: copy.was_replaced() })
     }
 }
 
-fn measure(plan: &Plan, index: Index) -> Result<DataExtent, Error> {
+fn measure_extent(plan: &MemberPlan, index: Index) -> Result<DataExtent, Error> {
     // An engine that is missing must not be created.
     if !plan.data.inspect(&plan.chosen.stores)?.has_engine {
         return Err(Error::DataDir(format!("{} is missing", plan.data.engine.display())));
     }
     let engine = plan.open_engine().map_err(Error::Engine)?;
-    let log = plan.open_log_of(&*engine)?;
+    let log = plan.open_log_for(&*engine)?;
     let state = Machine::open(engine, plan.host_config().state)?;
     let extent = host::data_extent(state.published(), &*log.log.reader(), index);
     extent.map_err(|error| Error::DataDir(error.to_string()))
 }
 
 /// A fenced member stays out even if its data cannot be read.
-pub(super) fn measured(extent: Result<DataExtent, impl Display>) -> Option<DataExtent> {
+pub(super) fn extent_or_warn(extent: Result<DataExtent, impl Display>) -> Option<DataExtent> {
     extent.inspect_err(|error| warn!("error" = %error, "failed to count this member's writes")).ok()
 }
 
-fn inspect(plan: &Plan) -> Result<Directory, Error> {
+fn inspect(plan: &MemberPlan) -> Result<DataDirKind, Error> {
     let data_dir = &plan.config.data_dir;
-    if let Some(adoption) = plan.adoption() {
-        if adoption.is_needed()? {
-            return Ok(Directory::OfEtcd);
+    if let Some(conversion) = plan.etcd_conversion() {
+        if conversion.is_needed()? {
+            return Ok(DataDirKind::Etcd);
         }
-        for folder in former_files(data_dir)? {
+        for path in former_files(data_dir)? {
             info!(
-                "path" = %folder.display(),
+                "path" = %path.display(),
                 "remove-with" = format!("etcdutl cleanup --data-dir {}", shell_word(data_dir)),
                 "etcd's files from before the conversion are kept; they lack all later writes"
             );
@@ -173,8 +180,8 @@ fn inspect(plan: &Plan) -> Result<Directory, Error> {
     }
     let contents = plan.data.inspect(&plan.chosen.stores)?;
     if let Some((note @ RepairNote::Stale, _)) = contents.note {
-        plan.data.clear_note(note)?;
+        plan.data.clear_repair_note(note)?;
     }
     log_lines::starting(plan, &contents);
-    Ok(Directory::Own(contents))
+    Ok(DataDirKind::Etcdd(contents))
 }

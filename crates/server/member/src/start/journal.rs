@@ -7,14 +7,14 @@ use lifecycle::Event;
 use tracing::{debug, info, warn};
 use units::ClusterId;
 
-use crate::plan::{Plan, detached};
+use crate::plan::{MemberPlan, run_detached};
 
-pub(super) async fn read_head(plan: &Plan) -> Result<Event, Error> {
-    call(plan, |journal| Ok(journal.head()?.map(|head| head.cluster))).await
+pub(super) async fn read_head(plan: &MemberPlan) -> Result<Event, Error> {
+    call_journal(plan, |journal| Ok(journal.head()?.map(|head| head.cluster))).await
 }
 
-pub(super) async fn create_cluster(plan: &Plan) -> Result<Event, Error> {
-    call(plan, |journal| match journal.create(ClusterId(random_id()), None) {
+pub(super) async fn create_cluster(plan: &MemberPlan) -> Result<Event, Error> {
+    call_journal(plan, |journal| match journal.create(ClusterId(random_id()), None) {
         Ok(head) => {
             info!("cluster-id" = %head.cluster, "created the cluster in the journal");
             let others = journal.other_clusters()?;
@@ -36,11 +36,11 @@ pub(super) async fn create_cluster(plan: &Plan) -> Result<Event, Error> {
     .await
 }
 
-async fn call(
-    plan: &Plan,
-    find: fn(&mut dyn Journal) -> Result<Option<ClusterId>, Fault>,
+async fn call_journal(
+    plan: &MemberPlan,
+    operation: fn(&mut dyn Journal) -> Result<Option<ClusterId>, Fault>,
 ) -> Result<Event, Error> {
     let connector = plan.journal().clone();
-    let found = detached("journal-start", move || find(&mut *connector.open()))?;
-    Ok(Event::JournalAnswered(found.await?))
+    let result = run_detached("journal-start", move || operation(&mut *connector.open()))?;
+    Ok(Event::JournalResponded(result.await?))
 }

@@ -3,27 +3,28 @@
 use autopilot::{lineage, presence};
 use config::Error;
 use datadir::random_id;
-use lifecycle::force::{ForceFlag, RecoveryFacts};
+use lifecycle::force::{ForceFlag, RecoveryInputs};
 use lifecycle::{Effect, Event};
 
-use crate::plan::Plan;
+use crate::plan::MemberPlan;
 use crate::timelines;
 
 /// Reads what the flags and the data directory say about forces and restores.
-pub(super) fn facts(plan: &Plan) -> Result<RecoveryFacts, Error> {
+pub(super) fn load_facts(plan: &MemberPlan) -> Result<RecoveryInputs, Error> {
     let (config, cluster, files) = (&plan.config, &plan.config.cluster, plan.recovery_files());
     // The inspection fails for a directory of etcd. The start reports any other cause.
     let contents = plan.data.inspect(&plan.chosen.stores).ok();
-    let founders = datadir::etcd::founders(&config.initial_cluster, &config.initial_cluster_token);
-    let others = founders.into_iter().filter(|member| member.name != config.name);
-    Ok(RecoveryFacts {
+    let initial_members =
+        datadir::etcd::bootstrap_members(&config.initial_cluster, &config.initial_cluster_token);
+    let others = initial_members.into_iter().filter(|member| member.name != config.name);
+    Ok(RecoveryInputs {
         flag: cluster.force_new.then(|| ForceFlag {
             acts_once: cluster.force_acts_once(),
             token: cluster.force_again.clone(),
             id: cluster.force_id.clone(),
             has_more_steps: cluster.force_has_more_steps,
         }),
-        force: files.force()?,
+        force: files.force_record()?,
         timeline: files.timeline()?,
         has_data: contents.as_ref().is_none_or(|it| it.has_engine && it.has_log),
         has_log: contents.is_some_and(|it| it.has_log),
@@ -34,25 +35,27 @@ pub(super) fn facts(plan: &Plan) -> Result<RecoveryFacts, Error> {
     })
 }
 
-pub(super) async fn find_timelines(plan: &Plan, urls: Vec<String>) -> Result<Event, Error> {
+pub(super) async fn find_timelines(plan: &MemberPlan, urls: Vec<String>) -> Result<Event, Error> {
     let record = plan.recovery_files().timeline()?;
-    let (reports, restored) =
-        tokio::join!(timelines::dial(plan, urls), lineage::find_restored(&plan.config, &record));
+    let (reports, restored) = tokio::join!(
+        timelines::fetch_reports(plan, urls),
+        lineage::find_restored(&plan.config, &record)
+    );
     Ok(Event::TimelinesFound { reports, restored })
 }
 
-pub(super) async fn check_quorum_lost(plan: &Plan) -> Event {
-    let connector = plan.reach().connector;
+pub(super) async fn check_quorum_lost(plan: &MemberPlan) -> Event {
+    let connector = plan.dialer().connector;
     Event::QuorumChecked(presence::check_quorum_lost(&plan.config, &connector).await)
 }
 
 /// Carries out an effect that writes a record. This blocks on the disk.
-pub(super) fn save(plan: &Plan, effect: Effect) -> Result<(), datadir::Error> {
+pub(super) fn save_record(plan: &MemberPlan, effect: Effect) -> Result<(), datadir::Error> {
     match effect {
         Effect::SaveTimeline(record) => _ = timelines::save_record(plan, &record),
-        Effect::SaveForce(record) => plan.recovery_files().set_force(&record)?,
+        Effect::SaveForce(record) => plan.recovery_files().set_force_record(&record)?,
         Effect::FinishForce(record) => {
-            plan.data.clear_outdated()?;
+            plan.data.clear_outdated_notes()?;
             plan.recovery_files().set_timeline(&record)?;
         }
         effect => unreachable!("{effect:?} writes no record"),

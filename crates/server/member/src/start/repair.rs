@@ -9,37 +9,37 @@ use listen::Bound;
 use raftlog::{Identity, Marker, Opened};
 use tracing::info;
 
-use crate::peer_client::{self, Expected};
-use crate::plan::{Plan, blocking};
-use crate::serving::{among_peers, serve_peers};
+use crate::peer_client::{self, ProbeScope};
+use crate::plan::{MemberPlan, run_blocking};
+use crate::serving::{serve_peers, start_peer_thread};
 use crate::timelines;
 
 /// What to do with a damaged member of an open cluster.
-const OPEN_REMEDY: &str = "a cluster that is open for etcd has no repairs, so replace \
+const MIXED_CLUSTER_REMEDY: &str = "a cluster that is open for etcd has no repairs, so replace \
      this member: remove it, and add it again with an empty data directory";
 
 /// Replaces the engine with a verified copy. The peer URLs are free again when this returns.
-pub(crate) async fn run(plan: &Arc<Plan>, peers: Bound) -> Result<(), Error> {
+pub(crate) async fn run(plan: &Arc<MemberPlan>, peer_listeners: Bound) -> Result<(), Error> {
     // The log stays open to the end, because its lock keeps other processes out.
-    let mut log = blocking::<_, Error>(plan, |plan| {
+    let mut log = run_blocking::<_, Error>(plan, |plan| {
         let log = plan.open_log()?;
-        plan.data.make(&plan.chosen.stores)?;
+        plan.data.create(&plan.chosen.stores)?;
         Ok(log)
     })
     .await?;
     let own = log.identity.node;
     info!("local-member-id" = %own, "starting a repair");
-    let copy = fetch(plan, peers, log.identity).await;
-    blocking(plan, move |plan| {
+    let copy = fetch_copy(plan, peer_listeners, log.identity).await;
+    run_blocking(plan, move |plan| {
         let copy = copy.and_then(|copy| check_history(&plan.data, &log, &copy).map(|()| copy));
         if let Ok(copy) = &copy {
             info!("index" = copy.position.index.0, "replacing the data with the verified copy");
             let fit_log =
                 || host::reset_log_to_copy(&mut log, copy).map_err(datadir::Error::Raftlog);
-            plan.data.adopt_copy(fit_log)?;
+            plan.data.install_repair_copy(fit_log)?;
         }
         // After a failure, the next start tries the old engine. The cluster may need its vote.
-        plan.data.end_repair()?;
+        plan.data.clean_up_repair()?;
         copy
     })
     .await?;
@@ -48,20 +48,24 @@ pub(crate) async fn run(plan: &Arc<Plan>, peers: Bound) -> Result<(), Error> {
 }
 
 /// Fetches a verified copy, unless an earlier start has refused repairs.
-async fn fetch(plan: &Arc<Plan>, mut peers: Bound, identity: Identity) -> Result<Marker, Error> {
-    blocking::<_, Error>(plan, |plan| Ok(plan.data.check_repairable()?)).await?;
-    check_closed(plan, identity).await?;
+async fn fetch_copy(
+    plan: &Arc<MemberPlan>,
+    mut peer_listeners: Bound,
+    identity: Identity,
+) -> Result<Marker, Error> {
+    run_blocking::<_, Error>(plan, |plan| Ok(plan.data.check_repairable()?)).await?;
+    check_etcdd_only(plan, identity).await?;
     let record = plan.recovery_files().timeline()?;
     timelines::check_repair(plan, &record).await?;
-    let (workers, among_peers) = among_peers(&mut peers)?;
+    let (workers, peer_io) = start_peer_thread(&mut peer_listeners)?;
     let rescue = Arc::new(OfflineRepairDriver::for_timeline(&record.timeline));
     let (transport, peer_services) =
-        plan.transport(identity, among_peers, Arc::clone(&rescue) as _)?;
-    let serving = serve_peers(peers, peer_services, workers, plan)?;
+        plan.start_transport(identity, peer_io, Arc::clone(&rescue) as _)?;
+    let serving = serve_peers(peer_listeners, peer_services, workers, plan)?;
     let config = state::Config { node: identity.node, ..plan.host_config().state };
-    let copy = rescue.fetch_copy(&*transport, &plan.scratch(), config).await;
+    let copy = rescue.fetch_copy(&*transport, &plan.repair_scratch(), config).await;
     drop(transport);
-    serving.end().await;
+    serving.stop().await;
     let engine = plan.data.engine.display();
     copy.map_err(|why| {
         Error::DataDir(format!("cannot repair {engine}: {why}; {}", plan.salvage_hint()))
@@ -70,18 +74,18 @@ async fn fetch(plan: &Arc<Plan>, mut peers: Bound, identity: Identity) -> Result
 
 /// Fails if a member in the flags belongs to an open cluster. This member cannot read that in its
 /// own engine. Members that the flags do not list refuse the repair themselves.
-async fn check_closed(plan: &Plan, identity: Identity) -> Result<(), Error> {
+async fn check_etcdd_only(plan: &MemberPlan, identity: Identity) -> Result<(), Error> {
     let config = &plan.config;
     let mut others =
-        datadir::etcd::founders(&config.initial_cluster, &config.initial_cluster_token);
+        datadir::etcd::bootstrap_members(&config.initial_cluster, &config.initial_cluster_token);
     others.retain(|member| member.name != config.name);
     let others =
-        peer_client::programs(others, &Expected::Id(identity.cluster), &plan.reach()).await;
-    let Some(open) = others.iter().find(|other| other.is_open()) else { return Ok(()) };
-    let (engine, name) = (plan.data.engine.display(), &open.member.name);
+        peer_client::probe_members(others, &ProbeScope::Id(identity.cluster), &plan.dialer()).await;
+    let Some(mixed) = others.iter().find(|other| other.is_mixed()) else { return Ok(()) };
+    let (engine, name) = (plan.data.engine.display(), &mixed.member.name);
     Err(Error::DataDir(format!(
-        "cannot repair {engine}: member {name} {}; {OPEN_REMEDY}",
-        open.finding
+        "cannot repair {engine}: member {name} {}; {MIXED_CLUSTER_REMEDY}",
+        mixed.outcome
     )))
 }
 

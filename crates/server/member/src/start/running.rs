@@ -16,52 +16,53 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::{adoption, bootstrap_check};
+use super::{bootstrap_check, etcd_conversion};
 use crate::autopilot_tasks::AutopilotTasks;
-use crate::failure::Failure;
-use crate::plan::{OpenedStorage, PeerServices, Plan, blocking};
-use crate::serving::{Servers, among_peers};
+use crate::failure::MemberFailure;
+use crate::plan::{MemberPlan, OpenedStorage, PeerServices, run_blocking};
+use crate::serving::{MemberServers, start_peer_thread};
 use crate::timelines::{self, MonitorTask};
 
 /// The pause before a member that starts repeats a read. A member with a full disk is refused at
 /// once.
-const JOIN_PAUSE: Duration = Duration::from_millis(100);
+const JOIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How often a member that has not joined updates what it waits for.
-const OBSERVE_EVERY: Duration = Duration::from_millis(250);
+const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A member whose threads run. Dropping it ends its tasks.
-pub(crate) struct Running {
+pub(crate) struct RunningMember {
     pub(crate) handle: Handle,
     /// Is set when the member serves its peers.
     pub(crate) api: Option<Api>,
     pub(crate) autopilot_tasks: AutopilotTasks,
     tasks: JoinSet<()>,
     /// What the start still needs. The lock only lets other threads share the member.
-    pending: Mutex<Pending>,
+    pending: Mutex<PendingStartup>,
 }
 
-struct Pending {
-    distrusts: bool,
+struct PendingStartup {
+    ignores_peers: bool,
     /// What the peers' server needs.
     peer_port: Option<(Bound, PeerServices, Workers)>,
     /// A read can take longer than an observation, so it continues across them.
     joining: Option<BoxFuture<'static, Result<(), host::Error>>>,
 }
 
-impl Running {
+impl RunningMember {
     /// Starts the member's threads and its transport.
     pub(super) async fn start(
-        plan: &Arc<Plan>,
+        plan: &Arc<MemberPlan>,
         storage: OpenedStorage,
         mut port: Bound,
-        distrusts: bool,
-    ) -> Result<Self, Failure> {
-        let (workers, site) = among_peers(&mut port)?;
-        match blocking(plan, move |plan| plan.start(storage, site, distrusts)).await {
+        ignores_peers: bool,
+    ) -> Result<Self, MemberFailure> {
+        let (workers, peer_io) = start_peer_thread(&mut port)?;
+        match run_blocking(plan, move |plan| plan.start(storage, peer_io, ignores_peers)).await {
             Ok((handle, peer_services)) => {
                 let peer_port = Some((port, peer_services, workers));
-                let pending = Mutex::new(Pending { distrusts, peer_port, joining: None });
+                let pending =
+                    Mutex::new(PendingStartup { ignores_peers, peer_port, joining: None });
                 let autopilot_tasks = AutopilotTasks::new(&handle, plan);
                 Ok(Self { handle, api: None, autopilot_tasks, tasks: JoinSet::new(), pending })
             }
@@ -74,30 +75,30 @@ impl Running {
     }
 
     pub(super) fn view(&self) -> Box<MemberView> {
-        timelines::view(&self.handle)
+        timelines::member_view(&self.handle)
     }
 
     pub(super) fn serve_peers(
         &mut self,
-        plan: &Arc<Plan>,
-        servers: &mut Servers,
-    ) -> Result<(), Failure> {
+        plan: &Arc<MemberPlan>,
+        servers: &mut MemberServers,
+    ) -> Result<(), MemberFailure> {
         // Peers can ask for the member's report from here on.
         self.autopilot_tasks.pilot.set_forks(plan.recovery_files().timeline()?.forks);
         let pending = self.pending.get_mut();
         let port = pending.peer_port.take().expect("the peers are served once");
         self.api = Some(servers.serve_peers((&self.handle, &self.autopilot_tasks), port, plan)?);
-        if let Some(machine) = BootstrapCheck::new(plan.flags(), pending.distrusts) {
-            self.tasks.spawn(bootstrap_check::run(machine, Arc::clone(plan), self.handle.clone()));
+        if let Some(check) = BootstrapCheck::new(plan.flags(), pending.ignores_peers) {
+            self.tasks.spawn(bootstrap_check::run(check, Arc::clone(plan), self.handle.clone()));
         }
         Ok(())
     }
 
     pub(super) fn start_monitor(
         &mut self,
-        plan: &Arc<Plan>,
+        plan: &Arc<MemberPlan>,
         force: ForceTiming,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), MemberFailure> {
         let config = MonitorConfig {
             election_timeout: plan.config.election_timeout,
             has_autopilot: plan.config.cluster.autopilot.is_on,
@@ -108,49 +109,54 @@ impl Running {
             plan: Arc::clone(plan),
             handle: self.handle.clone(),
             pilot: self.autopilot_tasks.pilot.clone(),
-            claims: plan.resources.removal_claims.clone().expect("the member has no journal"),
+            removal_claims: plan
+                .resources
+                .removal_claims
+                .clone()
+                .expect("the member has no journal"),
         };
         self.tasks.spawn(task.run(TimelineMonitor::new(config, plan.recovery_files().timeline()?)));
         Ok(())
     }
 
-    pub(super) async fn await_joining(&mut self) -> Result<Event, Failure> {
+    pub(super) async fn await_joining(&mut self) -> Result<Event, MemberFailure> {
         let (handle, slot) = (&self.handle, &mut self.pending.get_mut().joining);
-        let joining = slot.get_or_insert_with(|| joined(handle.clone()).boxed());
-        let has_joined = match timeout(OBSERVE_EVERY, joining).await {
+        let joining = slot.get_or_insert_with(|| wait_until_joined(handle.clone()).boxed());
+        let has_joined = match timeout(OBSERVE_INTERVAL, joining).await {
             Ok(Ok(())) => slot.take().is_some(),
-            Ok(Err(_)) => return Err(Failure::Stopped(handle.stopped().await)),
+            Ok(Err(_)) => return Err(MemberFailure::Stopped(handle.stopped().await)),
             Err(_) => false,
         };
         let view = *self.view();
         // A node that is stuck on its disk must not hide what the member waits for.
-        let status = timeout(OBSERVE_EVERY, self.handle.status()).await.ok().and_then(Result::ok);
+        let status =
+            timeout(OBSERVE_INTERVAL, self.handle.status()).await.ok().and_then(Result::ok);
         let last = status.map_or(view.last, |status| status.consensus.last);
         Ok(Event::Observed(Box::new(MemberView { has_joined, last, ..view })))
     }
 
-    pub(super) async fn compare_beside_etcd(&self) -> Result<(), Failure> {
+    pub(super) async fn compare_with_etcd(&self) -> Result<(), MemberFailure> {
         match self.handle.compare_beside_etcd().await {
             Ok(()) => Ok(()),
-            Err(_) => Err(Failure::Stopped(self.handle.stopped().await)),
+            Err(_) => Err(MemberFailure::Stopped(self.handle.stopped().await)),
         }
     }
 
     /// Gives the data directory its placeholder, at once or when the cluster's level allows it.
-    pub(crate) async fn keep_etcd_out(&mut self, plan: &Arc<Plan>) {
-        adoption::keep_etcd_out(plan, &self.handle, &mut self.tasks).await;
+    pub(crate) async fn ensure_placeholder(&mut self, plan: &Arc<MemberPlan>) {
+        etcd_conversion::ensure_placeholder(plan, &self.handle, &mut self.tasks).await;
     }
 }
 
 /// Waits until the cluster knows the member, and the member has applied what the cluster has
 /// committed. Fails if the member stops before.
-async fn joined(handle: Handle) -> Result<(), host::Error> {
+async fn wait_until_joined(handle: Handle) -> Result<(), host::Error> {
     handle.ready().await?;
     loop {
         // A restarted member already knows its cluster, but the cluster must also have a leader.
         match handle.linearize().await {
             done @ (Ok(()) | Err(host::Error::Stopped)) => return done,
-            Err(_) => sleep(JOIN_PAUSE).await,
+            Err(_) => sleep(JOIN_RETRY_DELAY).await,
         }
     }
 }

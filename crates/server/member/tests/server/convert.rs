@@ -15,8 +15,9 @@ use proto::etcdserverpb::{
 use server::{Config, Conversion, Converted, Error, Member, Parts, Progress, Step};
 use tempfile::TempDir;
 
-use crate::seat::{
-    Seat, across_elections, get, listing, names, put, start, start_all, stop, stop_all, within,
+use crate::test_node::{
+    TestNode, file_names, get, initial_cluster, put, retry_across_elections, start, start_all,
+    stop, stop_all, within,
 };
 
 /// The lease that some keys are attached to.
@@ -26,8 +27,8 @@ const LEASE: i64 = 4711;
 const KEYS: usize = 300;
 
 /// Writes everything that a conversion could lose: history, deleted keys, leases, a compaction.
-async fn fill(seat: &Seat) {
-    let channel = seat.connect().await;
+async fn fill(node: &TestNode) {
+    let channel = node.connect().await;
     let mut kv = KvClient::new(channel.clone());
     let grant = LeaseGrantRequest { id: LEASE, ttl: 3600 };
     LeaseClient::new(channel).lease_grant(grant).await.expect("it is granted");
@@ -37,31 +38,31 @@ async fn fill(seat: &Seat) {
             (format!("k{:03}", nth % 200).into(), if nth + 3 < KEYS { 0 } else { LEASE });
         let value = vec![b'v'; nth * 7].into();
         let request = PutRequest { key, value, lease, ..PutRequest::default() };
-        let answer = kv.put(request).await.expect("it is written").into_inner();
-        revision = answer.header.expect("there is a header").revision;
+        let response = kv.put(request).await.expect("it is written").into_inner();
+        revision = response.header.expect("there is a header").revision;
     }
-    let gone = DeleteRangeRequest { key: "k1".into(), range_end: "k15".into(), prev_kv: false };
-    kv.delete_range(gone).await.expect("they are deleted");
+    let delete = DeleteRangeRequest { key: "k1".into(), range_end: "k15".into(), prev_kv: false };
+    kv.delete_range(delete).await.expect("they are deleted");
     let compaction = CompactionRequest { revision: revision - 100, physical: true };
     kv.compact(compaction).await.expect("it is compacted");
 }
 
-async fn hash(seat: &Seat) -> u32 {
-    let mut client = MaintenanceClient::new(seat.connect().await);
-    let answer = within("a hash", client.hash_kv(HashKvRequest { revision: 0 })).await;
-    answer.expect("it is hashed").into_inner().hash
+async fn hash(node: &TestNode) -> u32 {
+    let mut client = MaintenanceClient::new(node.connect().await);
+    let response = within("a hash", client.hash_kv(HashKvRequest { revision: 0 })).await;
+    response.expect("it is hashed").into_inner().hash
 }
 
-async fn lease_keys(seat: &Seat) -> usize {
-    let mut client = LeaseClient::new(seat.connect().await);
+async fn lease_keys(node: &TestNode) -> usize {
+    let mut client = LeaseClient::new(node.connect().await);
     let request = LeaseTimeToLiveRequest { id: LEASE, keys: true };
-    let answer = across_elections(async || client.lease_time_to_live(request).await).await;
-    answer.into_inner().keys.len()
+    let response = retry_across_elections(async || client.lease_time_to_live(request).await).await;
+    response.into_inner().keys.len()
 }
 
-fn conversion(seat: &Seat, output: &Path, log: &str, engine: &str) -> Conversion {
+fn conversion(node: &TestNode, output: &Path, log: &str, engine: &str) -> Conversion {
     Conversion {
-        data_dir: seat.data_dir(),
+        data_dir: node.data_dir(),
         wal_dir: None,
         output_dir: output.to_owned(),
         backend: Some(engine.to_owned()),
@@ -74,7 +75,7 @@ fn convert(conversion: &Conversion) -> Result<Converted, Error> {
 }
 
 /// Converts a data directory that a stopped member may still use for a moment.
-async fn convert_soon(conversion: &Conversion) -> Converted {
+async fn convert_when_unlocked(conversion: &Conversion) -> Converted {
     within("the end of the former life", async {
         loop {
             match convert(conversion) {
@@ -91,11 +92,11 @@ async fn convert_soon(conversion: &Conversion) -> Converted {
 }
 
 /// The content of every file below this directory, by path.
-fn files(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+fn read_tree(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
-    for path in names(root).iter().map(|name| root.join(name)) {
+    for path in file_names(root).iter().map(|name| root.join(name)) {
         if path.is_dir() {
-            found.extend(files(&path));
+            found.extend(read_tree(&path));
         } else {
             found.insert(path.clone(), fs::read(path).expect("it can be read"));
         }
@@ -104,118 +105,118 @@ fn files(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 /// The configuration of the same member with another data directory and other parts.
-fn moved(seat: &Seat, data: &Path, cluster: &str, (log, engine): (&str, &str)) -> Config {
+fn config_at(node: &TestNode, data: &Path, cluster: &str, (log, engine): (&str, &str)) -> Config {
     let more = [&*format!("--raft-log={log}"), &format!("--backend={engine}")];
-    Config { data_dir: data.to_owned(), ..seat.config(cluster, &more) }
+    Config { data_dir: data.to_owned(), ..node.config(cluster, &more) }
 }
 
 /// A member with data that is stopped and does not use its files, and the hash of its keyspace.
-async fn filled(log: &str, engine: &str) -> (Seat, u32) {
-    let seat = Seat::new("one");
-    let config = moved(&seat, &seat.data_dir(), &seat.listing(), (log, engine));
+async fn stopped_with_data(log: &str, engine: &str) -> (TestNode, u32) {
+    let node = TestNode::new("one");
+    let config = config_at(&node, &node.data_dir(), &node.listing(), (log, engine));
     let member = start(config).await;
-    fill(&seat).await;
-    let hash = hash(&seat).await;
+    fill(&node).await;
+    let hash = hash(&node).await;
     stop(member).await;
-    let scratch = seat.folder.path().join("scratch");
-    convert_soon(&conversion(&seat, &scratch, log, engine)).await;
+    let scratch = node.folder.path().join("scratch");
+    convert_when_unlocked(&conversion(&node, &scratch, log, engine)).await;
     fs::remove_dir_all(scratch).expect("it can be removed");
-    (seat, hash)
+    (node, hash)
 }
 
-fn lasting<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
+fn durable<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
     names.filter(|name| *name != "memory").map(str::to_owned).collect()
 }
 
 /// Converts from every engine to every engine. Every raft log is converted to every other one, too.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_part_is_converted_to_every_other() {
+async fn every_engine_and_log_converts_to_every_other() {
     let parts = Parts::compiled_in();
-    let (logs, engines) = (lasting(parts.logs.names()), lasting(parts.engines.names()));
-    let mut turn = 0;
+    let (logs, engines) = (durable(parts.logs.names()), durable(parts.engines.names()));
+    let mut round = 0;
     for (nth, engine) in engines.iter().enumerate() {
         let log = &logs[nth % logs.len()];
-        let (seat, hashed) = filled(log, engine).await;
-        let before = files(&seat.data_dir());
+        let (node, expected_hash) = stopped_with_data(log, engine).await;
+        let before = read_tree(&node.data_dir());
         for to_engine in &engines {
-            turn += 1;
-            let to_log = &logs[turn / 2 % logs.len()];
+            round += 1;
+            let to_log = &logs[round / 2 % logs.len()];
             let what = format!("{log} {engine} to {to_log} {to_engine}");
-            let output = seat.folder.path().join(format!("to-{to_log}-{to_engine}"));
-            let converted = convert(&conversion(&seat, &output, to_log, to_engine));
+            let output = node.folder.path().join(format!("to-{to_log}-{to_engine}"));
+            let converted = convert(&conversion(&node, &output, to_log, to_engine));
             let converted = converted.unwrap_or_else(|error| panic!("{what}: {error}"));
-            assert_eq!(converted.hash, hashed, "{what}");
+            assert_eq!(converted.hash, expected_hash, "{what}");
             assert!(converted.entries > 0 && converted.repaired.is_none(), "{converted:?}");
-            assert!(files(&seat.data_dir()) == before, "{what} changed the source");
-            assert_eq!(names(&output), ["member"], "{what}");
-            let config = moved(&seat, &output, &seat.listing(), (to_log, to_engine));
+            assert!(read_tree(&node.data_dir()) == before, "{what} changed the source");
+            assert_eq!(file_names(&output), ["member"], "{what}");
+            let config = config_at(&node, &output, &node.listing(), (to_log, to_engine));
             let member = start(config).await;
-            assert_eq!(hash(&seat).await, hashed, "{what}");
-            assert_eq!(lease_keys(&seat).await, 3, "{what}");
-            put(&seat, "after", "1").await;
+            assert_eq!(hash(&node).await, expected_hash, "{what}");
+            assert_eq!(lease_keys(&node).await, 3, "{what}");
+            put(&node, "after", "1").await;
             stop(member).await;
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_converted_member_goes_on_among_others() {
-    let seats = ["a", "b", "c"].map(Seat::new);
-    let cluster = listing(&seats);
-    let mut members = start_all(&seats, &[]).await;
-    fill(&seats[0]).await;
+async fn a_converted_member_rejoins_its_cluster() {
+    let nodes = ["a", "b", "c"].map(TestNode::new);
+    let cluster = initial_cluster(&nodes);
+    let mut members = start_all(&nodes, &[]).await;
+    fill(&nodes[0]).await;
     // The members are converted one after the other, while the cluster accepts writes.
     for (nth, to) in [("sled", "redb"), ("wal", "fjall"), ("sled", "lsm")].into_iter().enumerate() {
-        let seat = &seats[nth];
+        let node = &nodes[nth];
         stop(members.remove(0)).await;
-        put(&seats[(nth + 1) % 3], "meanwhile", "1").await;
-        let output = seat.folder.path().join("converted");
-        convert_soon(&conversion(seat, &output, to.0, to.1)).await;
-        members.push(start(moved(seat, &output, &cluster, to)).await);
-        put(seat, "here", "2").await;
+        put(&nodes[(nth + 1) % 3], "meanwhile", "1").await;
+        let output = node.folder.path().join("converted");
+        convert_when_unlocked(&conversion(node, &output, to.0, to.1)).await;
+        members.push(start(config_at(node, &output, &cluster, to)).await);
+        put(node, "here", "2").await;
         // A linearizable read at each member shows that it has caught up.
-        for seat in &seats {
-            assert_eq!(get(seat, "here").await.as_deref(), Some(&b"2"[..]));
+        for node in &nodes {
+            assert_eq!(get(node, "here").await.as_deref(), Some(&b"2"[..]));
         }
-        let hashes = [hash(&seats[0]).await, hash(&seats[1]).await, hash(&seats[2]).await];
+        let hashes = [hash(&nodes[0]).await, hash(&nodes[1]).await, hash(&nodes[2]).await];
         assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
     }
     stop_all(members).await;
 }
 
 /// The step at which a test abandons a conversion.
-struct Abandoned(Step);
+struct AbortAt(Step);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_server_opens_an_unfinished_directory() {
-    let (seat, hashed) = filled("wal", "lsm").await;
-    let before = files(&seat.data_dir());
+async fn a_member_rejects_a_partially_converted_directory() {
+    let (node, expected_hash) = stopped_with_data("wal", "lsm").await;
+    let before = read_tree(&node.data_dir());
     let mut steps = Vec::new();
-    let whole = conversion(&seat, &seat.folder.path().join("whole"), "wal", "lsm");
-    let note = |progress: Progress| steps.push(progress.step);
-    whole.run(&Parts::compiled_in(), &mut { note }).expect("it is converted");
+    let complete = conversion(&node, &node.folder.path().join("whole"), "wal", "lsm");
+    let record_step = |progress: Progress| steps.push(progress.step);
+    complete.run(&Parts::compiled_in(), &mut { record_step }).expect("it is converted");
     steps.dedup();
     assert_eq!(steps, [Step::Copy, Step::Hash, Step::Move, Step::MoveLog, Step::Check]);
     for step in steps {
-        let output = seat.folder.path().join(format!("{step:?}"));
-        let conversion = conversion(&seat, &output, "wal", "lsm");
-        let mut abandon = |progress: Progress| {
+        let output = node.folder.path().join(format!("{step:?}"));
+        let conversion = conversion(&node, &output, "wal", "lsm");
+        let mut abort = |progress: Progress| {
             if progress.step == step {
-                panic_any(Abandoned(step));
+                panic_any(AbortAt(step));
             }
         };
-        let running = AssertUnwindSafe(|| conversion.run(&Parts::compiled_in(), &mut abandon));
-        let thrown = catch_unwind(running).expect_err("it is abandoned");
-        let abandoned = thrown.downcast_ref::<Abandoned>().expect("there is no other panic");
-        assert_eq!(abandoned.0, step);
+        let running = AssertUnwindSafe(|| conversion.run(&Parts::compiled_in(), &mut abort));
+        let panic = catch_unwind(running).expect_err("it is abandoned");
+        let aborted = panic.downcast_ref::<AbortAt>().expect("there is no other panic");
+        assert_eq!(aborted.0, step);
         for parts in [("wal", "lsm"), ("sled", "redb")] {
-            let config = moved(&seat, &output, &seat.listing(), parts);
+            let config = config_at(&node, &output, &node.listing(), parts);
             let refused = Member::start(config).await.err().expect("it is not finished");
             assert!(refused.to_string().contains("is not finished: remove it"), "{refused}");
         }
-        assert_eq!(convert(&conversion).expect("it is converted").hash, hashed);
+        assert_eq!(convert(&conversion).expect("it is converted").hash, expected_hash);
     }
-    assert!(files(&seat.data_dir()) == before, "the source has changed");
+    assert!(read_tree(&node.data_dir()) == before, "the source has changed");
 }
 
 /// Inverts some bytes in the middle of a file's content.
@@ -229,10 +230,10 @@ fn damage(path: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_is_found_and_not_moved() {
-    let (seat, hashed) = filled("wal", "lsm").await;
-    let sound = files(&seat.data_dir());
-    let large = sound.iter().filter(|(path, content)| {
+async fn a_conversion_detects_corruption_and_does_not_copy_it() {
+    let (node, expected_hash) = stopped_with_data("wal", "lsm").await;
+    let intact = read_tree(&node.data_dir());
+    let large = intact.iter().filter(|(path, content)| {
         let is_data = path.iter().any(|name| name == "wal" || name == "lsm");
         is_data && content.iter().filter(|byte| **byte != 0).count() > 4096
     });
@@ -240,86 +241,86 @@ async fn damage_is_found_and_not_moved() {
     assert!(large.len() >= 2, "a segment and a table at least: {large:?}");
     for path in large {
         damage(path);
-        let output = seat.folder.path().join("output");
-        let conversion = conversion(&seat, &output, "sled", "redb");
+        let output = node.folder.path().join("output");
+        let conversion = conversion(&node, &output, "sled", "redb");
         let error = convert(&conversion).expect_err("it is damaged");
         assert!(error.to_string().contains("damaged"), "{}: {error}", path.display());
-        let config = moved(&seat, &output, &seat.listing(), ("sled", "redb"));
+        let config = config_at(&node, &output, &node.listing(), ("sled", "redb"));
         Member::start(config).await.err().expect("it is not finished");
         fs::remove_dir_all(&output).expect("it can be removed");
-        fs::write(path, &sound[path]).expect("it is written");
-        assert_eq!(convert(&conversion).expect("the file is restored").hash, hashed);
+        fs::write(path, &intact[path]).expect("it is written");
+        assert_eq!(convert(&conversion).expect("the file is restored").hash, expected_hash);
         fs::remove_dir_all(&output).expect("it can be removed");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_in_use_is_not_converted() {
-    let seat = Seat::new("one");
+    let node = TestNode::new("one");
     for parts in [("wal", "lsm"), ("sled", "redb")] {
         let data = TempDir::new().expect("there is room for a folder");
-        let member = start(moved(&seat, data.path(), &seat.listing(), parts)).await;
+        let member = start(config_at(&node, data.path(), &node.listing(), parts)).await;
         let output = data.path().with_extension("output");
-        let mut conversion = conversion(&seat, &output, "wal", "lsm");
+        let mut conversion = conversion(&node, &output, "wal", "lsm");
         conversion.data_dir = data.path().to_owned();
         let error = convert(&conversion).expect_err("it is in use").to_string();
         assert!(error.ends_with("is in use by another process"), "{error}");
         assert!(!output.exists(), "nothing is made");
-        put(&seat, "a", "1").await;
+        put(&node, "a", "1").await;
         stop(member).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_conversion_changes_no_file() {
-    let (seat, _) = filled("wal", "lsm").await;
-    let before = files(seat.folder.path());
-    let output = seat.folder.path().join("output");
+async fn a_rejected_conversion_changes_no_file() {
+    let (node, _) = stopped_with_data("wal", "lsm").await;
+    let before = read_tree(node.folder.path());
+    let output = node.folder.path().join("output");
     let refused = |conversion: &Conversion| {
         let error = convert(conversion).expect_err("it is refused").to_string();
-        assert!(files(seat.folder.path()) == before && !output.exists(), "{error}");
+        assert!(read_tree(node.folder.path()) == before && !output.exists(), "{error}");
         error
     };
-    let usual = || conversion(&seat, &output, "wal", "redb");
+    let valid = || conversion(&node, &output, "wal", "redb");
     assert_eq!(
-        refused(&conversion(&seat, &output, "wal", "memory")),
+        refused(&conversion(&node, &output, "wal", "memory")),
         "--backend=memory stores nothing on disk, and cannot be converted from or to"
     );
     assert_eq!(
-        refused(&conversion(&seat, &output, "memory", "redb")),
+        refused(&conversion(&node, &output, "memory", "redb")),
         "--raft-log=memory stores nothing on disk, and cannot be converted from or to"
     );
-    let error = refused(&conversion(&seat, &output, "wal", "bolt"));
+    let error = refused(&conversion(&node, &output, "wal", "bolt"));
     assert!(error.starts_with("--backend=bolt: there is no such engine"), "{error}");
-    let inside = Conversion { output_dir: seat.data_dir().join("member/new"), ..usual() };
+    let inside = Conversion { output_dir: node.data_dir().join("member/new"), ..valid() };
     assert!(refused(&inside).ends_with("choose an output directory outside it"));
-    let same = Conversion { output_dir: seat.data_dir(), ..usual() };
+    let same = Conversion { output_dir: node.data_dir(), ..valid() };
     assert!(refused(&same).ends_with("is not empty"));
-    let nothing = Conversion { data_dir: seat.folder.path().join("nothing"), ..usual() };
-    assert!(refused(&nothing).ends_with("holds no data"));
-    let elsewhere = Conversion { wal_dir: Some(seat.folder.path().join("wal")), ..usual() };
+    let missing = Conversion { data_dir: node.folder.path().join("nothing"), ..valid() };
+    assert!(refused(&missing).ends_with("holds no data"));
+    let elsewhere = Conversion { wal_dir: Some(node.folder.path().join("wal")), ..valid() };
     assert!(refused(&elsewhere).contains("set --wal-dir to that; etcdutl snapshot salvage"));
 }
 
 /// The flag names the log's directory. After the conversion the log is in the data directory.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_may_lie_elsewhere() {
-    let seat = Seat::new("one");
-    let wal_dir = seat.folder.path().join("elsewhere");
+async fn a_conversion_reads_the_log_from_a_separate_wal_dir() {
+    let node = TestNode::new("one");
+    let wal_dir = node.folder.path().join("elsewhere");
     let flag = format!("--wal-dir={}", wal_dir.display());
-    let member = start(seat.alone(&[&flag])).await;
-    put(&seat, "a", "1").await;
+    let member = start(node.solo_config(&[&flag])).await;
+    put(&node, "a", "1").await;
     stop(member).await;
-    let output = seat.folder.path().join("output");
+    let output = node.folder.path().join("output");
     let conversion = Conversion {
         wal_dir: Some(wal_dir),
         backend: None,
         raft_log: None,
-        ..conversion(&seat, &output, "", "")
+        ..conversion(&node, &output, "", "")
     };
-    let converted = convert_soon(&conversion).await;
+    let converted = convert_when_unlocked(&conversion).await;
     assert_eq!(converted.from, converted.to);
-    let member = start(moved(&seat, &output, &seat.listing(), ("wal", "lsm"))).await;
-    assert_eq!(get(&seat, "a").await.as_deref(), Some(&b"1"[..]));
+    let member = start(config_at(&node, &output, &node.listing(), ("wal", "lsm"))).await;
+    assert_eq!(get(&node, "a").await.as_deref(), Some(&b"1"[..]));
     stop(member).await;
 }

@@ -6,20 +6,20 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{AuthenticateRequest, CompactionRequest, RequestOp, TxnRequest};
 use services::Caller;
 
-use crate::seat::{Seat, start, stop, within};
+use crate::test_node::{TestNode, start, stop, within};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_fulfils_the_contract() {
-    let seat = Seat::new("one");
-    let member = start(seat.alone(&[])).await;
+async fn an_embedded_member_passes_the_services_contract_suite() {
+    let node = TestNode::new("one");
+    let member = start(node.solo_config(&[])).await;
     within("the suite", services::suite::read_write(member.services())).await;
     stop(member).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_embedded_client_needs_a_token_like_any_other() {
-    let seat = Seat::new("one");
-    let member = start(seat.alone(&["--bcrypt-cost=4"])).await;
+    let node = TestNode::new("one");
+    let member = start(node.solo_config(&["--bcrypt-cost=4"])).await;
     let services = member.services();
     let client = Client::over(services.clone());
     client.put(Put::new("a", "1")).await.expect("authentication is disabled");
@@ -46,9 +46,9 @@ async fn an_embedded_client_needs_a_token_like_any_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_that_no_member_could_decode_is_refused() {
-    let seat = Seat::new("one");
-    let member = start(seat.alone(&["--max-txn-ops=1000"])).await;
+async fn a_transaction_nested_too_deeply_to_decode_is_rejected() {
+    let node = TestNode::new("one");
+    let member = start(node.solo_config(&["--max-txn-ops=1000"])).await;
     let nested = (0..=NESTING_MAX).fold(TxnRequest::default(), |inner, _| {
         let request = Some(Request::RequestTxn(inner));
         TxnRequest { success: vec![RequestOp { request }], ..TxnRequest::default() }

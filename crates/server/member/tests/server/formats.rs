@@ -11,7 +11,7 @@ use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{CompactionRequest, HashKvRequest, StatusRequest};
 
-use crate::seat::{Seat, get, put, start, stop};
+use crate::test_node::{TestNode, get, put, start, stop};
 
 /// The hash that the release returned for the last revision of the directory.
 const HASH: u32 = 1_004_204_770;
@@ -19,36 +19,36 @@ const REVISION: i64 = 18;
 const COMPACTED: i64 = 12;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn format_1_opens_whole() {
-    let seat = Seat::new("one");
+async fn a_format_1_data_directory_opens_without_loss() {
+    let node = TestNode::new("one");
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-1.tar.gz");
     // No process is started, because it would share the sockets of other tests for a moment.
     let archive = GzDecoder::new(fs::File::open(fixture).expect("the fixture exists"));
-    tar::Archive::new(archive).unpack(seat.folder.path()).expect("the fixture is an archive");
-    fs::rename(seat.folder.path().join("format-1"), seat.folder.path().join("data"))
+    tar::Archive::new(archive).unpack(node.folder.path()).expect("the fixture is an archive");
+    fs::rename(node.folder.path().join("format-1"), node.folder.path().join("data"))
         .expect("the archive holds the directory");
 
     let mut sizes = Vec::new();
     for _ in 0..2 {
-        let member = start(seat.alone(&[])).await;
-        let mut maintenance = MaintenanceClient::new(seat.connect().await);
-        let hashed = maintenance.hash_kv(HashKvRequest { revision: REVISION }).await;
-        let hashed = hashed.expect("it is hashed").into_inner();
-        assert_eq!((hashed.hash, hashed.compact_revision), (HASH, COMPACTED));
-        assert_eq!(get(&seat, "key1").await.as_deref(), Some(&b"third"[..]));
-        assert_eq!(get(&seat, "key2").await, None);
-        assert_eq!(get(&seat, "leased").await.as_deref(), Some(&b"v"[..]));
+        let member = start(node.solo_config(&[])).await;
+        let mut maintenance = MaintenanceClient::new(node.connect().await);
+        let response = maintenance.hash_kv(HashKvRequest { revision: REVISION }).await;
+        let response = response.expect("it is hashed").into_inner();
+        assert_eq!((response.hash, response.compact_revision), (HASH, COMPACTED));
+        assert_eq!(get(&node, "key1").await.as_deref(), Some(&b"third"[..]));
+        assert_eq!(get(&node, "key2").await, None);
+        assert_eq!(get(&node, "leased").await.as_deref(), Some(&b"v"[..]));
         let status = maintenance.status(StatusRequest {}).await.expect("it is known").into_inner();
         sizes.push(status.db_size_in_use);
         stop(member).await;
     }
     assert_eq!(sizes[0], sizes[1], "a restart changes no size");
 
-    let member = start(seat.alone(&[])).await;
-    put(&seat, "new", "value").await;
+    let member = start(node.solo_config(&[])).await;
+    put(&node, "new", "value").await;
     let compaction = CompactionRequest { revision: REVISION + 1, physical: true };
-    KvClient::new(seat.connect().await).compact(compaction).await.expect("it is compacted");
-    let mut maintenance = MaintenanceClient::new(seat.connect().await);
+    KvClient::new(node.connect().await).compact(compaction).await.expect("it is compacted");
+    let mut maintenance = MaintenanceClient::new(node.connect().await);
     let status = maintenance.status(StatusRequest {}).await.expect("it is known").into_inner();
     assert!(status.db_size_in_use < sizes[0], "history is gone: {status:?}");
     stop(member).await;

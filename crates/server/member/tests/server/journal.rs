@@ -7,65 +7,69 @@ use ::journal::{Batch, Fence, Journal, Shared};
 use bytes::Bytes;
 use server::{Assembly, Error, JournalConnector, JournalLocation, JournalPart, Member};
 
-use crate::seat::{Seat, get, put, stop, within};
+use crate::test_node::{TestNode, get, put, stop, within};
 
 #[derive(Default)]
-struct InMemory(Shared);
+struct InMemoryJournal(Shared);
 
-impl JournalPart for InMemory {
+impl JournalPart for InMemoryJournal {
     fn connector(&self, location: &JournalLocation) -> Result<JournalConnector, String> {
         let shared = self.0.clone();
         Ok(JournalConnector::new(location.cluster.clone(), move || Box::new(shared.clone())))
     }
 }
 
-async fn start(seat: &Seat, journal: &Arc<InMemory>, more: &[&str]) -> Result<Member, Error> {
+async fn start(
+    node: &TestNode,
+    journal: &Arc<InMemoryJournal>,
+    more: &[&str],
+) -> Result<Member, Error> {
     let flags = ["--consensus=journal", "--journal=own://", "--journal-cluster=a"];
-    let assembly = Assembly::usual().with_journal("own", Arc::<InMemory>::clone(journal));
-    within("the member", assembly.start(seat.alone(&[&flags[..], more].concat()))).await
+    let assembly = Assembly::usual().with_journal("own", Arc::<InMemoryJournal>::clone(journal));
+    within("the member", assembly.start(node.solo_config(&[&flags[..], more].concat()))).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_has_its_keys_and_a_new_id_with_and_without_its_directory() {
-    let (seat, journal) = (Seat::new("one"), Arc::default());
-    let member = start(&seat, &journal, &[]).await.expect("it creates the cluster");
+async fn a_restarted_member_has_its_keys_and_a_new_id_even_after_a_wipe() {
+    let (node, journal) = (TestNode::new("one"), Arc::default());
+    let member = start(&node, &journal, &[]).await.expect("it creates the cluster");
     let first = member.handle().identity();
-    put(&seat, "a", "1").await;
+    put(&node, "a", "1").await;
     stop(member).await;
-    for is_emptied in [false, true] {
-        if is_emptied {
-            fs::remove_dir_all(seat.alone(&[]).data_dir).expect("it is there");
+    for is_wiped in [false, true] {
+        if is_wiped {
+            fs::remove_dir_all(node.solo_config(&[]).data_dir).expect("it is there");
         }
-        let member = start(&seat, &journal, &[]).await.expect("it finds the cluster");
+        let member = start(&node, &journal, &[]).await.expect("it finds the cluster");
         let identity = member.handle().identity();
         assert!(identity.cluster == first.cluster && identity.node != first.node);
-        assert_eq!(get(&seat, "a").await.as_deref(), Some(&b"1"[..]));
+        assert_eq!(get(&node, "a").await.as_deref(), Some(&b"1"[..]));
         stop(member).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_data_does_not_create_its_cluster_again() {
-    let (seat, empty) = (Seat::new("one"), Arc::default());
-    let refused = start(&seat, &empty, &["--initial-cluster-state=existing"]).await.err();
+    let (node, empty) = (TestNode::new("one"), Arc::default());
+    let refused = start(&node, &empty, &["--initial-cluster-state=existing"]).await.err();
     assert!(refused.is_some_and(|error| error.to_string().contains("does not create it")));
-    stop(start(&seat, &Arc::default(), &[]).await.expect("it creates the cluster")).await;
-    let text = start(&seat, &empty, &[]).await.err().expect("the cluster is missing").to_string();
+    stop(start(&node, &Arc::default(), &[]).await.expect("it creates the cluster")).await;
+    let text = start(&node, &empty, &[]).await.err().expect("the cluster is missing").to_string();
     assert!(text.contains("the journal has lost the cluster"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_in_a_copy_that_replaces_a_damaged_one_prepares_no_further_repair() {
+async fn corruption_after_a_reload_from_the_journal_schedules_no_second_repair() {
     for is_repair in [false, true] {
-        let (seat, journal) = (Seat::new("one"), Arc::<InMemory>::default());
-        stop(start(&seat, &journal, &[]).await.expect("it creates the cluster")).await;
+        let (node, journal) = (TestNode::new("one"), Arc::<InMemoryJournal>::default());
+        stop(start(&node, &journal, &[]).await.expect("it creates the cluster")).await;
         append_malformed_entry(journal.0.clone());
-        let repair = seat.alone(&[]).data_dir.join("member/repair");
+        let repair = node.solo_config(&[]).data_dir.join("member/repair");
         if is_repair {
             fs::create_dir_all(&repair).expect("there is room");
             fs::write(repair.join("damaged"), "an earlier start").expect("there is room");
         }
-        let error = start(&seat, &journal, &[]).await.err().expect("the entry is malformed");
+        let error = start(&node, &journal, &[]).await.err().expect("the entry is malformed");
         assert!(error.to_string().contains("log entry"), "{error}");
         assert_eq!(repair.join("former").exists(), is_repair);
         assert_eq!(repair.join("damaged").exists(), !is_repair);
@@ -76,9 +80,9 @@ async fn damage_in_a_copy_that_replaces_a_damaged_one_prepares_no_further_repair
 fn append_malformed_entry(mut journal: Shared) {
     // The last call of a stopped member can still arrive.
     let (head, leader) = loop {
-        let seen = journal.head().expect("the journal works").expect("the cluster exists");
-        let leader = seen.leader.expect("a member has led");
-        if let Ok(head) = journal.acquire(&seen, seen.term.next(), leader) {
+        let current = journal.head().expect("the journal works").expect("the cluster exists");
+        let leader = current.leader.expect("a member has led");
+        if let Ok(head) = journal.acquire(&current, current.term.next(), leader) {
             break (head, leader);
         }
     };

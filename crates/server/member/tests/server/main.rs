@@ -1,6 +1,5 @@
 //! Tests of whole members with real sockets and disks, in one process.
 
-mod beside_etcd;
 mod checks;
 #[cfg(feature = "parts-in-rust")]
 mod convert;
@@ -9,11 +8,12 @@ mod formats;
 mod journal;
 mod member;
 mod metrics;
+mod mixed_cluster;
 mod parts;
 #[cfg(feature = "parts-in-rust")]
 mod quic;
 #[cfg(feature = "parts-in-rust")]
 mod raftrs;
-mod seat;
-mod secured;
 mod sockets;
+mod test_node;
+mod tls_members;

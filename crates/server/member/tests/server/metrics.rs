@@ -21,19 +21,19 @@ use server::{Member, ProfiledAllocator};
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use crate::seat::{Seat, across_elections, get_page, put, start, stop, within};
+use crate::test_node::{TestNode, http_get, put, retry_across_elections, start, stop, within};
 
 /// All families of etcd 3.7, one a line: a mark, the name, the type, the labels, the bounds of the
 /// buckets and the help text. The marks are `+` for families that show more than zeros after the
 /// work of this test, and `0` for those that may show only zeros.
-const LIST: &str = include_str!("metrics.txt");
+const ETCD_METRICS: &str = include_str!("metrics.txt");
 
 #[global_allocator]
 static ALLOCATOR: ProfiledAllocator<System> = ProfiledAllocator(System);
 
 /// A family as a page shows it.
 #[derive(Debug, Default)]
-struct Family {
+struct MetricFamily {
     kind: String,
     help: String,
     /// The names of the labels, without `le`.
@@ -45,15 +45,15 @@ struct Family {
 }
 
 /// Reads a page in Prometheus' text format.
-fn families(page: &str) -> BTreeMap<String, Family> {
-    let mut families = BTreeMap::<String, Family>::new();
+fn parse_families(exposition: &str) -> BTreeMap<String, MetricFamily> {
+    let mut families = BTreeMap::<String, MetricFamily>::new();
     let mut name = String::new();
-    let (_, body) = page.split_once("\r\n\r\n").expect("a body follows the head");
+    let (_, body) = exposition.split_once("\r\n\r\n").expect("a body follows the head");
     for line in body.lines() {
         if let Some(line) = line.strip_prefix("# HELP ") {
-            let (named, help) = line.split_once(' ').expect("a text follows");
-            named.clone_into(&mut name);
-            let family = Family { help: help.to_owned(), ..Family::default() };
+            let (family_name, help) = line.split_once(' ').expect("a text follows");
+            family_name.clone_into(&mut name);
+            let family = MetricFamily { help: help.to_owned(), ..MetricFamily::default() };
             assert!(families.insert(name.clone(), family).is_none(), "{name} is there twice");
             continue;
         }
@@ -68,12 +68,12 @@ fn families(page: &str) -> BTreeMap<String, Family> {
         let is_bucket =
             series.strip_prefix(name.as_str()).expect("it is of this family") == "_bucket";
         for label in labels.trim_end_matches('}').split("\",").filter(|label| !label.is_empty()) {
-            let (label, of) = label.split_once("=\"").expect("a label has a value");
+            let (label, label_value) = label.split_once("=\"").expect("a label has a value");
             if label != "le" {
                 family.labels.insert(label.to_owned());
                 continue;
             }
-            let bound: f64 = of.trim_end_matches('"').parse().expect("it is a number");
+            let bound: f64 = label_value.trim_end_matches('"').parse().expect("it is a number");
             if bound.is_finite() && !family.bounds.contains(&bound) {
                 family.bounds.push(bound);
             }
@@ -86,7 +86,7 @@ fn families(page: &str) -> BTreeMap<String, Family> {
 }
 
 /// The bounds that the list describes: `first*2^count`, or all of them.
-fn bounds(text: &str) -> Vec<f64> {
+fn parse_bounds(text: &str) -> Vec<f64> {
     let number = |text: &str| text.parse::<f64>().expect("it is a number");
     match text.split_once("*2^") {
         Some((first, count)) => {
@@ -103,7 +103,7 @@ fn range(key: &'static str) -> RangeRequest {
 }
 
 /// Uses most calls of the API. Returns a stream with a watcher.
-async fn work(channel: Channel) -> Streaming<WatchResponse> {
+async fn exercise_api(channel: Channel) -> Streaming<WatchResponse> {
     let mut kv = KvClient::new(channel.clone());
     let mut watch = WatchClient::new(channel.clone());
     let create = |key: Vec<u8>| {
@@ -149,69 +149,77 @@ async fn work(channel: Channel) -> Streaming<WatchResponse> {
 }
 
 /// How often the engine was synced.
-async fn engine_syncs(seat: &Seat) -> f64 {
-    let page = get_page(&seat.client_url, "/metrics").await;
+async fn engine_syncs(node: &TestNode) -> f64 {
+    let exposition = http_get(&node.client_url, "/metrics").await;
     let count = "etcd_disk_backend_commit_duration_seconds_count ";
-    let count = page.lines().find_map(|line| line.strip_prefix(count));
+    let count = exposition.lines().find_map(|line| line.strip_prefix(count));
     count.expect("it is there").parse().expect("it is a number")
 }
 
 /// Adds a learner, which cannot be promoted before it has started. It is so far behind that it gets
 /// a snapshot. Returns the member, and its metrics before its promotion.
-async fn grow(seat: &Seat, learner: &Seat, more: &[&str]) -> (Member, String) {
-    let mut cluster = ClusterClient::new(seat.connect().await);
+async fn add_and_promote_learner(
+    node: &TestNode,
+    learner: &TestNode,
+    more: &[&str],
+) -> (Member, String) {
+    let mut cluster = ClusterClient::new(node.connect().await);
     let add = MemberAddRequest { peer_urls: vec![learner.peer_url.clone()], is_learner: true };
     let added = cluster.member_add(add).await.expect("it is added").into_inner();
     let id = added.member.expect("it is in the answer").id;
     let refused = cluster.member_promote(MemberPromoteRequest { id }).await;
     refused.expect_err("it has not started");
     // The log is trimmed after a sync of the engine, and long before the next one.
-    let before = engine_syncs(seat).await;
-    while engine_syncs(seat).await < before + 2.0 {
-        put(seat, "filler", "to be sent as a snapshot").await;
+    let before = engine_syncs(node).await;
+    while engine_syncs(node).await < before + 2.0 {
+        put(node, "filler", "to be sent as a snapshot").await;
     }
-    let listing = format!("{},{}", seat.listing(), learner.listing());
+    let listing = format!("{},{}", node.listing(), learner.listing());
     let mut flags = vec!["--initial-cluster-state=existing"];
     flags.extend(more);
     let member = start(learner.config(&listing, &flags)).await;
-    let page = get_page(&learner.client_url, "/metrics").await;
+    let exposition = http_get(&learner.client_url, "/metrics").await;
     // It is ready soon, because it has received the snapshot.
     while cluster.member_promote(MemberPromoteRequest { id }).await.is_err() {}
-    (member, page)
+    (member, exposition)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_metrics_of_etcd_are_there() {
-    let (seat, learner) = (Seat::new("one"), Seat::new("two"));
+async fn every_etcd_metric_is_exported() {
+    let (node, learner) = (TestNode::new("one"), TestNode::new("two"));
     let flags = ["--metrics=extensive", "--snapshot-count=10", "--snapshot-catchup-entries=1"];
-    let member = start(seat.alone(&flags)).await;
-    let channel = seat.connect().await;
-    let watching = within("the work", work(channel.clone())).await;
-    let (second, page) = within("the learner", grow(&seat, &learner, &flags)).await;
+    let member = start(node.solo_config(&flags)).await;
+    let channel = node.connect().await;
+    let watching = within("the work", exercise_api(channel.clone())).await;
+    let (second, exposition) =
+        within("the learner", add_and_promote_learner(&node, &learner, &flags)).await;
     for path in ["/health", "/livez", "/readyz"] {
-        let is_well = async || get_page(&seat.client_url, path).await.starts_with("HTTP/1.1 200");
-        within(path, async { while !is_well().await {} }).await;
+        let is_healthy =
+            async || http_get(&node.client_url, path).await.starts_with("HTTP/1.1 200");
+        within(path, async { while !is_healthy().await {} }).await;
     }
     let raise = AlarmRequest { action: 1, member_id: 1, alarm: 1 };
-    across_elections(async || MaintenanceClient::new(channel.clone()).alarm(raise).await).await;
+    retry_across_elections(async || MaintenanceClient::new(channel.clone()).alarm(raise).await)
+        .await;
 
     // Round trips are measured regularly, so the first one may take a moment.
-    let mut pages = within("all figures", async {
+    let mut scrapes = within("all figures", async {
         loop {
-            let mut pages = Vec::new();
-            for seat in [&seat, &learner] {
-                pages.push(families(&get_page(&seat.client_url, "/metrics").await));
+            let mut scrapes = Vec::new();
+            for node in [&node, &learner] {
+                scrapes.push(parse_families(&http_get(&node.client_url, "/metrics").await));
             }
             let measured = "etcd_network_peer_round_trip_time_seconds";
-            if pages.iter().all(|page| page.contains_key(measured)) {
-                return pages;
+            if scrapes.iter().all(|exposition| exposition.contains_key(measured)) {
+                return scrapes;
             }
             tokio::task::yield_now().await;
         }
     })
     .await;
-    pages.push(families(&page));
-    let problems: Vec<String> = LIST.lines().filter_map(|line| problem(line, &pages)).collect();
+    scrapes.push(parse_families(&exposition));
+    let problems: Vec<String> =
+        ETCD_METRICS.lines().filter_map(|line| find_mismatch(line, &scrapes)).collect();
     assert!(problems.is_empty(), "{}", problems.join("\n"));
     drop(watching);
 
@@ -220,12 +228,13 @@ async fn all_metrics_of_etcd_are_there() {
 }
 
 /// How the pages differ from a line of the list.
-fn problem(line: &str, pages: &[BTreeMap<String, Family>]) -> Option<String> {
+fn find_mismatch(line: &str, scrapes: &[BTreeMap<String, MetricFamily>]) -> Option<String> {
     let mut words = line.splitn(6, ' ');
     let mut word = || words.next().expect("a line has six parts");
     let (mark, name, kind, labels, buckets, help) =
         (word(), word(), word(), word(), word(), word());
-    let found: Vec<&Family> = pages.iter().filter_map(|page| page.get(name)).collect();
+    let found: Vec<&MetricFamily> =
+        scrapes.iter().filter_map(|exposition| exposition.get(name)).collect();
     let Some(family) = found.first() else {
         return Some(format!("{name} is missing"));
     };
@@ -239,7 +248,7 @@ fn problem(line: &str, pages: &[BTreeMap<String, Family>]) -> Option<String> {
     if family.labels != labels {
         return Some(format!("{name} has the labels {:?}", family.labels));
     }
-    if family.bounds != bounds(buckets) {
+    if family.bounds != parse_bounds(buckets) {
         return Some(format!("{name} has the bounds {:?}", family.bounds));
     }
     let is_used = found.iter().any(|family| family.sum != 0.0);

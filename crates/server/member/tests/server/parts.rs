@@ -5,16 +5,16 @@ use proto::etcdserverpb::cluster_client::ClusterClient;
 use server::{Config, Error, Member, Parts};
 use tonic::Code;
 
-use crate::seat::{Seat, get, get_page, put, start, start_all, stop, stop_all, within};
+use crate::test_node::{TestNode, get, http_get, put, start, start_all, stop, stop_all, within};
 
 /// The name of the parts that lose their data when the member stops.
-const FORGETS: &str = "memory";
+const IN_MEMORY: &str = "memory";
 
 /// The flags that choose each part whose name passes the filter.
-fn choices(wanted: impl Fn(&str) -> bool) -> Vec<String> {
+fn component_flags(filter: impl Fn(&str) -> bool) -> Vec<String> {
     let parts = Parts::compiled_in();
     let flags = |flag: &str, names: &mut dyn Iterator<Item = &str>| {
-        let names = names.filter(|name| wanted(name));
+        let names = names.filter(|name| filter(name));
         names.map(|name| format!("--{flag}={name}")).collect::<Vec<_>>()
     };
     [
@@ -27,41 +27,41 @@ fn choices(wanted: impl Fn(&str) -> bool) -> Vec<String> {
 }
 
 /// The transport that this flag chooses, or an empty text if it chooses another kind of part.
-fn transport(choice: &str) -> &str {
+fn transport_name(choice: &str) -> &str {
     choice.strip_prefix("--peer-transport=").unwrap_or_default()
 }
 
-async fn refused(config: Config) -> String {
+async fn start_error(config: Config) -> String {
     let refused = Member::start(config).await.err().expect("it does not start");
     assert!(matches!(refused, Error::DataDir(_) | Error::Config(_)), "{refused}");
     refused.to_string()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_durable_part_keeps_its_data_across_a_restart() {
-    for choice in choices(|name| name != FORGETS) {
-        let seat = Seat::by("one", transport(&choice));
-        let config = || seat.alone(&[&choice]);
+async fn every_durable_component_keeps_its_data_across_a_restart() {
+    for choice in component_flags(|name| name != IN_MEMORY) {
+        let node = TestNode::with_transport("one", transport_name(&choice));
+        let config = || node.solo_config(&[&choice]);
         let member = start(config()).await;
-        put(&seat, "a", "1").await;
+        put(&node, "a", "1").await;
         // A handle to the stopped member must not keep its files open.
-        let former = member.handle().clone();
+        let old_handle = member.handle().clone();
         stop(member).await;
         let member = start(config()).await;
-        drop(former);
-        assert_eq!(get(&seat, "a").await.as_deref(), Some(&b"1"[..]), "{choice}");
-        put(&seat, "b", "2").await;
+        drop(old_handle);
+        assert_eq!(get(&node, "a").await.as_deref(), Some(&b"1"[..]), "{choice}");
+        put(&node, "b", "2").await;
         // This is like killing the process.
         drop(member);
-        let member = within("the end of the former one", again(&config)).await;
-        assert_eq!(get(&seat, "a").await.as_deref(), Some(&b"1"[..]), "{choice}");
-        assert_eq!(get(&seat, "b").await.as_deref(), Some(&b"2"[..]), "{choice}");
+        let member = within("the end of the former one", start_when_released(&config)).await;
+        assert_eq!(get(&node, "a").await.as_deref(), Some(&b"1"[..]), "{choice}");
+        assert_eq!(get(&node, "b").await.as_deref(), Some(&b"2"[..]), "{choice}");
         stop(member).await;
     }
 }
 
 /// Starts a member again. Its addresses and files may still be in use for a moment.
-pub(crate) async fn again(config: &impl Fn() -> Config) -> Member {
+pub(crate) async fn start_when_released(config: &impl Fn() -> Config) -> Member {
     loop {
         match Member::start(config()).await {
             Ok(member) => return member,
@@ -76,33 +76,33 @@ pub(crate) async fn again(config: &impl Fn() -> Config) -> Member {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_members_agree_with_any_parts() {
-    for choice in choices(|name| name != "solo") {
-        three_members_agree(&choice).await;
+async fn three_members_replicate_with_every_component() {
+    for choice in component_flags(|name| name != "solo") {
+        check_replication(&choice).await;
     }
 }
 
-async fn three_members_agree(choice: &str) {
-    let seats = ["a", "b", "c"].map(|name| Seat::by(name, transport(choice)));
-    let members = start_all(&seats, &[choice]).await;
-    for (seat, key) in seats.iter().zip(["x", "y", "z"]) {
-        put(seat, key, "v").await;
+async fn check_replication(choice: &str) {
+    let nodes = ["a", "b", "c"].map(|name| TestNode::with_transport(name, transport_name(choice)));
+    let members = start_all(&nodes, &[choice]).await;
+    for (node, key) in nodes.iter().zip(["x", "y", "z"]) {
+        put(node, key, "v").await;
     }
-    for seat in &seats {
+    for node in &nodes {
         for key in ["x", "y", "z"] {
-            assert_eq!(get(seat, key).await.as_deref(), Some(&b"v"[..]), "{choice}");
+            assert_eq!(get(node, key).await.as_deref(), Some(&b"v"[..]), "{choice}");
         }
     }
-    check_figures(&seats[0], choice).await;
+    check_metrics(&nodes[0], choice).await;
     stop_all(members).await;
 }
 
 /// Checks that the log, the engine and the transport of a member report their work.
-async fn check_figures(seat: &Seat, choice: &str) {
-    let page = get_page(&seat.client_url, "/metrics").await;
+async fn check_metrics(node: &TestNode, choice: &str) {
+    let metrics = http_get(&node.client_url, "/metrics").await;
     let mut families =
         vec!["etcd_network_peer_sent_bytes_total", "etcd_network_peer_received_bytes_total"];
-    if !choice.ends_with(FORGETS) {
+    if !choice.ends_with(IN_MEMORY) {
         families.extend([
             "etcd_disk_wal_write_bytes_total",
             "etcd_disk_wal_fsync_duration_seconds_count",
@@ -110,61 +110,61 @@ async fn check_figures(seat: &Seat, choice: &str) {
         ]);
     }
     for family in families {
-        let counts = |line: &str| line.starts_with(family) && !line.ends_with(" 0");
-        assert!(page.lines().any(counts), "{choice}: {family} counts nothing");
+        let is_nonzero = |line: &str| line.starts_with(family) && !line.ends_with(" 0");
+        assert!(metrics.lines().any(is_nonzero), "{choice}: {family} counts nothing");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn parts_in_memory_lose_their_data_and_refuse_that_of_other_parts() {
+async fn in_memory_components_lose_their_data_and_cannot_restart_with_a_durable_one() {
     let both = ["--raft-log=memory", "--backend=memory"];
-    let seat = Seat::new("one");
+    let node = TestNode::new("one");
     for _ in 0..2 {
-        let member = start(seat.alone(&both)).await;
-        assert_eq!(get(&seat, "a").await, None);
-        put(&seat, "a", "1").await;
+        let member = start(node.solo_config(&both)).await;
+        assert_eq!(get(&node, "a").await, None);
+        put(&node, "a", "1").await;
         stop(member).await;
     }
     for (flag, why) in [
         ("--backend=memory", "of the backend is missing"),
         ("--raft-log=memory", "add it again with an empty data directory"),
     ] {
-        let seat = Seat::new("one");
-        let member = start(seat.alone(&[flag])).await;
-        put(&seat, "a", "1").await;
+        let node = TestNode::new("one");
+        let member = start(node.solo_config(&[flag])).await;
+        put(&node, "a", "1").await;
         stop(member).await;
-        let error = refused(seat.alone(&[flag])).await;
+        let error = start_error(node.solo_config(&[flag])).await;
         assert!(error.contains(why), "{error}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_data_directory_is_opened_by_what_wrote_it_alone() {
-    let seat = Seat::new("one");
-    let member = start(seat.alone(&[])).await;
-    put(&seat, "a", "1").await;
+async fn a_data_directory_opens_only_with_the_components_that_wrote_it() {
+    let node = TestNode::new("one");
+    let member = start(node.solo_config(&[])).await;
+    put(&node, "a", "1").await;
     stop(member).await;
     for flag in ["--raft-log=memory", "--backend=memory"] {
-        let error = refused(seat.alone(&[flag])).await;
+        let error = start_error(node.solo_config(&[flag])).await;
         assert!(error.contains("was written with --raft-log=wal --backend=lsm"), "{error}");
     }
-    let member = start(seat.alone(&["--backend=lsm"])).await;
-    assert_eq!(get(&seat, "a").await.as_deref(), Some(&b"1"[..]));
+    let member = start(node.solo_config(&["--backend=lsm"])).await;
+    assert_eq!(get(&node, "a").await.as_deref(), Some(&b"1"[..]));
     stop(member).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn solo_stays_alone() {
-    let (seat, other) = (Seat::new("one"), Seat::new("two"));
+async fn solo_consensus_rejects_additional_members() {
+    let (node, other) = (TestNode::new("one"), TestNode::new("two"));
     let solo = ["--consensus=solo"];
-    let both = format!("{},{}", seat.listing(), other.listing());
+    let both = format!("{},{}", node.listing(), other.listing());
     assert_eq!(
-        refused(seat.config(&both, &solo)).await,
+        start_error(node.config(&both, &solo)).await,
         "--consensus=solo supports a cluster size of at most 1, but --initial-cluster has 2 members"
     );
-    let member = start(seat.alone(&solo)).await;
-    put(&seat, "a", "1").await;
-    let mut client = ClusterClient::new(seat.connect().await);
+    let member = start(node.solo_config(&solo)).await;
+    put(&node, "a", "1").await;
+    let mut client = ClusterClient::new(node.connect().await);
     for is_learner in [false, true] {
         let peer_urls = vec![other.peer_url.clone()];
         let add = MemberAddRequest { peer_urls, is_learner };
@@ -178,22 +178,22 @@ async fn solo_stays_alone() {
     stop(member).await;
     // All consensus implementations use the same log, so each can continue after another.
     for consensus in ["--consensus=raft", "--consensus=solo"] {
-        let member = start(seat.alone(&[consensus])).await;
-        assert_eq!(get(&seat, "a").await.as_deref(), Some(&b"1"[..]));
-        put(&seat, "b", "2").await;
+        let member = start(node.solo_config(&[consensus])).await;
+        assert_eq!(get(&node, "a").await.as_deref(), Some(&b"1"[..]));
+        put(&node, "b", "2").await;
         stop(member).await;
     }
 }
 
 /// This member and the others would commit different entries.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_of_several_does_not_go_on_as_solo() {
-    let seats = ["a", "b"].map(Seat::new);
-    let members = start_all(&seats, &[]).await;
-    put(&seats[0], "a", "1").await;
+async fn a_member_of_a_larger_cluster_cannot_restart_as_solo() {
+    let nodes = ["a", "b"].map(TestNode::new);
+    let members = start_all(&nodes, &[]).await;
+    put(&nodes[0], "a", "1").await;
     stop_all(members).await;
     // The log contains the members, so the flag has no effect.
-    let config = seats[0].alone(&["--consensus=solo"]);
+    let config = nodes[0].solo_config(&["--consensus=solo"]);
     let refused = Member::start(config).await.err().expect("it does not start");
     assert_eq!(
         refused.to_string(),

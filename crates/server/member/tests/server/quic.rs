@@ -7,9 +7,9 @@ use std::sync::Arc;
 use server::{Assembly, Carrier, Config, Member, Parts, Scheme, TransportPart, TransportSite};
 use transport::Sink;
 
-use crate::seat::{Seat, add_voter, get, put, start, stop, within};
+use crate::test_node::{TestNode, add_voter, get, put, start, stop, within};
 
-fn refused(peer_url: &str, more: &[&str]) -> String {
+fn config_error(peer_url: &str, more: &[&str]) -> String {
     let listen = format!("--listen-peer-urls={peer_url}");
     let advertise = format!("--initial-advertise-peer-urls={peer_url}");
     let cluster = format!("--initial-cluster=default={peer_url}");
@@ -23,9 +23,10 @@ fn refused(peer_url: &str, more: &[&str]) -> String {
 
 /// No flag chooses the transport, because the peer URLs do.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_joins_a_cluster_and_comes_back() {
-    let (first, second) = (Seat::by("a", "quic"), Seat::by("b", "quic"));
-    let founder = start(first.alone(&[])).await;
+async fn a_member_joins_and_restarts_over_quic() {
+    let (first, second) =
+        (TestNode::with_transport("a", "quic"), TestNode::with_transport("b", "quic"));
+    let first_member = start(first.solo_config(&[])).await;
     put(&first, "a", "1").await;
     let refused = add_voter(&first, "http://127.0.0.1:1").await;
     assert_eq!(
@@ -44,13 +45,13 @@ async fn a_member_joins_a_cluster_and_comes_back() {
     put(&second, "c", "3").await;
     assert_eq!(get(&first, "c").await.as_deref(), Some(&b"3"[..]));
     stop(joined).await;
-    stop(founder).await;
+    stop(first_member).await;
 }
 
 /// A transport that cannot listen.
-struct Deaf;
+struct UnbindableTransport;
 
-impl TransportPart for Deaf {
+impl TransportPart for UnbindableTransport {
     fn start(&self, _site: TransportSite, _sink: Arc<dyn Sink>) -> io::Result<Carrier> {
         Err(io::Error::other("listen udp somewhere: the address cannot be used"))
     }
@@ -62,76 +63,77 @@ impl TransportPart for Deaf {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_cannot_listen_for_peers_does_not_start() {
-    let seat = Seat::by("a", "quic");
-    let address = seat.peer_url.trim_start_matches("quic://");
+    let node = TestNode::with_transport("a", "quic");
+    let address = node.peer_url.trim_start_matches("quic://");
     let taken = UdpSocket::bind(address).expect("the address is free");
-    let starting = Member::start(seat.alone(&[]));
+    let starting = Member::start(node.solo_config(&[]));
     let refused = within("an end", starting).await.err().expect("it does not start");
     let why = format!("listen udp {address}: bind: address already in use");
     assert_eq!(refused.to_string(), why);
     drop(taken);
     // A member also does not start if its transport fails for any other reason.
     let mut parts = Parts::compiled_in();
-    parts.transports.offer("quic", Arc::new(Deaf));
-    let starting = Assembly::of(parts).start(seat.alone(&[]));
+    parts.transports.offer("quic", Arc::new(UnbindableTransport));
+    let starting = Assembly::of(parts).start(node.solo_config(&[]));
     let refused = within("an end", starting).await.err().expect("it does not start");
     assert_eq!(refused.to_string(), "listen udp somewhere: the address cannot be used");
     // A failed start leaves no address in use.
-    let member = start(seat.alone(&[])).await;
-    put(&seat, "a", "1").await;
+    let member = start(node.solo_config(&[])).await;
+    put(&node, "a", "1").await;
     stop(member).await;
 }
 
 /// A transport that does not start, and returns its local address in the error.
-struct Telling;
+struct AddressReportingTransport;
 
-impl TransportPart for Telling {
+impl TransportPart for AddressReportingTransport {
     fn start(&self, site: TransportSite, _sink: Arc<dyn Sink>) -> io::Result<Carrier> {
         Err(io::Error::other(format!("connects from {:?}", site.options.local_address)))
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_gate_lets_members_connect_from_the_address_they_advertise() {
-    for (gate, told) in [(true, "connects from Some(192.0.2.7)"), (false, "connects from None")] {
-        let seat = Seat::new("a");
+async fn the_local_addr_feature_gate_dials_from_the_advertised_address() {
+    for (gate, expected) in [(true, "connects from Some(192.0.2.7)"), (false, "connects from None")]
+    {
+        let node = TestNode::new("a");
         let advertised = "http://192.0.2.7:2380";
         let gate = format!("--feature-gates=SetMemberLocalAddr={gate}");
         let flags = ["--initial-advertise-peer-urls", advertised, gate.as_str()];
         let mut parts = Parts::compiled_in();
-        parts.transports.offer("grpc", Arc::new(Telling));
-        let config = seat.config(&format!("a={advertised}"), &flags);
+        parts.transports.offer("grpc", Arc::new(AddressReportingTransport));
+        let config = node.config(&format!("a={advertised}"), &flags);
         let refused = within("an end", Assembly::of(parts).start(config)).await.err();
-        assert_eq!(refused.expect("it does not start").to_string(), told);
+        assert_eq!(refused.expect("it does not start").to_string(), expected);
     }
 }
 
 #[test]
-fn conflicting_transport_settings_are_refused_with_the_reason() {
+fn conflicting_transport_settings_are_rejected_with_the_reason() {
     let quic = "quic://127.0.0.1:2380";
     assert_eq!(
-        refused(quic, &["--peer-transport=grpc"]),
+        config_error(quic, &["--peer-transport=grpc"]),
         "--peer-transport=grpc needs peer URLs with http:// or https:// or unix:// or unixs://, \
          but one is quic://127.0.0.1:2380"
     );
     assert_eq!(
-        refused("http://127.0.0.1:2380", &["--peer-transport=quic"]),
+        config_error("http://127.0.0.1:2380", &["--peer-transport=quic"]),
         "--peer-transport=quic needs peer URLs with quic://, but one is http://127.0.0.1:2380"
     );
     let mixed = format!("--initial-cluster=default={quic},b=http://127.0.0.2:2380");
     assert_eq!(
-        refused(quic, &[&mixed]),
+        config_error(quic, &[&mixed]),
         "peer URLs quic://127.0.0.1:2380 and http://127.0.0.2:2380 need different transports: use \
          one scheme for all"
     );
-    let why = refused(quic, &["--peer-client-cert-auth"]);
+    let why = config_error(quic, &["--peer-client-cert-auth"]);
     assert!(why.ends_with("members with quic:// URLs use self-signed certificates"), "{why}");
     assert_eq!(
-        refused(quic, &["--tls-max-version=TLS1.2"]),
+        config_error(quic, &["--tls-max-version=TLS1.2"]),
         "quic:// peer URLs need TLS 1.3, but --tls-max-version excludes it"
     );
     let clients =
         ["--listen-client-urls=quic://127.0.0.1:2379", "--advertise-client-urls=http://a:1"];
-    let why = refused(quic, &clients);
+    let why = config_error(quic, &clients);
     assert!(why.starts_with("URL quic://127.0.0.1:2379: its scheme"), "{why}");
 }

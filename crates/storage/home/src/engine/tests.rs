@@ -7,45 +7,45 @@ use super::*;
 const TABLE: Table = Table { id: 1, name: "engine-tests" };
 
 /// The number of syncs of a copy that succeed. The second sync of a copy is its last one.
-const SOUND_SYNCS: u32 = 1;
+const SUCCESSFUL_SYNCS: u32 = 1;
 
 /// A content in memory.
-struct Memory {
+struct MemoryContentStore {
     engine: Arc<MemBackend>,
-    place: ContentDir,
-    faults: Faults,
+    dir: ContentDir,
+    faults: FaultInjector,
 }
 
 /// The fault that new contents return from the last sync of a copy.
 #[derive(Clone, Default)]
-struct Faults {
+struct FaultInjector {
     fault: Arc<Mutex<Option<crate::Fault>>>,
     syncs: Arc<AtomicU32>,
 }
 
-impl Content for Memory {
-    type Options = Faults;
+impl ContentStore for MemoryContentStore {
+    type Options = FaultInjector;
 
     const KIND: HomeKind =
         HomeKind { owner: "tests", format: 1, marker: "engine", content: "memory" };
 
     fn create(
-        place: ContentDir,
-        faults: &Faults,
+        dir: ContentDir,
+        faults: &FaultInjector,
         records: &mut dyn Records,
     ) -> Result<Self, Fault> {
         let engine = MemBackend::open(&MemDisk::new())?;
         engine.replace(records)?;
         faults.syncs.store(0, Ordering::SeqCst);
-        Ok(Self { engine: Arc::new(engine), place, faults: faults.clone() })
+        Ok(Self { engine: Arc::new(engine), dir, faults: faults.clone() })
     }
 
-    fn open(_: ContentDir, _: &Faults) -> Result<Self, crate::Fault> {
+    fn open(_: ContentDir, _: &FaultInjector) -> Result<Self, crate::Fault> {
         unreachable!("no test opens an existing content")
     }
 
-    fn place(&self) -> &ContentDir {
-        &self.place
+    fn dir(&self) -> &ContentDir {
+        &self.dir
     }
 
     fn view(self: &Arc<Self>) -> Arc<dyn View> {
@@ -58,7 +58,7 @@ impl Content for Memory {
     }
 
     fn sync(&self) -> Result<(), crate::Fault> {
-        let is_last = self.faults.syncs.fetch_add(1, Ordering::SeqCst) == SOUND_SYNCS;
+        let is_last = self.faults.syncs.fetch_add(1, Ordering::SeqCst) == SUCCESSFUL_SYNCS;
         let fault = if is_last { self.faults.fault.lock().clone() } else { None };
         fault.map_or(Ok(()), Err)
     }
@@ -74,14 +74,16 @@ fn batch(key: &'static str) -> Batch {
     batch
 }
 
-fn has(engine: &Engine<Memory>, key: &str) -> bool {
+fn has_key(engine: &Engine<MemoryContentStore>, key: &str) -> bool {
     engine.view().get(TABLE, key.as_bytes()).expect("memory is readable").is_some()
 }
 
 /// Creates an engine whose copies fail in their last sync, when they are otherwise complete.
-fn failing(fault: crate::Fault) -> (tempfile::TempDir, Engine<Memory>, Faults) {
+fn engine_with_failing_copies(
+    fault: crate::Fault,
+) -> (tempfile::TempDir, Engine<MemoryContentStore>, FaultInjector) {
     let directory = tempfile::tempdir().expect("there is room for a directory");
-    let faults = Faults::default();
+    let faults = FaultInjector::default();
     let engine = Engine::open(&directory.path().join("engine"), faults.clone());
     let engine = engine.expect("the engine opens");
     engine.write(batch("before")).expect("it is written");
@@ -92,20 +94,20 @@ fn failing(fault: crate::Fault) -> (tempfile::TempDir, Engine<Memory>, Faults) {
 #[test]
 fn a_copy_that_cannot_be_synced_reports_a_full_disk_and_changes_nothing() {
     let full = crate::Fault::Full { doing: "syncing".to_string() };
-    let (_directory, engine, faults) = failing(full);
+    let (_directory, engine, faults) = engine_with_failing_copies(full);
     assert_eq!(engine.defragment(), Err(Fault::Full { doing: "syncing".to_string() }));
-    assert!(has(&engine, "before"));
+    assert!(has_key(&engine, "before"));
     faults.fault.lock().take();
     engine.write(batch("after")).expect("the fault concerned only the copy");
     engine.defragment().expect("there is room again");
-    assert!(has(&engine, "before") && has(&engine, "after"));
+    assert!(has_key(&engine, "before") && has_key(&engine, "after"));
 }
 
 #[test]
-fn a_copy_that_fails_at_its_end_ends_the_engine() {
+fn an_io_error_in_the_last_sync_of_a_copy_stops_the_engine() {
     let io = || crate::Fault::Io { doing: "syncing".to_string(), error: "broken".to_string() };
-    let (_directory, engine, _faults) = failing(io());
+    let (_directory, engine, _faults) = engine_with_failing_copies(io());
     assert_eq!(engine.defragment(), Err(Fault::from(io())));
     assert_eq!(engine.write(batch("after")), Err(Fault::from(io())));
-    assert!(has(&engine, "before"), "reads still work");
+    assert!(has_key(&engine, "before"), "reads still work");
 }

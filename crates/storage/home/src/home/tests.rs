@@ -7,10 +7,10 @@ use super::*;
 const KIND: HomeKind =
     HomeKind { owner: "backend-x", format: 1, marker: "engine", content: "content" };
 
-fn empty() -> (TempDir, PathBuf) {
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let path = holder.path().join("engine");
-    (holder, path)
+fn unused_path() -> (TempDir, PathBuf) {
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let path = temp_dir.path().join("engine");
+    (temp_dir, path)
 }
 
 fn open(path: &Path) -> Home {
@@ -18,102 +18,102 @@ fn open(path: &Path) -> Home {
 }
 
 /// Creates a home that has had this many contents.
-fn furnished(contents: u64) -> (TempDir, PathBuf) {
-    let (holder, path) = empty();
+fn home_with_contents(contents: u64) -> (TempDir, PathBuf) {
+    let (temp_dir, path) = unused_path();
     let mut home = open(&path);
     for _ in 0..contents {
-        home.make_next().expect("there is room");
+        home.create_next().expect("there is room");
         home.advance().expect("there is room");
     }
-    (holder, path)
+    (temp_dir, path)
 }
 
-fn mark(path: &Path, body: &str) {
-    fs::write(path.join("engine"), sealed(body)).expect("the directory is the test's");
+fn write_marker(path: &Path, body: &str) {
+    fs::write(path.join("engine"), with_checksum(body)).expect("the directory is the test's");
 }
 
 #[test]
 fn the_marker_names_the_current_content() {
-    let (_holder, path) = empty();
+    let (_temp_dir, path) = unused_path();
     assert_eq!(Home::has_content(&path, KIND), Ok(false), "the directory does not exist");
     assert!(!path.exists(), "the check creates nothing");
     let mut home = open(&path);
-    assert!(home.content().is_none());
-    let next = home.make_next().expect("there is room");
+    assert!(home.current().is_none());
+    let next = home.create_next().expect("there is room");
     fs::write(next.path().join("file"), "1").expect("there is room");
     assert_eq!(Home::has_content(&path, KIND), Ok(false), "the content is not complete");
     home.advance().expect("there is room");
     assert_eq!(Home::has_content(&path, KIND), Ok(true));
     drop(home);
     let home = open(&path);
-    let content = home.content().expect("the content was completed");
+    let content = home.current().expect("the content was completed");
     assert_eq!(content.path(), path.join("content-1"));
     assert!(content.path().join("file").exists());
 }
 
 #[test]
-fn incomplete_and_replaced_contents_are_removed() {
-    let (_holder, path) = furnished(2);
+fn incomplete_and_obsolete_content_directories_are_removed() {
+    let (_temp_dir, path) = home_with_contents(2);
     fs::create_dir_all(path.join("content-1/deep")).expect("the directory is the test's");
     fs::create_dir_all(path.join("content-3/deep")).expect("the directory is the test's");
     let home = open(&path);
-    let mut left = names(&path).expect("it is readable");
-    left.sort();
-    assert_eq!(left, ["content-2", "engine", "lock"]);
-    assert!(home.content().is_some_and(|place| place.path().ends_with("content-2")));
+    let mut remaining = entry_names(&path).expect("it is readable");
+    remaining.sort();
+    assert_eq!(remaining, ["content-2", "engine", "lock"]);
+    assert!(home.current().is_some_and(|place| place.path().ends_with("content-2")));
 }
 
 #[test]
-fn a_creation_that_was_cut_short_is_begun_again() {
-    let (_holder, path) = empty();
+fn an_interrupted_creation_starts_over() {
+    let (_temp_dir, path) = unused_path();
     fs::create_dir(&path).expect("the directory is the test's");
     fs::write(path.join("lock"), "").expect("the directory is the test's");
     fs::write(path.join("engine.next"), "etcdd ba").expect("the directory is the test's");
     drop(open(&path));
-    mark(&path, "etcdd backend-x\nformat 1\ncontent 0\n");
+    write_marker(&path, "etcdd backend-x\nformat 1\ncontent 0\n");
     fs::create_dir(path.join("content-1")).expect("the directory is the test's");
-    assert!(open(&path).content().is_none(), "an incomplete first content is not used");
+    assert!(open(&path).current().is_none(), "an incomplete first content is not used");
     assert!(!path.join("content-1").exists());
 }
 
 #[test]
-fn a_foreign_directory_is_refused_and_not_changed() {
-    let (_holder, path) = furnished(1);
+fn a_foreign_directory_is_rejected_and_not_modified() {
+    let (_temp_dir, path) = home_with_contents(1);
     for body in
         ["etcdd backend-x\nformat 2\ncontent 1\n", "etcdd backend-xy\nformat 1\ncontent 1\n", "?"]
     {
-        mark(&path, body);
+        write_marker(&path, body);
         fs::create_dir_all(path.join("content-7")).expect("the directory is the test's");
-        let refused = Home::open(&path, KIND).expect_err("the directory is foreign");
-        assert!(matches!(refused, Fault::Foreign { .. }), "{refused}");
+        let fault = Home::open(&path, KIND).expect_err("the directory is foreign");
+        assert!(matches!(fault, Fault::Foreign { .. }), "{fault}");
         assert!(path.join("content-7").exists(), "nothing in a foreign directory is removed");
     }
-    mark(&path, "etcdd backend-x\nformat 1\ncontent 1\n");
+    write_marker(&path, "etcdd backend-x\nformat 1\ncontent 1\n");
     let mut marker = fs::read(path.join("engine")).expect("it is there");
     marker[20] ^= 1;
     fs::write(path.join("engine"), marker).expect("the directory is the test's");
-    let refused = Home::open(&path, KIND).expect_err("it is damaged");
-    assert!(matches!(refused, Fault::Corrupt { .. }), "{refused}");
+    let fault = Home::open(&path, KIND).expect_err("it is damaged");
+    assert!(matches!(fault, Fault::Corrupt { .. }), "{fault}");
 }
 
 #[test]
 fn a_directory_in_use_cannot_be_opened_again() {
-    let (_holder, path) = furnished(1);
+    let (_temp_dir, path) = home_with_contents(1);
     let home = open(&path);
-    let refused = Home::open(&path, KIND).expect_err("it is in use");
-    assert_eq!(refused, Fault::Locked { directory: path.display().to_string() });
+    let fault = Home::open(&path, KIND).expect_err("it is in use");
+    assert_eq!(fault, Fault::Locked { directory: path.display().to_string() });
     drop(home);
     open(&path);
 }
 
 #[test]
-fn directories_above_are_made_too() {
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let path = holder.path().join("a/b/engine");
+fn missing_parent_directories_are_created() {
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let path = temp_dir.path().join("a/b/engine");
     drop(open(&path));
     drop(open(&path));
-    let file = holder.path().join("file");
+    let file = temp_dir.path().join("file");
     fs::write(&file, "").expect("the directory is the test's");
-    let refused = Home::open(&file.join("engine"), KIND).expect_err("a file has no directories");
-    assert!(matches!(refused, Fault::Io { .. }), "{refused}");
+    let fault = Home::open(&file.join("engine"), KIND).expect_err("a file has no directories");
+    assert!(matches!(fault, Fault::Io { .. }), "{fault}");
 }

@@ -7,16 +7,16 @@ use backend::{Backend, Batch, Fault, Records, Table};
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use super::Open;
+use super::OpenEngineFn;
 
 const TABLE: Table = Table { id: 7, name: "contents" };
-/// The number of records in a [`filled`] directory.
+/// The number of records in a [`populated_directory`] directory.
 pub const RECORDS: u32 = 500;
 
 /// Creates a directory with the records of an engine that was closed cleanly.
-pub fn filled(open: Open<'_>) -> (TempDir, PathBuf) {
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let directory = holder.path().join("engine");
+pub fn populated_directory(open: OpenEngineFn<'_>) -> (TempDir, PathBuf) {
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let directory = temp_dir.path().join("engine");
     let engine = open(&directory).expect("the engine opens");
     for number in 0..RECORDS {
         let mut batch = Batch::new();
@@ -25,7 +25,7 @@ pub fn filled(open: Open<'_>) -> (TempDir, PathBuf) {
     }
     engine.sync().expect("it is synced");
     drop(engine);
-    (holder, directory)
+    (temp_dir, directory)
 }
 
 /// Counts the records that the engine contains.
@@ -33,18 +33,18 @@ pub fn filled(open: Open<'_>) -> (TempDir, PathBuf) {
 /// # Errors
 ///
 /// The engine's fault.
-pub fn count(engine: &dyn Backend) -> Result<u32, Fault> {
+pub fn count_records(engine: &dyn Backend) -> Result<u32, Fault> {
     let view = engine.view();
-    let mut count = 0;
+    let mut total = 0;
     for number in 0..RECORDS {
-        count += u32::from(view.get(TABLE, &number.to_be_bytes())?.is_some());
+        total += u32::from(view.get(TABLE, &number.to_be_bytes())?.is_some());
     }
-    Ok(count)
+    Ok(total)
 }
 
 /// Opens the engine, reads everything, and returns the file that the fault names.
-pub fn corrupt_file(open: Open<'_>, directory: &Path) -> PathBuf {
-    match open(directory).and_then(|engine| count(&*engine)) {
+pub fn reported_corrupt_file(open: OpenEngineFn<'_>, directory: &Path) -> PathBuf {
+    match open(directory).and_then(|engine| count_records(&*engine)) {
         Err(Fault::Corrupt { file, what }) => {
             assert!(what.contains("; replace this member"), "the text lacks advice: {what}");
             file.into()
@@ -61,33 +61,33 @@ impl Records for Empty {
     }
 }
 
-fn contents(directory: &Path) -> usize {
+fn count_content_dirs(directory: &Path) -> usize {
     let entries = fs::read_dir(directory).expect("the directory is the test's");
     entries.filter_map(Result::ok).filter(|entry| entry.path().is_dir()).count()
 }
 
 /// A replaced content exists as long as views read it, and is then removed.
-pub fn a_replaced_content_stays_for_its_views_and_goes_with_them(open: Open<'_>) {
-    let (_holder, directory) = filled(open);
+pub fn a_replaced_content_stays_for_its_views_and_goes_with_them(open: OpenEngineFn<'_>) {
+    let (_temp_dir, directory) = populated_directory(open);
     let engine = open(&directory).expect("the engine opens");
     let view = engine.view();
     engine.replace(&mut Empty).expect("it is replaced");
-    assert_eq!(contents(&directory), 2);
+    assert_eq!(count_content_dirs(&directory), 2);
     assert!(view.get(TABLE, &7_u32.to_be_bytes()).expect("it is readable").is_some());
     drop(view);
-    assert_eq!(contents(&directory), 1, "the unused content is removed");
+    assert_eq!(count_content_dirs(&directory), 1, "the unused content is removed");
     drop(engine);
-    assert_eq!(count(&*open(&directory).expect("the engine opens")), Ok(0));
+    assert_eq!(count_records(&*open(&directory).expect("the engine opens")), Ok(0));
 }
 
 /// A view keeps the files locked. Otherwise, two engines could write to the same file.
-pub fn a_view_keeps_the_lock_of_its_files(open: Open<'_>) {
-    let (_holder, directory) = filled(open);
+pub fn a_view_keeps_the_lock_of_its_files(open: OpenEngineFn<'_>) {
+    let (_temp_dir, directory) = populated_directory(open);
     let engine = open(&directory).expect("the engine opens");
     let view = engine.view();
     drop(engine);
     assert!(matches!(open(&directory), Err(Fault::Locked { .. })));
     assert!(view.get(TABLE, &7_u32.to_be_bytes()).expect("it is readable").is_some());
     drop(view);
-    assert_eq!(count(&*open(&directory).expect("the engine opens")), Ok(RECORDS));
+    assert_eq!(count_records(&*open(&directory).expect("the engine opens")), Ok(RECORDS));
 }

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Copies a directory, calls `end` to end its users, and then restores the copy.
-pub fn crash(directory: &Path, end: impl FnOnce()) {
+/// Copies a directory, calls `shut_down` to end its users, and then restores the copy.
+pub fn crash(directory: &Path, shut_down: impl FnOnce()) {
     // Background threads may write while the files are read. So the files are read until two passes
     // agree.
     let files = loop {
@@ -15,7 +15,7 @@ pub fn crash(directory: &Path, end: impl FnOnce()) {
             break first;
         }
     };
-    end();
+    shut_down();
     fs::remove_dir_all(directory).expect("the directory is the test's");
     fs::create_dir(directory).expect("the directory is the test's");
     for (path, content) in files {
@@ -46,7 +46,7 @@ fn files(directory: &Path) -> io::Result<Vec<(PathBuf, Option<Vec<u8>>)>> {
 
 /// Writes a file without taking space for the zeros at its end.
 fn write(path: &Path, content: &[u8]) -> io::Result<()> {
-    let end = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-    fs::write(path, &content[..end])?;
+    let shut_down = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    fs::write(path, &content[..shut_down])?;
     File::options().write(true).open(path)?.set_len(content.len() as u64)
 }

@@ -10,14 +10,14 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::Open;
+use super::OpenEngineFn;
 
 const TABLE: Table = Table { id: 4, name: "full-disks" };
-const DISK: &CStr = c"size=48m";
+const MOUNT_OPTIONS: &CStr = c"size=48m";
 /// The least size of a file.
 const BLOCK_BYTES: usize = 4096;
 /// A number of records that fills several memtables.
-const STORED: u32 = 3000;
+const STORED_RECORDS: u32 = 3000;
 /// Free space in KiB, so that the disk fills at different steps of a copy.
 const FREE_KIB: [u64; 5] = [0, 700, 1500, 5000, 16_000];
 
@@ -26,58 +26,58 @@ const FREE_KIB: [u64; 5] = [0, 700, 1500, 5000, 16_000];
 const ATTEMPTS_MAX: usize = 5;
 
 /// A small file system in memory.
-pub struct Disk(TempDir);
+pub struct TmpfsDisk(TempDir);
 
-impl Disk {
+impl TmpfsDisk {
     /// Mounts the file system. Panics without root.
     #[must_use]
     pub fn mount() -> Self {
         let this = Self(tempfile::tempdir().expect("there is room for a directory"));
-        let mounted = mount("tmpfs", this.0.path(), "tmpfs", MountFlags::empty(), DISK);
+        let mounted = mount("tmpfs", this.0.path(), "tmpfs", MountFlags::empty(), MOUNT_OPTIONS);
         mounted.expect("mounting a disk needs root");
         this
     }
 
     /// The directory for an engine.
     #[must_use]
-    pub fn engine(&self) -> PathBuf {
+    pub fn engine_dir(&self) -> PathBuf {
         self.0.path().join("engine")
     }
 
     /// Opens an engine on the disk.
     #[must_use]
-    pub fn open(&self, open: Open<'_>) -> Box<dyn Backend> {
-        open(&self.engine()).expect("the engine opens")
+    pub fn open(&self, open: OpenEngineFn<'_>) -> Box<dyn Backend> {
+        open(&self.engine_dir()).expect("the engine opens")
     }
 
-    fn filler(&self) -> PathBuf {
+    fn filler_path(&self) -> PathBuf {
         self.0.path().join("filler")
     }
 
     /// Fills the disk completely.
     pub fn fill(&self) {
         use std::io::Write;
-        let mut filler = File::create(self.filler()).expect("there is room for a name");
+        let mut filler = File::create(self.filler_path()).expect("there is room for a name");
         while filler.write_all(&[1; BLOCK_BYTES]).is_ok() {}
     }
 
     /// Fills the disk, except for some bytes.
-    fn fill_but(&self, free_bytes: u64) {
+    fn fill_except(&self, free_bytes: u64) {
         self.fill();
-        let filler = File::options().write(true).open(self.filler()).expect("it is there");
+        let filler = File::options().write(true).open(self.filler_path()).expect("it is there");
         let bytes = filler.metadata().expect("it is there").len();
         filler.set_len(bytes - free_bytes).expect("it can be shortened");
     }
 
     /// Frees the space that [`fill`](Self::fill) took.
-    pub fn make_room(&self) {
+    pub fn free_space(&self) {
         // A process that another test starts may still share the file, and would keep its space.
-        File::create(self.filler()).expect("it can be emptied");
-        fs::remove_file(self.filler()).expect("it is there");
+        File::create(self.filler_path()).expect("it can be emptied");
+        fs::remove_file(self.filler_path()).expect("it is there");
     }
 }
 
-impl Drop for Disk {
+impl Drop for TmpfsDisk {
     fn drop(&mut self) {
         // A file system that stays mounted does no harm.
         let _ = unmount(self.0.path(), UnmountFlags::DETACH);
@@ -94,7 +94,7 @@ pub fn put(engine: &dyn Backend, numbers: std::ops::Range<u32>) {
 }
 
 /// Checks that the records with numbers below `count` exist.
-pub fn check(engine: &dyn Backend, count: u32) {
+pub fn assert_records_exist(engine: &dyn Backend, count: u32) {
     let view = engine.view();
     for number in 0..count {
         let found = view.get(TABLE, &number.to_be_bytes()).expect("it is readable");
@@ -104,7 +104,7 @@ pub fn check(engine: &dyn Backend, count: u32) {
 
 /// After a write without room the engine accepts no more writes, because the state of its files is
 /// unknown.
-pub fn a_write_without_room_ends_the_engine(disk: &Disk, open: Open<'_>) {
+pub fn a_write_without_room_ends_the_engine(disk: &TmpfsDisk, open: OpenEngineFn<'_>) {
     let engine = disk.open(open);
     put(&*engine, 0..1000);
     engine.sync().expect("there is room");
@@ -116,50 +116,50 @@ pub fn a_write_without_room_ends_the_engine(disk: &Disk, open: Open<'_>) {
     });
     let fault = fault.expect("there is no room for all of them");
     assert!(matches!(fault, Fault::Io { .. }), "{fault}");
-    disk.make_room();
+    disk.free_space();
     assert!(engine.sync().is_err(), "the engine does not try again");
     drop(engine);
-    check(&*disk.open(open), 1000);
+    assert_records_exist(&*disk.open(open), 1000);
 }
 
 /// A replacement that finds no room leaves the old content unchanged.
-pub fn a_replacement_without_room_leaves_the_old_content(disk: &Disk, open: Open<'_>) {
+pub fn a_replacement_without_room_leaves_the_old_content(disk: &TmpfsDisk, open: OpenEngineFn<'_>) {
     let engine = disk.open(open);
-    put(&*engine, 0..STORED);
+    put(&*engine, 0..STORED_RECORDS);
     engine.sync().expect("there is room");
     for free_kib in FREE_KIB {
-        disk.fill_but(free_kib << 10);
-        let replaced = engine.replace(&mut Noise::new());
+        disk.fill_except(free_kib << 10);
+        let replaced = engine.replace(&mut IncompressibleRecords::new());
         assert!(matches!(replaced, Err(Fault::Full { .. })), "{replaced:?}");
-        check(&*engine, STORED);
+        assert_records_exist(&*engine, STORED_RECORDS);
     }
-    disk.make_room();
+    disk.free_space();
     engine.replace(&mut RecordSource { next: 0, count: 100 }).expect("there is room");
-    check(&*engine, 100);
+    assert_records_exist(&*engine, 100);
     assert_eq!(engine.view().get(TABLE, &200_u32.to_be_bytes()), Ok(None));
 }
 
 /// A defragmentation needs room for the remaining records. Without it, nothing changes, and a later
 /// call succeeds.
-pub fn a_defragmentation_without_room_changes_nothing(disk: &Disk, open: Open<'_>) {
+pub fn a_defragmentation_without_room_changes_nothing(disk: &TmpfsDisk, open: OpenEngineFn<'_>) {
     let engine = disk.open(open);
-    put(&*engine, 0..STORED + 1);
+    put(&*engine, 0..STORED_RECORDS + 1);
     engine.sync().expect("there is room");
     let fault = (0..ATTEMPTS_MAX).find_map(|_| {
         let mut batch = Batch::new();
-        batch.delete(TABLE, STORED.to_be_bytes().to_vec());
+        batch.delete(TABLE, STORED_RECORDS.to_be_bytes().to_vec());
         engine.write(batch).expect("it is written");
         disk.fill();
-        engine.defragment().inspect(|()| disk.make_room()).err()
+        engine.defragment().inspect(|()| disk.free_space()).err()
     });
     assert!(matches!(fault, Some(Fault::Full { .. })), "{fault:?}");
-    check(&*engine, STORED);
-    disk.make_room();
+    assert_records_exist(&*engine, STORED_RECORDS);
+    disk.free_space();
     engine.defragment().expect("there is room");
-    put(&*engine, STORED..STORED + 100);
+    put(&*engine, STORED_RECORDS..STORED_RECORDS + 100);
     engine.sync().expect("the engine still accepts writes");
     drop(engine);
-    check(&*disk.open(open), STORED + 100);
+    assert_records_exist(&*disk.open(open), STORED_RECORDS + 100);
 }
 
 /// A source of records of a thousand bytes.
@@ -183,19 +183,19 @@ impl backend::Records for RecordSource {
 
 /// An endless source of large values that cannot be compressed. It is faster than a disk, so an
 /// engine that writes in the background makes its writer wait.
-struct Noise {
+struct IncompressibleRecords {
     next: u32,
     value: bytes::Bytes,
 }
 
-impl Noise {
+impl IncompressibleRecords {
     fn new() -> Self {
         let value = (0..32 << 10).flat_map(|seed| xxh3_64_with_seed(&[], seed).to_be_bytes());
         Self { next: 0, value: value.collect() }
     }
 }
 
-impl backend::Records for Noise {
+impl backend::Records for IncompressibleRecords {
     fn next(&mut self) -> Result<Option<(Table, bytes::Bytes, bytes::Bytes)>, Fault> {
         self.next += 1;
         Ok(Some((TABLE, self.next.to_be_bytes().to_vec().into(), self.value.clone())))

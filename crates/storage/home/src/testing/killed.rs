@@ -8,25 +8,25 @@ use std::process::{Command, Stdio};
 use backend::{Backend, Batch, Direction, Fault, Projection, Records, Step, Table, View};
 use bytes::Bytes;
 
-use super::Open;
+use super::OpenEngineFn;
 
 const COUNT: Table = Table { id: 1, name: "count" };
-const TRACES: Table = Table { id: 2, name: "traces" };
+const HISTORY: Table = Table { id: 2, name: "traces" };
 
 /// Each test runs itself as a child, which gets the engine's directory in this variable.
-const DIRECTORY: &str = "ETCDD_CRASH_DIRECTORY";
+const DIRECTORY_ENV: &str = "ETCDD_CRASH_DIRECTORY";
 /// How often a writing process is killed. Each time, it completes one more sync before.
 const KILLS: usize = 12;
 /// The same for a process that also defragments, which takes longer.
 const DEFRAGMENTING_KILLS: usize = 6;
 /// The number of records of a replacement.
-const REPLACED: u32 = 2000;
+const REPLACEMENT_RECORDS: u32 = 2000;
 
 fn value(number: u32) -> Bytes {
     Bytes::from(format!("{number:0100}"))
 }
 
-fn opened(open: Open<'_>, directory: &Path) -> Box<dyn Backend> {
+fn open_after_crash(open: OpenEngineFn<'_>, directory: &Path) -> Box<dyn Backend> {
     open(directory).expect("the engine opens after a crash")
 }
 
@@ -39,10 +39,10 @@ fn put_number(batch: &mut Batch, key: &'static str, number: u32) {
     batch.put(COUNT, key, number.to_be_bytes().to_vec());
 }
 
-fn traces(view: &dyn View) -> Vec<(u32, Bytes)> {
+fn read_history(view: &dyn View) -> Vec<(u32, Bytes)> {
     let mut found = Vec::new();
     let all = (Bound::Unbounded, Bound::Unbounded);
-    view.scan(TRACES, all, Direction::Ascending, Projection::Records, &mut |key, value| {
+    view.scan(HISTORY, all, Direction::Ascending, Projection::Records, &mut |key, value| {
         let key = u32::from_be_bytes(key.try_into().expect("four bytes"));
         found.push((key, Bytes::copy_from_slice(value)));
         Step::Next
@@ -58,12 +58,12 @@ fn kill_after(lines: usize, test: &str, directory: &Path) -> u32 {
     let (_binary, test) = test.split_once("::").expect("the path begins with the crate");
     let mut child = Command::new(std::env::current_exe().expect("a test knows its binary"))
         .args(["--exact", test, "--nocapture", "--test-threads=1"])
-        .env(DIRECTORY, directory)
+        .env(DIRECTORY_ENV, directory)
         .stdout(Stdio::piped())
         .spawn()
         .expect("the binary runs again");
-    let said = BufReader::new(child.stdout.take().expect("it is piped")).lines();
-    let numbers = said.map_while(Result::ok).filter_map(|line| {
+    let output = BufReader::new(child.stdout.take().expect("it is piped")).lines();
+    let numbers = output.map_while(Result::ok).filter_map(|line| {
         let (_, number) = line.split_once("synced ")?;
         number.trim().parse::<u32>().ok()
     });
@@ -74,8 +74,8 @@ fn kill_after(lines: usize, test: &str, directory: &Path) -> u32 {
 }
 
 /// The engine of a process that will be killed, or `None` in the process that kills it.
-fn child_engine(open: Open<'_>) -> Option<Box<dyn Backend>> {
-    std::env::var_os(DIRECTORY).map(|directory| opened(open, Path::new(&directory)))
+fn child_engine(open: OpenEngineFn<'_>) -> Option<Box<dyn Backend>> {
+    std::env::var_os(DIRECTORY_ENV).map(|directory| open_after_crash(open, Path::new(&directory)))
 }
 
 /// Writes numbered batches, and reports each sync.
@@ -86,7 +86,7 @@ fn write_forever(engine: &dyn Backend) -> ! {
             number += 1;
             let mut batch = Batch::new();
             put_number(&mut batch, "count", number);
-            batch.put(TRACES, number.to_be_bytes().to_vec(), value(number));
+            batch.put(HISTORY, number.to_be_bytes().to_vec(), value(number));
             // Records that are repeatedly overwritten and deleted keep the merges busy.
             batch.put(COUNT, format!("hot {}", number % 50), value(number));
             batch.delete_range(COUNT, "hot 2", Some(Bytes::from("hot 3")));
@@ -98,15 +98,15 @@ fn write_forever(engine: &dyn Backend) -> ! {
 }
 
 /// A killed process leaves a prefix of its batches that includes all synced ones.
-pub fn a_killed_process_leaves_a_prefix(test: &str, open: Open<'_>) {
+pub fn a_killed_process_leaves_a_prefix(test: &str, open: OpenEngineFn<'_>) {
     if let Some(engine) = child_engine(open) {
         write_forever(&*engine);
     }
-    leaves_a_prefix(test, KILLS, open);
+    kill_and_check_prefix(test, KILLS, open);
 }
 
 /// The same if the process is killed while it defragments.
-pub fn a_killed_defragmentation_loses_nothing(test: &str, open: Open<'_>) {
+pub fn a_killed_defragmentation_loses_nothing(test: &str, open: OpenEngineFn<'_>) {
     if let Some(engine) = child_engine(open) {
         std::thread::scope(|scope| {
             scope.spawn(|| {
@@ -117,20 +117,20 @@ pub fn a_killed_defragmentation_loses_nothing(test: &str, open: Open<'_>) {
             write_forever(&*engine);
         });
     }
-    leaves_a_prefix(test, DEFRAGMENTING_KILLS, open);
+    kill_and_check_prefix(test, DEFRAGMENTING_KILLS, open);
 }
 
-fn leaves_a_prefix(test: &str, kills: usize, open: Open<'_>) {
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let directory = holder.path().join("engine");
+fn kill_and_check_prefix(test: &str, kills: usize, open: OpenEngineFn<'_>) {
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let directory = temp_dir.path().join("engine");
     for round in 1..=kills {
         let synced = kill_after(round, test, &directory);
-        let engine = opened(open, &directory);
+        let engine = open_after_crash(open, &directory);
         let view = engine.view();
         let count = read_number(&*view, "count");
         assert!(count >= synced, "{synced} were synced, {count} are left");
         let expected: Vec<_> = (1..=count).map(|number| (number, value(number))).collect();
-        assert!(traces(&*view) == expected, "the first {count} batches are not complete");
+        assert!(read_history(&*view) == expected, "the first {count} batches are not complete");
     }
 }
 
@@ -146,9 +146,9 @@ impl Records for Replacement {
                 let number = Bytes::copy_from_slice(&content.to_be_bytes());
                 Some((COUNT, Bytes::from("content"), number))
             }
-            at if at <= REPLACED + 1 => {
+            at if at <= REPLACEMENT_RECORDS + 1 => {
                 let key = Bytes::copy_from_slice(&(at - 1).to_be_bytes());
-                Some((TRACES, key, value(*content)))
+                Some((HISTORY, key, value(*content)))
             }
             _ => None,
         })
@@ -169,20 +169,21 @@ fn replace_forever(engine: &dyn Backend) -> ! {
 }
 
 /// A process that is killed during replacements leaves the old or the new content, and no other.
-pub fn a_killed_process_leaves_the_old_content_or_the_new(test: &str, open: Open<'_>) {
+pub fn a_killed_process_leaves_the_old_content_or_the_new(test: &str, open: OpenEngineFn<'_>) {
     if let Some(engine) = child_engine(open) {
         replace_forever(&*engine);
     }
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let directory = holder.path().join("engine");
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let directory = temp_dir.path().join("engine");
     for round in 1..=12 {
         let replaced = kill_after(round, test, &directory);
-        let engine = opened(open, &directory);
+        let engine = open_after_crash(open, &directory);
         let view = engine.view();
         let content = read_number(&*view, "content");
         assert!(content >= replaced, "{replaced} was durable, {content} is left");
-        let expected: Vec<_> = (1..=REPLACED).map(|number| (number, value(content))).collect();
-        assert!(traces(&*view) == expected, "content {content} is not complete");
+        let expected: Vec<_> =
+            (1..=REPLACEMENT_RECORDS).map(|number| (number, value(content))).collect();
+        assert!(read_history(&*view) == expected, "content {content} is not complete");
         let added = read_number(&*view, "added");
         assert!(added == 0 || added == content, "{added} was added to another content");
         let contents = std::fs::read_dir(&directory).expect("the directory is the test's");

@@ -8,11 +8,11 @@ use tempfile::TempDir;
 use super::crash;
 
 /// Opens an engine in a directory.
-pub type Open<'a> = &'a dyn Fn(&Path) -> Result<Box<dyn Backend>, Fault>;
+pub type OpenEngineFn<'a> = &'a dyn Fn(&Path) -> Result<Box<dyn Backend>, Fault>;
 
 /// Opens engines in a directory of its own, one after the other.
 pub struct Subject {
-    _holder: TempDir,
+    _temp_dir: TempDir,
     directory: PathBuf,
     open: fn(&Path) -> Result<Box<dyn Backend>, Fault>,
 }
@@ -21,9 +21,9 @@ impl Subject {
     /// Uses a directory that does not exist yet. `open` opens an engine in it.
     #[must_use]
     pub fn new(open: fn(&Path) -> Result<Box<dyn Backend>, Fault>) -> Self {
-        let holder = tempfile::tempdir().expect("there is room for a directory");
-        let directory = holder.path().join("engine");
-        Self { _holder: holder, directory, open }
+        let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+        let directory = temp_dir.path().join("engine");
+        Self { _temp_dir: temp_dir, directory, open }
     }
 }
 

@@ -1,9 +1,9 @@
 use super::*;
 
 #[test]
-fn the_greatest_number_is_found_again() {
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let path = holder.path().join("synced");
+fn reopening_returns_the_greatest_number() {
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let path = temp_dir.path().join("synced");
     let watermark = Watermark::create(&path, 1).expect("there is room");
     for number in [2, 7, 7, 3, 100] {
         watermark.raise(number).expect("there is room");
@@ -14,12 +14,12 @@ fn the_greatest_number_is_found_again() {
 }
 
 #[test]
-fn the_stored_number_survives_a_restart() {
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let path = holder.path().join("synced");
+fn an_unsynced_number_survives_a_reopen() {
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let path = temp_dir.path().join("synced");
     let watermark = Watermark::create(&path, 1).expect("there is room");
     for number in [2, 3, 3, 1, 8] {
-        watermark.note(number).expect("there is room");
+        watermark.raise_unsynced(number).expect("there is room");
     }
     drop(watermark);
     let watermark = Watermark::open(&path).expect("it is whole");
@@ -29,14 +29,14 @@ fn the_stored_number_survives_a_restart() {
 }
 
 #[test]
-fn a_torn_number_is_ignored() {
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let path = holder.path().join("synced");
+fn a_torn_slot_is_ignored() {
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let path = temp_dir.path().join("synced");
     let watermark = Watermark::create(&path, 5).expect("there is room");
     watermark.raise(9).expect("there is room");
     drop(watermark);
     let mut bytes = std::fs::read(&path).expect("it is there");
-    bytes[place(1)] ^= 1;
+    bytes[slot_offset(1)] ^= 1;
     std::fs::write(&path, &bytes).expect("it is there");
     assert_eq!(Watermark::open(&path).expect("one number is valid").number(), 5);
     bytes[0] ^= 1;
@@ -45,14 +45,14 @@ fn a_torn_number_is_ignored() {
 }
 
 #[test]
-fn less_than_was_synced_is_damage() {
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let watermark = Watermark::create(&holder.path().join("synced"), 5).expect("there is room");
+fn fewer_batches_than_were_synced_is_reported_as_corruption() {
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let watermark = Watermark::create(&temp_dir.path().join("synced"), 5).expect("there is room");
     for last in [5, 9] {
-        assert_eq!(watermark.check(holder.path(), Some(&u64::to_be_bytes(last))), Ok(last));
+        assert_eq!(watermark.check(temp_dir.path(), Some(&u64::to_be_bytes(last))), Ok(last));
     }
     for last in [Some(&u64::to_be_bytes(4)[..]), Some(&[9]), None] {
-        let checked = watermark.check(holder.path(), last);
+        let checked = watermark.check(temp_dir.path(), last);
         assert!(matches!(checked, Err(Fault::Corrupt { .. })), "{checked:?}");
     }
 }

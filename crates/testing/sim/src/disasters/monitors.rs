@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use lifecycle::StopReason;
-use lifecycle::fencing::{Fence, TimelineRecord, TimelineReport};
-use lifecycle::force::WAIT;
-use lifecycle::timeline_monitor::{Effect, Event, Observation};
+use lifecycle::fencing::{FenceReason, TimelineRecord, TimelineReport};
+use lifecycle::force::REPEAT_TIMEOUT;
+use lifecycle::timeline_monitor::{Effect, Event, MonitorObservation};
 use recovery::ForkCause;
 use units::NodeId;
 
@@ -34,7 +34,7 @@ impl DisasterRun<'_> {
         }
         let Some(process) = &self.hosts[at].process else { return Ok(()) };
         ensure!(
-            !process.must_force_if_alone || self.now - process.began < WAIT.as_secs(),
+            !process.must_force_if_alone || self.now - process.began < REPEAT_TIMEOUT.as_secs(),
             "machine {at} is alone, and ignores the force flag"
         );
         for peer in claimants {
@@ -86,7 +86,7 @@ impl DisasterRun<'_> {
     ) -> Result<(), Violation> {
         let own = self.disk(at);
         // The fence of a force replaces that of a restore.
-        let former = own.record.fence().map(Fence::restore);
+        let former = own.record.fence().map(FenceReason::restore);
         if let Some(fence) = record.fence().filter(|it| former != Some(it.restore())) {
             let peer = fence.url().parse().expect("a URL is a machine's number");
             ensure!(peer < PRODUCTION, "the copy on machine {peer} fences machine {at}");
@@ -112,7 +112,7 @@ impl DisasterRun<'_> {
 
     fn observe(&self, at: usize) -> Event {
         let leader = self.quorum_of(at).map(|group| NodeId(group[0] as u64));
-        Event::Observed(Box::new(Observation {
+        Event::Observed(Box::new(MonitorObservation {
             view: self.view(at),
             leader,
             machine_urls: Vec::new(),
@@ -157,7 +157,7 @@ impl DisasterRun<'_> {
                 }
             }
             Effect::Save(record) => self.save_record(at, *record)?,
-            Effect::ShowConflicts(conflicts) => {
+            Effect::ReportConflicts(conflicts) => {
                 self.process_mut(at).conflicts =
                     conflicts.into_iter().map(|(url, _)| url).collect();
             }
@@ -167,7 +167,7 @@ impl DisasterRun<'_> {
                 if reason == StopReason::ForceDue {
                     let is_alone =
                         !self.disk(at).voters.iter().any(|peer| self.responds(at, *peer));
-                    let has_waited = self.now - process.began >= WAIT.as_secs();
+                    let has_waited = self.now - process.began >= REPEAT_TIMEOUT.as_secs();
                     ensure!(is_alone && has_waited, "machine {at} forces next to a voter");
                     self.tally.note("disaster: forced again");
                 }

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lifecycle::force::{ForceFlag, ForceTiming, RecoveryFacts};
+use lifecycle::force::{ForceFlag, ForceTiming, RecoveryInputs};
 use lifecycle::timeline_monitor::{MonitorConfig, TimelineMonitor};
-use lifecycle::{Cause, Contents, Directory, Effect, Event, Flags, Lifecycle, LogSummary};
-use lifecycle::{MemberView, Next, StartRefusal, StopReason};
+use lifecycle::{
+    DataDirContents, DataDirKind, Effect, Event, FailureCause, Lifecycle, LogSummary, StartFlags,
+};
+use lifecycle::{ExitAction, MemberView, StartRefusal, StopReason};
 use raftlog::Identity;
 use recovery::{ForkCause, TimelineId};
 use state::{Member, Members};
@@ -23,7 +25,7 @@ const LAST: Position = Position { term: Term(2), index: Index(9) };
 
 impl DisasterRun<'_> {
     pub(super) fn start(&mut self, at: usize) -> Result<(), Violation> {
-        let flags = Flags { autopilot: self.has_autopilot, ..Flags::default() };
+        let flags = StartFlags { autopilot: self.has_autopilot, ..StartFlags::default() };
         let mut lifecycle = Lifecycle::new(flags).with_recovery(self.recovery_facts(at));
         let (had_data, mut event) = (self.hosts[at].disk.is_some(), Event::Done);
         loop {
@@ -53,7 +55,7 @@ impl DisasterRun<'_> {
         mut lifecycle: Lifecycle,
         reason: StopReason,
     ) -> Result<(), Violation> {
-        let mut event = Some(Event::Failed(Cause::Stopped(reason)));
+        let mut event = Some(Event::Failed(FailureCause::Stopped(reason)));
         while let Some(last) = event {
             event = self.carry_out(at, lifecycle.next(last))?;
         }
@@ -83,9 +85,9 @@ impl DisasterRun<'_> {
             last: LAST,
             timeline: Arc::new(disk.timeline.clone()),
             revision: disk.revision(),
-            is_open: false,
+            is_mixed: false,
             is_undecided: false,
-            has_users: false,
+            is_auth_enabled: false,
             has_leader: self.quorum_of(at).is_some(),
             has_joined: false,
             unconnected: unconnected.map(|peer| NodeId(*peer as u64)).collect(),
@@ -95,7 +97,7 @@ impl DisasterRun<'_> {
         }
     }
 
-    fn recovery_facts(&mut self, at: usize) -> RecoveryFacts {
+    fn recovery_facts(&mut self, at: usize) -> RecoveryInputs {
         let host = &mut self.hosts[at];
         if let Some(disk) = &mut host.disk {
             disk.record = disk.record.clone().reloaded();
@@ -103,7 +105,7 @@ impl DisasterRun<'_> {
         let flag = ForceFlag { acts_once: self.has_autopilot, ..ForceFlag::default() };
         let (has_data, disk) = (host.disk.is_some(), host.disk.clone().unwrap_or_default());
         let initial_peers = (0..PRODUCTION).filter(|peer| at < PRODUCTION && *peer != at);
-        RecoveryFacts {
+        RecoveryInputs {
             flag: host.has_force_flag.then_some(flag),
             force: disk.force,
             timeline: disk.record,
@@ -112,7 +114,7 @@ impl DisasterRun<'_> {
             peer_urls: at.to_string(),
             initial_peers: initial_peers.map(|peer| peer.to_string()).collect(),
             random: self.random.next() as u32,
-            ..RecoveryFacts::default()
+            ..RecoveryInputs::default()
         }
     }
 
@@ -138,7 +140,7 @@ impl DisasterRun<'_> {
             }
             Effect::Inspect => {
                 let has_data = self.hosts[at].disk.is_some();
-                Event::Inspected(Directory::Own(Contents {
+                Event::Inspected(DataDirKind::Etcdd(DataDirContents {
                     has_engine: has_data,
                     has_log: has_data,
                     note: None,
@@ -154,7 +156,7 @@ impl DisasterRun<'_> {
                     .is_some()
                     .then(|| Event::Running(Box::new(self.view(at)))));
             }
-            Effect::Run { forces, .. } => {
+            Effect::Run { forces_cluster: forces, .. } => {
                 self.check_start(at)?;
                 if forces {
                     self.force(at)?;
@@ -171,13 +173,13 @@ impl DisasterRun<'_> {
                 Event::Done
             }
             Effect::LogForce(_) | Effect::ServePeers => Event::Done,
-            Effect::End { refusal, next } => {
+            Effect::Exit { refusal, next } => {
                 let is_fenced = matches!(refusal, Some(StartRefusal::Fenced(_)));
                 ensure!(
                     !is_fenced || self.disk(at).record.fence().is_some(),
                     "the fence of {at} is not stored"
                 );
-                self.hosts[at].is_force_wanted |= next == Next::Force;
+                self.hosts[at].is_force_wanted |= next == ExitAction::Force;
                 return Ok(None);
             }
             effect => unreachable!("no start in this model has {effect:?}"),

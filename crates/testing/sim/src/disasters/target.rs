@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use recovery::retention::{ChainAge, expired_backups};
-use recovery::succession::{BackupAttempt, BackupIdentity, Continuity, Provenance, Succession};
+use recovery::succession::{BackupAttempt, BackupDecision, BackupIdentity, Continuity, Provenance};
 
 use super::{Backup, DisasterRun, PRODUCTION};
 use crate::violation::{Violation, ensure};
@@ -22,13 +22,13 @@ impl DisasterRun<'_> {
         }
         let succession = self.succession(at, &next, &newest);
         match succession {
-            Succession::Continue => next.is_full = self.random.permille(300),
-            Succession::NewChain => {}
-            Succession::Hold => {
+            BackupDecision::Continue => next.is_full = self.random.permille(300),
+            BackupDecision::NewChain => {}
+            BackupDecision::Hold => {
                 self.tally.note("disaster: target taken over");
                 self.holds.insert(next.number);
             }
-            Succession::Refuse(_) => return self.check_refusal(at, &next, &newest),
+            BackupDecision::Refuse(_) => return self.check_refusal(at, &next, &newest),
         }
         self.check_acceptance(at, &next, &newest)?;
         if next.is_full {
@@ -38,7 +38,7 @@ impl DisasterRun<'_> {
             Some(BackupIdentity::Committed(self.commit_identity(group)))
         } else {
             let identity = newest.provenance.identity.filter(|_| newest.history == next.history);
-            identity.map(|identity| identity.repeated(&self.disk(at).ledger))
+            identity.map(|identity| identity.carried_forward(&self.disk(at).ledger))
         };
         // The member can die between the commit and the manifest.
         if self.random.permille(50) {
@@ -68,7 +68,7 @@ impl DisasterRun<'_> {
             provenance,
             number: newest.number + 1,
             is_full: true,
-            clock: newest.clock.after(waited),
+            clock: newest.clock.advanced_by(waited),
             wall_time: now.cast_signed() + self.hosts[at].clock_error,
             true_time: now,
             history: disk.history,
@@ -86,9 +86,9 @@ impl DisasterRun<'_> {
         identity
     }
 
-    fn succession(&mut self, at: usize, next: &Backup, newest: &Backup) -> Succession {
+    fn succession(&mut self, at: usize, next: &Backup, newest: &Backup) -> BackupDecision {
         if self.backups.is_empty() {
-            return Succession::NewChain;
+            return BackupDecision::NewChain;
         }
         let is_compacted = next.state.len() > newest.state.len() && self.random.permille(500);
         let is_equal =

@@ -58,7 +58,7 @@ pub(crate) struct Running {
     applier: ThreadQueue<Applier<SimulatedMachine>>,
     pub(crate) upkeep: Option<RunningUpkeep>,
     pub(crate) distorter: Distorter,
-    pub(crate) stalls: lifecycle::Stalls,
+    pub(crate) stalls: lifecycle::StallDetector,
     pub(crate) pacer: Arc<SimulatedPacer>,
     /// The log's owner during a sync, and the events that it reports after the sync.
     syncing: Option<(LogWriter, Vec<Event>)>,
@@ -183,7 +183,7 @@ impl Running {
             upkeep,
             pacer,
             distorter: Distorter::default(),
-            stalls: lifecycle::Stalls::new(consensus_config(id, seed, parameters).heartbeat),
+            stalls: lifecycle::StallDetector::new(consensus_config(id, seed, parameters).heartbeat),
             // In these runs, a short absence ends with entries, and a long one with a snapshot.
             catch_up_bytes: if parameters.kept_entries == 5 { 16 << 10 } else { 0 },
             orderer: ThreadQueue::new(Orderer::new(node).batch_applies_after(Duration::ZERO)),
@@ -529,7 +529,7 @@ impl Running {
             self.facts.note(Fact::Note("lease renewed"));
             self.facts.note(Fact::LeaseRenewed { at: self.moment(), lease, ttl_s });
             let (now, leads) = (self.now(), self.leads_term());
-            if let Some(stalls) = self.stalls.unconfirmed(now) {
+            if let Some(stalls) = self.stalls.unconfirmed_stalls(now) {
                 return self.request(MemberEffect::ConfirmLeadership { renewal: ticket, stalls });
             }
             leads.into_iter().for_each(|term| self.facts.note(Fact::AnswersRenewal(term)));
@@ -631,7 +631,7 @@ impl Environment for Running {
             }
             // Upkeep has the status.
             Effect::StatusReported { .. } => {}
-            Effect::TimersHandled(now) => _ = self.stalls.timers_handled(now),
+            Effect::TimersHandled(now) => _ = self.stalls.record_tick(now),
         }
         Ok(())
     }
@@ -704,7 +704,11 @@ impl MachineContext<MemberStop> for Running {
     }
 
     fn notify_upkeep(&self, event: upkeep::Event) {
-        if let upkeep::Event::Finished { result: Ok(upkeep::Output::Status(status)), .. } = &event {
+        if let upkeep::Event::TaskFinished {
+            result: Ok(upkeep::TaskOutput::ConsensusStatus(status)),
+            ..
+        } = &event
+        {
             self.facts.note(Fact::StatusRead(status.applied));
         }
         if let Some(upkeep) = &self.upkeep {

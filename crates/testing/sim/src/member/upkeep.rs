@@ -8,7 +8,7 @@ use raftlog::{LogReader, Marker, Opened};
 use state::read::hash_compaction;
 use state::{CommonVersion, Published, StateExport};
 use units::{NodeId, Revision, Time};
-use upkeep::question::Hashed;
+use upkeep::peer_rpc::Hashed;
 use upkeep::{COMPACTION_HASHES_MAX, OfflineRepair, TaskError, Upkeep};
 
 use super::queue::ThreadQueue;
@@ -48,7 +48,7 @@ impl RunningUpkeep {
             election_timeout: Duration::from_secs(1),
             checks: parameters.checks,
             auto_repair: parameters.auto_repair,
-            has_second_engine: true,
+            supports_second_engine: true,
             speaks_etcd: true,
         };
         let queue = ThreadQueue::new(Upkeep::new(now, config, state));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use units::NodeId;
 use upkeep::Task;
-use upkeep::question::{Question, RepairAction};
+use upkeep::peer_rpc::{PeerRequest, RepairAction};
 
 use crate::checks::Violation;
 use crate::checks::upkeep::Likeness;
@@ -213,11 +213,13 @@ impl World {
     /// Cuts the power of a member soon, if it begins the task that the ambush waits for.
     pub(crate) fn spring_ambush(&mut self, id: NodeId, task: &Task) {
         let is_of_repair = match task {
-            Task::Ask { question: Question::Repair(step), .. } => {
+            Task::Call { request: PeerRequest::Repair(step), .. } => {
                 step.action() != RepairAction::Outcome
             }
-            Task::Digest(_) | Task::DiscardCopy | Task::ReceiveCopy { .. } | Task::Replay => true,
-            Task::SendCopy { .. } | Task::StoreChunk(_) | Task::Transfer(_) => true,
+            Task::Digest(_) | Task::DiscardCopy | Task::ReceiveCopy { .. } | Task::ReplayOnCopy => {
+                true
+            }
+            Task::SendCopy { .. } | Task::StoreChunk(_) | Task::TransferLeader(_) => true,
             // These are the marks. The second one follows the replacement of the data.
             Task::Propose { command, .. } => {
                 command.id != 0 && command.cluster_version_set.is_none()

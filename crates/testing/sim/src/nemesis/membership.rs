@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lifecycle::changes::ChangeRules;
+use lifecycle::changes::ReconfigRules;
 use node::Event;
 use state::MemberChange;
 use units::NodeId;
@@ -55,7 +55,7 @@ impl World {
     /// single voter adds a second one.
     fn is_safe(&self, by: NodeId, change: &MemberChange) -> Result<bool, Violation> {
         let is_strict = self.parameters.starts.is_strict;
-        let rules = ChangeRules { is_strict, members_max: None, members_register: false };
+        let rules = ReconfigRules { is_strict, members_max: None, members_self_register: false };
         let members = self.published_at(by).expect("the member runs").members.clone();
         let connected_for = |id| (id == by || self.is_connected(by, id)).then_some(Duration::MAX);
         if rules.check(change, &members, connected_for).is_err() {

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use state::{Published, StateExport};
 use transport::CallError;
 use units::NodeId;
-use upkeep::question::{Answer, Question};
-use upkeep::{Event, OfflineRepair, Output, QuestionId, ReceivedCopy, TaskError, TaskId};
+use upkeep::peer_rpc::{PeerRequest, PeerResponse};
+use upkeep::{Event, OfflineRepair, PeerRequestId, ReceivedCopy, TaskError, TaskId, TaskOutput};
 
 use super::pending::{Call, Caller, TaskResult};
 use super::{World, WorldEvent};
@@ -23,7 +23,7 @@ impl World {
         &mut self,
         (id, task): (NodeId, TaskId),
         to: NodeId,
-        question: Question,
+        question: PeerRequest,
     ) {
         let call = Call::Question(question.into_wire());
         self.call((id, task), to, call, CallError::TimedOut.into());
@@ -84,27 +84,33 @@ impl World {
                 return Ok(());
             }
             Call::Question(bytes) => {
-                Question::from_wire(&bytes).expect("members know all questions")
+                PeerRequest::from_wire(&bytes).expect("members know all questions")
             }
         };
         if self.members[&to].offline.is_some() {
-            self.reply(to, from, encoded(OfflineRepair::answer(question)));
-            return self.with_offline(to, |repair, now| repair.contacted(now, from.node));
+            self.reply(to, from, encoded(OfflineRepair::respond(question)));
+            return self.with_offline(to, |repair, now| repair.peer_seen(now, from.node));
         }
         // In a real member, `host` answers the question for a hash.
-        let is_like_etcd = self.members[&to].answers_like_etcd && question != Question::Version(());
-        if is_like_etcd || matches!(question, Question::Hash(_)) {
+        let is_like_etcd =
+            self.members[&to].answers_like_etcd && question != PeerRequest::Version(());
+        if is_like_etcd || matches!(question, PeerRequest::Hash(_)) {
             let answer = self.answer_like_etcd(to, question)?;
             self.reply(to, from, encoded(answer));
             return Ok(());
         }
-        let id = QuestionId(self.events);
+        let id = PeerRequestId(self.events);
         self.tasks_of(to).questions.insert(id, from);
-        self.send_to_upkeep(to, Event::Asked { id, question })
+        self.send_to_upkeep(to, Event::PeerRequest { id, request: question })
     }
 
     /// A member answers a question.
-    pub(super) fn answer(&mut self, id: NodeId, question: QuestionId, answer: Option<Answer>) {
+    pub(super) fn answer(
+        &mut self,
+        id: NodeId,
+        question: PeerRequestId,
+        answer: Option<PeerResponse>,
+    ) {
         if self.tasks_of(id).migrations.remove(&question) {
             return self.migration_ended(id, answer.as_ref());
         }
@@ -152,8 +158,8 @@ impl World {
         }
         self.tasks_of(id).copy = Some((records, copy.clone()));
         self.note("copy stored");
-        self.finish_after_work(id, task, Ok(Output::Copy(copy)));
-        Ok(Ok(Output::Done))
+        self.finish_after_work(id, task, Ok(TaskOutput::Copy(copy)));
+        Ok(Ok(TaskOutput::Done))
     }
 
     /// Reports to all members which of their connections have changed.
@@ -185,7 +191,7 @@ impl World {
 }
 
 /// The result of a question, after the answer has been encoded and decoded.
-fn encoded(answer: Option<Answer>) -> TaskResult {
+fn encoded(answer: Option<PeerResponse>) -> TaskResult {
     let bytes = answer.ok_or(CallError::NoAnswer)?.into_wire();
-    Answer::from_wire(&bytes).map(Output::Answer).ok_or(TaskError::UnexpectedAnswer)
+    PeerResponse::from_wire(&bytes).map(TaskOutput::Response).ok_or(TaskError::UnexpectedAnswer)
 }

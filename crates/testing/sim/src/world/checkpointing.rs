@@ -1,10 +1,10 @@
-//! Carries out the effects of [`Checkpointing`] for a member with a journal, as `host` does.
+//! Carries out the effects of [`CheckpointScheduler`] for a member with a journal, as `host` does.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use journal::{Checkpoint, CheckpointId, Fence, Journal};
-use lifecycle::checkpoints::{Checkpointing, Effect, Event, Observation};
+use lifecycle::checkpoints::{CheckpointObservation, CheckpointScheduler, Effect, Event};
 use units::NodeId;
 
 use super::database::{JournalCall, StoreCall, Stored};
@@ -30,7 +30,7 @@ impl World {
         if self.database().parameters.checkpoint_permille == 0 {
             return Ok(());
         }
-        self.member(id).checkpointing = Some(Checkpointing::new(0, TIMEOUT));
+        self.member(id).checkpointing = Some(CheckpointScheduler::new(0, TIMEOUT));
         self.checkpoint(id, Event::Done)
     }
 
@@ -111,7 +111,7 @@ impl World {
     fn observe_for_checkpoint(&mut self, id: NodeId) -> Result<(), Violation> {
         let (member, state) = (&self.members[&id], self.published_at(id).expect("it runs"));
         let status = member.running.as_ref().and_then(Running::status).expect("its node is idle");
-        let mut seen = Observation::of(self.now, &status, &state, 0);
+        let mut seen = CheckpointObservation::of(self.now, &status, &state, 0);
         seen.state.bytes = 0;
         self.checkpoint(id, Event::Observed(seen))
     }

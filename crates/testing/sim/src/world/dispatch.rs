@@ -71,7 +71,7 @@ impl World {
                 if !self.passes_quarantine(from, to)? {
                     return Ok(());
                 }
-                self.with_offline(to, |repair, now| repair.contacted(now, from))?;
+                self.with_offline(to, |repair, now| repair.peer_seen(now, from))?;
                 self.send_to_node(to, Event::Receive { from, frame })
             }
             WorldEvent::Client { client } => self.ask(client),

@@ -10,8 +10,8 @@ use state::open::{ClusterTransition, transition};
 use state::read::hash_kv;
 use state::{Command, Published};
 use units::{Entry, EntryKind, Index, NodeId, Revision};
-use upkeep::question::{Answer, Question};
-use upkeep::{Event, QuestionId, RequestError, UpgradeAction};
+use upkeep::peer_rpc::{PeerRequest, PeerResponse};
+use upkeep::{Event, PeerRequestId, RequestError, UpgradeAction};
 
 use super::World;
 use crate::checks::{Violation, ensure};
@@ -27,7 +27,7 @@ impl World {
     ) -> Result<(), Violation> {
         self.log.add(self.now, || format!("{by} is asked for {transition:?}"));
         // The ids of questions count upwards.
-        let id = QuestionId(u64::MAX - self.clients.ticket().0);
+        let id = PeerRequestId(u64::MAX - self.clients.ticket().0);
         self.tasks_of(by).migrations.insert(id);
         self.send_to_upkeep(by, Event::Migrate { id, transition })
     }
@@ -35,7 +35,7 @@ impl World {
     /// Sends `etcdctl upgrade finish` to a member.
     pub(crate) fn finish_upgrade(&mut self, by: NodeId) -> Result<(), Violation> {
         self.log.add(self.now, || format!("{by} is asked to finish the upgrade"));
-        let id = QuestionId(u64::MAX - self.clients.ticket().0);
+        let id = PeerRequestId(u64::MAX - self.clients.ticket().0);
         self.tasks_of(by).migrations.insert(id);
         self.send_to_upkeep(by, Event::Upgrade { id, action: UpgradeAction::Finish })
     }
@@ -48,14 +48,16 @@ impl World {
         self.migrate(by, if reopens { reopen } else { ClusterTransition::Finish })
     }
 
-    pub(super) fn migration_ended(&mut self, id: NodeId, answer: Option<&Answer>) {
+    pub(super) fn migration_ended(&mut self, id: NodeId, answer: Option<&PeerResponse>) {
         self.log.add(self.now, || format!("{id} answers the operator with {answer:?}"));
         self.note(match answer {
-            Some(Answer::Releases(status)) if status.obstacles.is_empty() => "upgrade finished",
-            Some(Answer::Releases(_)) => "upgrade prevented",
-            Some(Answer::Done(())) => "migration done",
-            Some(Answer::Prevented(_)) => "migration prevented",
-            Some(Answer::Refused(_)) => "migration refused",
+            Some(PeerResponse::Releases(status)) if status.obstacles.is_empty() => {
+                "upgrade finished"
+            }
+            Some(PeerResponse::Releases(_)) => "upgrade prevented",
+            Some(PeerResponse::Done(())) => "migration done",
+            Some(PeerResponse::Blocked(_)) => "migration prevented",
+            Some(PeerResponse::Refused(_)) => "migration refused",
             _ => unreachable!("an operator cannot get {answer:?}"),
         });
     }
@@ -100,9 +102,9 @@ impl World {
     pub(super) fn answer_like_etcd(
         &mut self,
         id: NodeId,
-        question: Question,
-    ) -> Result<Option<Answer>, Violation> {
-        let Question::Hash(revision) = question else { return Ok(None) };
+        question: PeerRequest,
+    ) -> Result<Option<PeerResponse>, Violation> {
+        let PeerRequest::Hash(revision) = question else { return Ok(None) };
         if self.is_out_of_service(id) {
             return Ok(Some(RequestError::Unhealthy.into()));
         }
@@ -113,7 +115,7 @@ impl World {
         let hashed =
             self.read(id, |it| fault(hash_kv(&it.machine.published(), Revision(revision))));
         Ok(hashed?.map(|hashed| match hashed {
-            Ok(hashed) => Answer::Hashed(hashed.into()),
+            Ok(hashed) => PeerResponse::Hashed(hashed.into()),
             Err(refusal) => RequestError::Refused(refusal).into(),
         }))
     }

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use node::Ticket;
 use units::{Index, NodeId, Time};
-use upkeep::{Output, QuestionId, ReceivedCopy, TaskError, TaskId};
+use upkeep::{PeerRequestId, ReceivedCopy, TaskError, TaskId, TaskOutput};
 
 use crate::machine::Records;
 
-pub(super) type TaskResult = Result<Output, TaskError>;
+pub(super) type TaskResult = Result<TaskOutput, TaskError>;
 
 /// What the upkeep of one member waits for, since the member's start.
 #[derive(Default)]
@@ -19,9 +19,9 @@ pub(super) struct Tasks {
     /// Those that wait for the node.
     pub(super) tickets: BTreeMap<Ticket, TaskId>,
     /// The questions of peers that it has not answered.
-    pub(super) questions: BTreeMap<QuestionId, Caller>,
+    pub(super) questions: BTreeMap<PeerRequestId, Caller>,
     /// The operator's requests to close or reopen the cluster that it has not answered.
-    pub(super) migrations: BTreeSet<QuestionId>,
+    pub(super) migrations: BTreeSet<PeerRequestId>,
     /// The task that waits for a copy, with the sender and the header.
     pub(super) receiving: Option<(TaskId, NodeId, Bytes)>,
     /// The copy that has arrived.

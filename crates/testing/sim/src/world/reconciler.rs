@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use lifecycle::changes::ChangeRules;
+use lifecycle::changes::ReconfigRules;
 use state::{MemberChange, Published};
 use units::{Index, NodeId, Term};
-use upkeep::question::Question;
+use upkeep::peer_rpc::PeerRequest;
 use upkeep::{Event, Introduction, RequestError, SteeringConfig, Task, TaskId};
 
 use super::pending::TaskResult;
@@ -20,7 +20,7 @@ impl World {
         let steering = introduction.steering.insert(SteeringConfig::default());
         steering.replace_after = Some(autopilot.replace_after);
         steering.priority = self.priority(id);
-        self.send_to_upkeep(id, Event::Introduced(introduction))
+        self.send_to_upkeep(id, Event::Configured(introduction))
     }
 
     /// Proposes a removal under the conditions of `host`.
@@ -34,7 +34,7 @@ impl World {
         let Some(state) = self.published_at(id) else { return Ok(()) };
         let (change, is_strict) =
             (MemberChange::Remove { id: member }, self.parameters.starts.is_strict);
-        let rules = ChangeRules { is_strict, members_max: None, members_register: false };
+        let rules = ReconfigRules { is_strict, members_max: None, members_self_register: false };
         let connected_for = |it| (it == id || self.is_connected(id, it)).then_some(Duration::MAX);
         let leads = self.leader(&[id]).ok_or(RequestError::NotLeader);
         if let Err(error) = leads.and(rules.check(&change, &state.members, connected_for)) {
@@ -70,12 +70,12 @@ impl World {
         let tasks = self.tasks.entry(id).or_default();
         let record = &mut tasks.reconciler;
         match *what {
-            Task::Ask { to, question: Question::Candidacy(()) } => {
+            Task::Call { to, request: PeerRequest::ReconcilerSettings(()) } => {
                 record.version = state.registry().version as usize;
                 record.asked.insert(task, to);
                 record.silent_since.entry(to).or_insert(self.now);
             }
-            Task::Ask { question: Question::Standing(()), .. } => {
+            Task::Call { request: PeerRequest::Status(()), .. } => {
                 record.chosen_at = Some(tasks.chosen_at)
             }
             Task::Promote(member, _) | Task::Remove(member, _) => {
@@ -87,7 +87,7 @@ impl World {
                     self.check_removal(id, member, &state)?;
                 }
             }
-            Task::Transfer(_) => self.note("autopilot: leadership moved"),
+            Task::TransferLeader(_) => self.note("autopilot: leadership moved"),
             _ => {}
         }
         Ok(())

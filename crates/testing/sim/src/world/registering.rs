@@ -1,9 +1,9 @@
-//! Carries out the effects of [`Registration`] for a member with a journal, as `host` does.
+//! Carries out the effects of [`MemberRegistration`] for a member with a journal, as `host` does.
 
 use std::time::Duration;
 
 use lifecycle::StopReason;
-use lifecycle::registration::{Config, Effect, Event, Observation, Registration};
+use lifecycle::registration::{Config, Effect, Event, MemberRegistration, RegistrationObservation};
 use state::MemberChange;
 use units::NodeId;
 
@@ -23,7 +23,7 @@ impl World {
         let expiry_rounds = self.database().parameters.expiry_rounds;
         let config =
             Config { own, heartbeat: HEARTBEAT, election_timeout: ELECTION_TIMEOUT, expiry_rounds };
-        self.member(id).registration = Some(Registration::new(config));
+        self.member(id).registration = Some(MemberRegistration::new(config));
         self.register(id, Event::Done)
     }
 
@@ -39,7 +39,7 @@ impl World {
             MemberChange::Promote { .. } => unreachable!("there are no learners"),
         };
         let event = match effect {
-            Effect::Ask(peer) if self.is_connected(id, peer) => Event::Answered(peer),
+            Effect::Ping(peer) if self.is_connected(id, peer) => Event::Responded(peer),
             Effect::Propose(change) if is_applied(&change) => Event::Changed(change),
             _ => Event::Done,
         };
@@ -53,7 +53,7 @@ impl World {
         match &effect {
             Effect::Observe => return self.register(id, Event::Observed(self.observe(id))),
             Effect::Pause(span) => takes = *span..=*span,
-            Effect::AwaitLeader | Effect::Ask(_) => {}
+            Effect::AwaitLeader | Effect::Ping(_) => {}
             Effect::Propose(change) => {
                 if let MemberChange::Remove { id: peer } = change {
                     self.check_expiry(id, *peer)?;
@@ -75,16 +75,16 @@ impl World {
         Ok(())
     }
 
-    fn observe(&self, id: NodeId) -> Observation {
+    fn observe(&self, id: NodeId) -> RegistrationObservation {
         let (member, state) = (&self.members[&id], self.published_at(id).expect("it runs"));
         let status = member.running.as_ref().and_then(Running::status);
         let is_ready = |status: &&consensus::Status| state.applied.term == status.term;
-        Observation {
+        RegistrationObservation {
             now: member.clock.says(self.now),
             members: state.members.clone(),
             applied: state.applied.index,
             has_leader: member.running.as_ref().is_some_and(Running::knows_leader),
-            leading: status.as_ref().filter(is_ready).and_then(Observation::leading),
+            leading: status.as_ref().filter(is_ready).and_then(RegistrationObservation::leading),
             head: self.database.as_ref().map(|database| database.head()),
         }
     }

@@ -2,10 +2,10 @@
 //! sockets. A start takes no time, but the power can fail between any two of its effects.
 
 use lifecycle::bootstrap_check::{self, BootstrapCheck};
-use lifecycle::peer_versions::{Finding, ProbedPeer};
+use lifecycle::peer_versions::{ProbeOutcome, ProbedPeer};
 use lifecycle::{
-    Cause, Directory, Effect, Event, Flags, Lifecycle, LogSummary, MemberView, Membership, Origin,
-    RepairNote, StopReason,
+    DataDirKind, Effect, Event, FailureCause, InitialCluster, Lifecycle, LogSummary, MemberView,
+    Membership, RepairNote, StartFlags, StopReason,
 };
 use transport::{PeerProgram, Standing};
 use units::NodeId;
@@ -37,7 +37,7 @@ impl World {
                 return Ok(Started::Crashed);
             }
             event = match effect {
-                Effect::End { refusal, .. } => {
+                Effect::Exit { refusal, .. } => {
                     self.note("start refused");
                     self.log.add(self.now, || format!("{id} with {flags:?} ends: {refusal:?}"));
                     return Ok(Started::Refused);
@@ -47,7 +47,7 @@ impl World {
                     self.member(id).start_offline(now)?;
                     return Ok(Started::Repairs);
                 }
-                Effect::Run { distrusts, .. } => {
+                Effect::Run { ignores_peers: distrusts, .. } => {
                     self.run_member(id, loaded, distrusts)?;
                     let member = self.member(id);
                     member.lifecycle = Some(machine);
@@ -59,18 +59,18 @@ impl World {
         }
     }
 
-    fn draw_flags(&mut self, id: NodeId) -> Flags {
+    fn draw_flags(&mut self, id: NodeId) -> StartFlags {
         let permille = self.parameters.starts.wrong_flag_permille;
         let [joins, lacks_repair] = [(); 2].map(|()| self.is_faulty_start(id, permille));
         // One founder must found the cluster. The others need all founding entries in one message,
         // as real members get them: with fewer, they would take a part of the voters for all.
         let may_join = id != NodeId(1) && self.parameters.message_bytes >= 1 << 20;
-        Flags {
+        StartFlags {
             joins: self.database.is_none() && (joins && may_join || !self.founders().contains(&id)),
             has_journal: self.database.is_some(),
             auto_repair: !lacks_repair,
             learners_max: usize::MAX,
-            ..Flags::default()
+            ..StartFlags::default()
         }
     }
 
@@ -97,10 +97,13 @@ impl World {
             }
             Effect::Discover => {
                 let (identity, members) = (member.identity(), founders.into_iter().map(described));
-                return Ok(Event::Discovered(Origin { identity, members: members.collect() }));
+                return Ok(Event::Discovered(InitialCluster {
+                    identity,
+                    members: members.collect(),
+                }));
             }
-            Effect::AskMembers => return Ok(Event::Listed(self.first_list(id))),
-            Effect::Match(known) => {
+            Effect::FetchMembers => return Ok(Event::MembersListed(self.first_list(id))),
+            Effect::MatchMembers(known) => {
                 let listed = || known.members.iter().map(|member| NodeId(member.id));
                 let fits = !founders.contains(&id) || listed().eq(founders);
                 let (own, mismatch) = (listed().find(|it| *it == id), "other members".to_owned());
@@ -109,15 +112,15 @@ impl World {
             Effect::Probe(members, _) | Effect::ProbeToJoin(members, _) => {
                 return Ok(Event::Probed(self.probe(members)));
             }
-            Effect::MakeDirectory | Effect::BeginCopy(_) => {}
+            Effect::MakeDirectory | Effect::ResumeLocalCopy(_) => {}
             Effect::CreateEngine => member.disk.create_engine(),
-            Effect::OpenForEtcd(version) => {
+            Effect::EnableMixedMode(version) => {
                 *loaded = None;
                 fault(state::open::seed(&member.disk.open_engine()?, version))?;
                 self.note("joiner seeded");
             }
             Effect::CreateLog(identity) => drop(member.disk.open_log(identity)?),
-            Effect::Found(_) => {
+            Effect::Bootstrap(_) => {
                 *loaded = None;
                 let entries = self.founding_entries();
                 if self.is_faulty_start(id, 5 * self.parameters.starts.crash_permille) {
@@ -126,12 +129,12 @@ impl World {
                 }
                 self.member(id).found(&entries)?;
             }
-            Effect::NoteEmptied(_) => member.disk.note_outdated(),
-            Effect::OpenCopy => {
+            Effect::NoteWiped(_) => member.disk.note_outdated(),
+            Effect::OpenLocalCopy => {
                 let (cluster, is_replaced) = (Some(CLUSTER), false);
-                return Ok(Event::CopyOpened { cluster, has_state: true, is_replaced });
+                return Ok(Event::LocalCopyOpened { cluster, has_state: true, is_replaced });
             }
-            Effect::ReadHead => return Ok(Event::JournalAnswered(Ok(Some(CLUSTER)))),
+            Effect::ReadHead => return Ok(Event::JournalResponded(Ok(Some(CLUSTER)))),
             effect => unreachable!("no simulated start has {effect:?}"),
         }
         Ok(Event::Done)
@@ -143,7 +146,7 @@ impl World {
         if contents.has_log && !contents.has_engine && !disk.needs_repair() {
             return Err(Violation(format!("{id} has lost nothing, but has no engine")).into());
         }
-        Ok(Event::Inspected(Directory::Own(contents)))
+        Ok(Event::Inspected(DataDirKind::Etcdd(contents)))
     }
 
     fn run_member(
@@ -197,8 +200,8 @@ impl World {
         let open = self.newest_state.as_ref().and_then(|state| state.open_version());
         let mut standing = Standing::default();
         standing.open_at = open.map(|version| [version.major, version.minor, version.patch]);
-        let finding = Finding::Runs(PeerProgram::Etcdd(standing), None);
-        members.into_iter().map(|member| ProbedPeer { member, finding: finding.clone() }).collect()
+        let finding = ProbeOutcome::Runs(PeerProgram::Etcdd(standing), None);
+        members.into_iter().map(|member| ProbedPeer { member, outcome: finding.clone() }).collect()
     }
 
     /// Passes an event to a member's bootstrap check, and carries out effects until one takes time.
@@ -241,13 +244,13 @@ impl World {
         id: NodeId,
         effect: bootstrap_check::Effect,
     ) -> Result<(), Violation> {
-        let (bootstrap_check::Effect::AskMembers(members), Some(view)) = (effect, self.view(id))
+        let (bootstrap_check::Effect::FetchMembers(members), Some(view)) = (effect, self.view(id))
         else {
             return self.step_bootstrap_check(id, bootstrap_check::Event::Done);
         };
         let peers = members.iter().map(|member| NodeId(member.id));
         let lists = peers.filter_map(|peer| Some((peer, self.list_of(id, peer)?))).collect();
-        self.step_bootstrap_check(id, bootstrap_check::Event::Listed(lists, view))
+        self.step_bootstrap_check(id, bootstrap_check::Event::MembersListed(lists, view))
     }
 
     fn view(&self, id: NodeId) -> Option<Box<MemberView>> {
@@ -262,7 +265,8 @@ impl World {
         ensure!(!member.forgotten.is_empty(), "{id} has lost nothing, but stops: {reason}");
         member.quarantine = None;
         let machine = member.lifecycle.as_mut().expect("the member runs");
-        if machine.next(Event::Failed(Cause::Stopped(reason))) == Effect::Note(RepairNote::Outdated)
+        if machine.next(Event::Failed(FailureCause::Stopped(reason)))
+            == Effect::WriteNote(RepairNote::Outdated)
         {
             member.disk.note_outdated();
         }

@@ -11,7 +11,7 @@ use scheduler::{Pacer, Priority};
 use state::read::{HashKvFn, hash_kv, legacy_hash_kv};
 use state::{MemberChange, Refusal};
 use units::{NodeId, Revision, Term};
-use upkeep::{Digest, Effect, Output, RequestError, Task, TaskError, TaskId, TimeoutCause};
+use upkeep::{Digest, Effect, RequestError, Task, TaskError, TaskId, TaskOutput, TimeoutCause};
 
 use super::pending::{TaskResult, Tasks};
 use super::{MemberEvent, World};
@@ -27,7 +27,7 @@ impl World {
             return Ok(());
         }
         match effect {
-            Effect::Answer { id: question, answer } => self.answer(id, question, answer),
+            Effect::Respond { id: question, response: answer } => self.answer(id, question, answer),
             Effect::RepairEnded { member, outcome } => {
                 self.note(if outcome.is_ok() { "repair succeeded" } else { "repair failed" });
                 self.log.add(self.now, || format!("{id} learns of {member}'s repair: {outcome:?}"));
@@ -39,7 +39,9 @@ impl World {
                 self.spring_ambush(id, &what);
                 return self.run_task(id, task, what);
             }
-            Effect::Note(what, why) => self.log.add(self.now, || format!("{id}: {what}: {why}")),
+            Effect::RecordIncident(what, why) => {
+                self.log.add(self.now, || format!("{id}: {what}: {why}"))
+            }
             // The simulated network knows all members.
             Effect::SetPeers(_) => {}
             effect => unreachable!("the pipeline carries out {effect:?}"),
@@ -49,12 +51,12 @@ impl World {
 
     fn run_task(&mut self, id: NodeId, task: TaskId, what: Task) -> Result<(), Violation> {
         match what {
-            Task::Ask { to, question } => self.ask_peer((id, task), to, question),
+            Task::Call { to, request: question } => self.ask_peer((id, task), to, question),
             Task::Digest(state) => {
                 let digest = self.read(id, |_| fault(Digest::of(&state)))?;
                 if let Some(digest) = digest {
                     self.upkeep_checks.digested(id, digest);
-                    self.finish_after_work(id, task, Ok(Output::Digest(digest)));
+                    self.finish_after_work(id, task, Ok(TaskOutput::Digest(digest)));
                 }
             }
             Task::DiscardCopy => self.discard_copy(id, task),
@@ -63,7 +65,7 @@ impl World {
             Task::HashOfCompaction(revision) => {
                 let running = self.members[&id].running.as_ref().and_then(|it| it.upkeep.as_ref());
                 let kept = running.and_then(|it| it.compactions.borrow().get(&revision).copied());
-                let result = kept.map(Output::Hashed).ok_or(refused(Refusal::Compacted));
+                let result = kept.map(TaskOutput::Hashed).ok_or(refused(Refusal::Compacted));
                 self.finish_after_work(id, task, result);
             }
             Task::Linearize => self.wait_for_node((id, task), |ticket| Event::Read { ticket })?,
@@ -90,9 +92,9 @@ impl World {
                 self.tasks_of(id).receiving = Some((task, from, header));
             }
             Task::Remove(member, term) => self.remove(id, task, member, term)?,
-            Task::Replay => {
+            Task::ReplayOnCopy => {
                 if let Some(result) = self.read(id, |it| Ok(it.replay(&it.machine.applied())))? {
-                    self.finish_after_work(id, task, result.map(|()| Output::Done));
+                    self.finish_after_work(id, task, result.map(|()| TaskOutput::Done));
                 }
             }
             Task::SendCopy { to, header, state } => {
@@ -105,11 +107,11 @@ impl World {
                     let cut = backend::Fault::Corrupt { file, what };
                     self.finish_after_work(id, receiving, Err(cut.into()));
                 }
-                self.finish_after(id, task, Duration::ZERO, Ok(Output::Done));
+                self.finish_after(id, task, Duration::ZERO, Ok(TaskOutput::Done));
             }
-            Task::Transfer(to) => {
+            Task::TransferLeader(to) => {
                 // The repair continues whether the transfer has succeeded or not.
-                self.finish_after_work(id, task, Ok(Output::Done));
+                self.finish_after_work(id, task, Ok(TaskOutput::Done));
                 let ticket = self.clients.ticket();
                 self.send_to_node(id, Event::Transfer { ticket, to })?;
             }
@@ -139,7 +141,7 @@ impl World {
             checks.rightly_hashed(id, index);
         }
         self.note("keyspace hashed for a check");
-        let result = hashed.map(|hashed| Output::Hashed(hashed.into())).map_err(refused);
+        let result = hashed.map(|hashed| TaskOutput::Hashed(hashed.into())).map_err(refused);
         self.finish_after_work(id, task, result);
         Ok(())
     }
@@ -173,7 +175,7 @@ impl World {
         if let Some(upkeep) = self.members[&id].running.as_ref().and_then(|it| it.upkeep.as_ref()) {
             upkeep.copy.take();
         }
-        self.finish_after(id, task, Duration::ZERO, Ok(Output::Done));
+        self.finish_after(id, task, Duration::ZERO, Ok(TaskOutput::Done));
     }
 
     /// Sends a request to the node. The task ends with the answer, or after the request timeout.
@@ -196,7 +198,7 @@ impl World {
         result: Result<(), RequestError>,
     ) -> Result<(), Violation> {
         let task = self.tasks.get_mut(&id).and_then(|tasks| tasks.tickets.remove(&ticket));
-        let result = result.map(|()| Output::Done).map_err(TaskError::from);
+        let result = result.map(|()| TaskOutput::Done).map_err(TaskError::from);
         task.map_or(Ok(()), |task| self.finish(id, task, result))
     }
 
@@ -221,9 +223,9 @@ impl World {
         self.log.add(self.now, || format!("{id} ends {task:?}: {result:?}"));
         self.record_answer(id, task, &result);
         if self.members[&id].offline.is_some() {
-            return self.with_offline(id, |repair, now| repair.finished(now, task, result));
+            return self.with_offline(id, |repair, now| repair.task_finished(now, task, result));
         }
-        self.send_to_upkeep(id, upkeep::Event::Finished { id: task, result })
+        self.send_to_upkeep(id, upkeep::Event::TaskFinished { id: task, result })
     }
 
     pub(super) fn finish_after(

@@ -23,7 +23,7 @@ use transport::{
 };
 use transport_etcd::{ExpectedCluster, ProbeError, Prober};
 use units::{ClusterId, NodeId};
-use upkeep::question::{Answer, Question};
+use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
 use self::members::{Member, open, serve_pages, version_page};
 
@@ -91,12 +91,12 @@ fn messages_questions_and_snapshots_arrive_with_and_without_tls() {
         carry(&one, &two, Lane::Bulk, MessageType::MsgProp);
         assert_eq!(two.etcd.connected(NodeId(1)), None, "it has used the pipeline");
 
-        let answer = |answer: Answer| Ok(answer.into_wire());
+        let answer = |answer: PeerResponse| Ok(answer.into_wire());
         for (ticket, question, result) in [
-            (1, Question::KeepAlive(60), answer(Answer::Renewed(60))),
-            (2, Question::KeepAlive(0), answer(Answer::Renewed(0))),
-            (3, Question::Version(()), answer(Answer::Version("3.5.33".to_owned()))),
-            (4, Question::Level(()), Err(CallError::NoAnswer)),
+            (1, PeerRequest::KeepAlive(60), answer(PeerResponse::Renewed(60))),
+            (2, PeerRequest::KeepAlive(0), answer(PeerResponse::Renewed(0))),
+            (3, PeerRequest::Version(()), answer(PeerResponse::Version("3.5.33".to_owned()))),
+            (4, PeerRequest::Level(()), Err(CallError::NoAnswer)),
         ] {
             one.etcd.call(NodeId(2), CallTicket(ticket), question.into_wire());
             let called = (CallTicket(ticket), result);

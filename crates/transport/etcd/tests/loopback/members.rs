@@ -19,12 +19,12 @@ use transport::suite::Recorder;
 use transport::{Peer, Standing};
 use transport_etcd::Etcd;
 use units::{ClusterId, NodeId};
-use upkeep::question::{self, Question};
+use upkeep::peer_rpc::{self, PeerRequest};
 
 /// Renews each lease for as many seconds as its id says.
 fn renew(request: Bytes) -> Option<Bytes> {
-    let Question::KeepAlive(id) = Question::from_wire(&request)? else { return None };
-    Some(question::Answer::Renewed(id).into_wire())
+    let PeerRequest::KeepAlive(id) = PeerRequest::from_wire(&request)? else { return None };
+    Some(peer_rpc::PeerResponse::Renewed(id).into_wire())
 }
 
 pub(crate) fn open() -> Standing {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use backup::{RestorePoint, Selection, Store};
+use backup::{BackupSelection, BackupStore, RestorePoint};
 use bytes::Bytes;
 use client::{Client, Consistency, Get, Reason};
 use recovery::{Timeline, TimelineRelation};
@@ -202,10 +202,10 @@ fn open_backup(
 /// Selects a revision among the backups up to `last`; 0 means their newest.
 fn select_revision(
     call: &Call,
-    store: &Store,
+    store: &BackupStore,
     revision: i64,
     last: Option<u64>,
-) -> Result<Selection, Failure> {
+) -> Result<BackupSelection, Failure> {
     let point = match revision {
         0 => last.map_or(RestorePoint::Newest, RestorePoint::Number),
         _ => RestorePoint::Revision(revision, last),

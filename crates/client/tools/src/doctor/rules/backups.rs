@@ -1,7 +1,7 @@
 //! Scheduled backups, and the target that `--backup` names.
 
 use proto::autopilotpb::BackupProblem;
-use recovery::succession::ProblemReason;
+use recovery::succession::BackupProblemKind;
 
 use super::words::{counted, shell_word, span};
 use crate::doctor::access::unix_ms;
@@ -32,7 +32,7 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut R
     }
     let of_target = options.backups.iter().flat_map(|backups| backups.problem.iter().flatten());
     let of_members = evidence.backup_problems.iter().flat_map(|(_, it)| it.iter().flatten());
-    for reason in ProblemReason::ALL {
+    for reason in BackupProblemKind::ALL {
         let mut known = of_members.clone().chain(of_target.clone());
         let details = known.find(|it| it.reason == reason.name());
         if details.is_some() || now.measured().any(|(_, page)| is_blocked(page, reason)) {
@@ -41,27 +41,27 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut R
     }
 }
 
-fn blocked(reason: ProblemReason, details: Option<&BackupProblem>) -> Finding {
+fn blocked(reason: BackupProblemKind, details: Option<&BackupProblem>) -> Finding {
     let (id, summary, advice) = match reason {
-        ProblemReason::Refused => (
+        BackupProblemKind::Refused => (
             Check::BackupRefused,
             "the backup target refuses this cluster",
             "give a drill or a copy a target of its own; run the command only if this cluster \
              replaces the saved one, whose backups then expire",
         ),
-        ProblemReason::SecondWriter => (
+        BackupProblemKind::SecondWriter => (
             Check::BackupSecondWriter,
             "two writers save to the backup target",
             "stop the other cluster, or give it a target of its own; then run the command against \
              the cluster that you keep",
         ),
-        ProblemReason::Hold => (
+        BackupProblemKind::Hold => (
             Check::BackupRetention,
             "retention holds the backups of an earlier history",
             "if no copy of this cluster saves there, and you need none of the lost writes, let \
              these backups expire",
         ),
-        ProblemReason::PruneFailed => (
+        BackupProblemKind::PruneFailed => (
             Check::BackupRetention,
             "expired backups cannot be deleted",
             "let the members delete in the target; they retry at least once a day",

@@ -4,8 +4,8 @@ use transport::CallError;
 use units::Time;
 
 use super::*;
-use crate::effect::{Effect, Output, ReceivedCopy, Task};
-use crate::question::Question;
+use crate::effect::{Effect, ReceivedCopy, Task, TaskOutput};
+use crate::peer_rpc::PeerRequest;
 
 /// The number of voters in the copy.
 const VOTERS: u64 = 5;
@@ -19,45 +19,45 @@ fn digest(stored: u32) -> Digest {
 
 /// Fetches a copy for member 1. The other voters report these hashes, and send a copy with the hash
 /// 1 by this action.
-fn fetch(hashes: &[u32], sends_by: RepairAction) -> Result<Marker, RepairError> {
-    let mut io = Io::new(Time::ZERO, NodeId(1), 0);
-    let mut fetch = Fetch::begin(&mut io, (1..).map(NodeId).take(hashes.len() + 1).collect());
+fn fetch(hashes: &[u32], send_action: RepairAction) -> Result<Marker, RepairError> {
+    let mut io = TaskIo::new(Time::ZERO, NodeId(1), 0);
+    let mut fetch = CopyFetch::start(&mut io, (1..).map(NodeId).take(hashes.len() + 1).collect());
     let (mut receiving, mut chunks) = (None, ["content", ""].into_iter());
     loop {
         if let Some(result) = fetch.wait(&mut io) {
             return result;
         }
         let Some(Effect::Run { id, task }) = io.effects.pop_front() else { panic!("it hangs") };
-        let answer = |answer| Some((id, Ok(Output::Answer(answer))));
+        let respond = |respond| Some((id, Ok(TaskOutput::Response(respond))));
         io.finished = match task {
-            Task::Ask { to, question: Question::Repair(step) } => {
+            Task::Call { to, request: PeerRequest::Repair(step) } => {
                 match (hashes[usize::try_from(to.0 - 2).unwrap_or(0)], step.action()) {
                     (DOWN, _) => Some((id, Err(CallError::Unreachable.into()))),
-                    (hash, RepairAction::Digest) => answer(Answer::Digest(digest(hash))),
+                    (hash, RepairAction::Digest) => respond(PeerResponse::Digest(digest(hash))),
                     (_, action @ (RepairAction::Send | RepairAction::Chunk))
-                        if action != sends_by =>
+                        if action != send_action =>
                     {
                         Some((id, Err(CallError::NoAnswer.into())))
                     }
                     (_, RepairAction::Chunk) => {
-                        chunks.next().and_then(|one| answer(Answer::Chunk(one.into())))
+                        chunks.next().and_then(|one| respond(PeerResponse::Chunk(one.into())))
                     }
-                    _ => answer(Answer::Done(())),
+                    _ => respond(PeerResponse::Done(())),
                 }
             }
             Task::ReceiveCopy { .. } => receiving.replace(id).and(None),
             Task::StoreChunk(chunk) if chunk.is_empty() => {
                 let voters = (1..=VOTERS).map(NodeId).collect();
                 let copy = ReceivedCopy { digest: digest(1), voters, marker: Marker::default() };
-                receiving.map(|id| (id, Ok(Output::Copy(copy))))
+                receiving.map(|id| (id, Ok(TaskOutput::Copy(copy))))
             }
-            _ => Some((id, Ok(Output::Done))),
+            _ => Some((id, Ok(TaskOutput::Done))),
         };
     }
 }
 
 #[test]
-fn a_majority_of_any_version_outvotes_members_that_differ_or_are_down() {
+fn a_majority_outvotes_corrupt_or_down_members_with_either_protocol() {
     for hashes in [[2, 1, 1, 1], [1, DOWN, 1, 1]] {
         fetch(&hashes, RepairAction::Send).unwrap();
         fetch(&hashes, RepairAction::Chunk).unwrap();
@@ -65,7 +65,7 @@ fn a_majority_of_any_version_outvotes_members_that_differ_or_are_down() {
 }
 
 #[test]
-fn a_copy_needs_a_majority_its_hash_and_its_voters() {
+fn a_fetch_fails_without_a_majority_or_with_a_wrong_hash_or_voter_list() {
     for (hashes, reason) in [
         (&[1, 1, 2, DOWN][..], "3 of the 5 voters"),
         (&[1], "no majority"),
@@ -73,7 +73,7 @@ fn a_copy_needs_a_majority_its_hash_and_its_voters() {
         (&[2, 2, 2, 1], "; the majority has hash 00000002"),
         (&[1, 1], "other voters"),
     ] {
-        let why = fetch(hashes, RepairAction::Send).unwrap_err().to_string();
-        assert!(why.contains(reason), "{hashes:?}: {why}");
+        let message = fetch(hashes, RepairAction::Send).unwrap_err().to_string();
+        assert!(message.contains(reason), "{hashes:?}: {message}");
     }
 }

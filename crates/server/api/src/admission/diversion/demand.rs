@@ -3,7 +3,7 @@
 
 use std::hash::{DefaultHasher, Hasher};
 
-use lifecycle::Fitness;
+use lifecycle::ServingHealth;
 use prost::Message;
 use proto::etcdserverpb::{LeaseTimeToLiveRequest, MemberListRequest, RangeRequest, TxnRequest};
 use services::Failover;
@@ -33,15 +33,17 @@ impl RequestDemand {
         Self { requirement, digest: hasher.finish() }
     }
 
-    pub(super) fn is_met_by(self, health: Fitness, failover: Failover) -> bool {
+    pub(super) fn is_met_by(self, health: ServingHealth, failover: Failover) -> bool {
         let missing = match health {
-            Fitness::Fit | Fitness::Drained => return true,
+            ServingHealth::Healthy | ServingHealth::Drained => return true,
             // Refusals would add to the latency of a client with one endpoint.
-            Fitness::Slow if failover != Failover::OtherEndpoint => return true,
-            Fitness::CutOff => ServingRequirement::Leader,
-            Fitness::Slow | Fitness::Behind | Fitness::Full => ServingRequirement::CurrentState,
-            Fitness::OutOfSpace => ServingRequirement::WritableLog,
-            Fitness::LowOnSpace => ServingRequirement::FreeSpace,
+            ServingHealth::Slow if failover != Failover::OtherEndpoint => return true,
+            ServingHealth::Partitioned => ServingRequirement::Leader,
+            ServingHealth::Slow | ServingHealth::Behind | ServingHealth::BehindAndFull => {
+                ServingRequirement::CurrentState
+            }
+            ServingHealth::OutOfSpace => ServingRequirement::WritableLog,
+            ServingHealth::LowOnSpace => ServingRequirement::FreeSpace,
         };
         self.requirement < missing
     }
@@ -94,12 +96,12 @@ mod tests {
         let request = LeaseTimeToLiveRequest::default();
         let demands = [time_to_live(&request), read(&request), write(&request), space(&request)];
         for (health, served) in [
-            (Fitness::Drained, [true; 4]),
-            (Fitness::Slow, [true; 4]),
-            (Fitness::LowOnSpace, [true, true, true, false]),
-            (Fitness::OutOfSpace, [true, true, false, false]),
-            (Fitness::Behind, [true, false, false, false]),
-            (Fitness::CutOff, [false; 4]),
+            (ServingHealth::Drained, [true; 4]),
+            (ServingHealth::Slow, [true; 4]),
+            (ServingHealth::LowOnSpace, [true, true, true, false]),
+            (ServingHealth::OutOfSpace, [true, true, false, false]),
+            (ServingHealth::Behind, [true, false, false, false]),
+            (ServingHealth::Partitioned, [false; 4]),
         ] {
             let found = demands.map(|it| it.unwrap().is_met_by(health, Failover::NextEndpoint));
             assert_eq!(found, served, "{health:?}");

@@ -1,23 +1,23 @@
 use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
-use lifecycle::Condition;
+use lifecycle::ServingStatus;
 use proto::Method;
 use services::Caller;
 use tonic::{Code, Status};
 
 use crate::calls::requirements;
 
-const HEALTHY: Condition = Condition {
+const HEALTHY: ServingStatus = ServingStatus {
     is_out_of_service: false,
     is_limited_learner: false,
-    journal_refusal: None,
+    journal_fault: None,
     lacks_leader: false,
 };
 
-fn admit(method: Method, headers: &HeaderMap, condition: Condition) -> Result<(), Status> {
+fn admit(method: Method, headers: &HeaderMap, condition: ServingStatus) -> Result<(), Status> {
     let caller = Caller::new(&Arc::default(), headers);
-    super::admit(method, headers, condition.obstacle(requirements(method, &caller)))
+    super::admit(method, headers, condition.unavailable_reason(requirements(method, &caller)))
 }
 
 fn headers(name: &'static str, value: &[u8]) -> HeaderMap {
@@ -27,7 +27,7 @@ fn headers(name: &'static str, value: &[u8]) -> HeaderMap {
 
 #[test]
 fn a_learner_serves_only_a_few_methods() {
-    let learner = Condition { is_limited_learner: true, ..HEALTHY };
+    let learner = ServingStatus { is_limited_learner: true, ..HEALTHY };
     let no_headers = HeaderMap::new();
     let admitted = Method::all().filter(|method| admit(*method, &no_headers, learner).is_ok());
     // Only serializable ranges are answered, and only the actions of `Downgrade` that examine a
@@ -48,7 +48,7 @@ fn a_learner_serves_only_a_few_methods() {
 
 #[test]
 fn the_hasleader_header_rejects_calls_without_a_leader() {
-    let leaderless = Condition { lacks_leader: true, ..HEALTHY };
+    let leaderless = ServingStatus { lacks_leader: true, ..HEALTHY };
     let put = Method::KvPut;
     let required = headers("hasleader", b"true");
     let status = admit(put, &required, leaderless).expect_err("there is no leader");

@@ -11,8 +11,8 @@ use units::{ClusterId, HardState, Index, Term};
 use v2store::{Path as V2Path, Scope};
 
 use super::*;
-use crate::convert::{Stopped, site};
-use crate::etcd::{Adoption, Restore, Save, WAL, adopt, snap, snap_folder, wal_folder};
+use crate::convert::{StoppedMember, log_site};
+use crate::etcd::{Adoption, Restore, Save, WAL, adopt, default_wal_dir, snap, snap_dir};
 use crate::{Conversion, Parts, machine};
 
 const EXPIRY_NS: i64 = 1_800_000_000_000_000_001;
@@ -23,7 +23,7 @@ fn request(method: &str, path: &'static str, value: &'static str) -> V2Request {
 }
 
 /// Writes a directory of etcd whose log has all entries, and whose database is lost.
-fn write_etcd(root: &Path, requests: &[V2Request]) {
+fn write_etcd_dir(root: &Path, requests: &[V2Request]) {
     let member = Member {
         id: 1,
         peer_urls: vec!["http://127.0.0.1:2380".to_owned()],
@@ -47,10 +47,10 @@ fn write_etcd(root: &Path, requests: &[V2Request]) {
         data: data.into(),
     };
     let entries: Vec<Entry> = (1..).zip(contents).map(entry).collect();
-    fs::create_dir_all(snap_folder(root)).unwrap();
+    fs::create_dir_all(snap_dir(root)).unwrap();
     let (_, wal) = Parts::compiled_in().logs.choose(Some(WAL)).unwrap();
     let identity = Identity { node: NodeId(1), cluster: ClusterId(7) };
-    let mut opened = wal.create(&site(&wal_folder(root)), identity).unwrap();
+    let mut opened = wal.create(&log_site(&default_wal_dir(root)), identity).unwrap();
     let state =
         HardState { term: Term(1), commit: Index(entries.len() as u64), ..HardState::default() };
     opened.log.append(&entries, Some(state)).unwrap();
@@ -59,7 +59,7 @@ fn write_etcd(root: &Path, requests: &[V2Request]) {
 
 /// Checks the nodes that the requests of the next test leave.
 fn check_nodes(root: &Path) -> state::Level {
-    let stopped = Stopped::find(&Parts::compiled_in(), root, None).unwrap();
+    let stopped = StoppedMember::find(&Parts::compiled_in(), root, None).unwrap();
     let backend = stopped.chosen.engine.open_for_tools(&stopped.engine).unwrap();
     let published = machine::published(&backend).unwrap();
     let store = published.v2().unwrap();
@@ -74,10 +74,10 @@ fn check_nodes(root: &Path) -> state::Level {
 }
 
 #[test]
-fn the_store_survives_a_conversion_and_a_restore_and_prevents_the_way_back() {
-    let folder = tempfile::tempdir().unwrap();
+fn v2_data_survives_conversion_and_restore_but_blocks_a_conversion_to_etcd() {
+    let temp_dir = tempfile::tempdir().unwrap();
     let [root, file, restored, back] =
-        ["etcd", "file.db", "restored", "back"].map(|name| folder.path().join(name));
+        ["etcd", "file.db", "restored", "back"].map(|name| temp_dir.path().join(name));
     let publish = request("PUT", "/0/members/1/attributes", r#"{"name":"a","clientURLs":[]}"#);
     let requests = [
         publish.clone(),
@@ -91,7 +91,7 @@ fn the_store_survives_a_conversion_and_a_restore_and_prevents_the_way_back() {
         V2Request { prev_index: 4, ..request("PUT", "/1/a", "2") },
         request("PUT", "/2/users/root", "{}"),
     ];
-    write_etcd(&root, &requests);
+    write_etcd_dir(&root, &requests);
     let parts = Parts::compiled_in();
     let chosen = || parts.choose(None, None).unwrap();
     let adoption =
@@ -127,7 +127,7 @@ fn the_store_survives_a_conversion_and_a_restore_and_prevents_the_way_back() {
 }
 
 #[test]
-fn a_ttl_that_has_overflowed_expires_only_after_an_update() {
+fn an_overflowed_ttl_expires_only_after_an_update() {
     for (prev_exist, expiry_ns, expected) in
         [(None, -5, 0), (None, 5, 0), (Some(true), -5, 1), (Some(true), 0, 0)]
     {
@@ -151,12 +151,12 @@ fn a_snap_file_has_nodes_and_the_index_of_the_last_write() {
         "WatcherHub": {"EventHistory": {"Queue": {"Events": events}}},
         "CurrentIndex": 7,
     });
-    let store = snap::v2_store(&json).unwrap();
+    let store = snap::parse_v2_store(&json).unwrap();
     assert_eq!((store.index, store.last_write), (7, 6));
     let seen = |node: &Node| (node.is_directory, node.expiry_ns, node.created, node.modified);
     let nodes: Vec<_> = store.nodes.iter().map(seen).collect();
     assert_eq!(nodes, [(true, EXPIRY_NS, 4, 5), (false, 0, 4, 5)]);
 
     json["Root"]["Children"]["1"]["Children"]["d"]["ExpireTime"] = "soon".into();
-    assert!(snap::v2_store(&json).is_none());
+    assert!(snap::parse_v2_store(&json).is_none());
 }

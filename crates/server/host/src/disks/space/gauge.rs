@@ -29,7 +29,7 @@ impl SpaceLevel {
     /// accepted and refused in turns.
     pub(super) fn next(self, limits: SpaceLimits, free: u64, reserved: u64) -> Self {
         let full = if self == Self::Full { 2 * limits.full } else { limits.full };
-        let low = if self == Self::Ample { limits.low } else { limits.ample };
+        let low = if self == Self::Ample { limits.low } else { limits.resume };
         // Without a reserve, space counts as low, because committed entries could meet a full disk.
         if free < full {
             Self::Full
@@ -45,9 +45,9 @@ impl ReserveAction {
     /// What to do on a disk with these free and reserved bytes. This precedes the level.
     pub(super) fn choose(limits: SpaceLimits, free: u64, reserved: u64) -> Self {
         // The reserve itself must not make space low. One that is too large shrinks only then.
-        let is_affordable = free.saturating_add(reserved) >= limits.to_begin();
+        let is_affordable = free.saturating_add(reserved) >= limits.required_to_start();
         let has_wrong_size =
-            reserved < limits.reserve || reserved > limits.reserve && free < limits.ample;
+            reserved < limits.reserve || reserved > limits.reserve && free < limits.resume;
         if reserved > 0 && free < limits.full {
             Self::Remove
         } else if has_wrong_size && is_affordable {

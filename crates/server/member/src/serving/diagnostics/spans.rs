@@ -34,12 +34,12 @@ const SERVER_ERRORS: [Code; 6] = [
 
 /// Makes a span for each sampled call, and one below it for each step.
 #[derive(Clone)]
-pub(super) struct Spans {
+pub(super) struct OtlpTracer {
     provider: SdkTracerProvider,
     tracer: SdkTracer,
 }
 
-impl Spans {
+impl OtlpTracer {
     /// Must be called on a runtime. Connects only when there are spans to send.
     pub(super) fn start(
         config: &TracingConfig,
@@ -52,11 +52,11 @@ impl Spans {
             let id = KeyValue::new("service.instance.id", config.instance_id.clone());
             resource = resource.with_attribute(id);
         }
-        let by_rate = Sampler::TraceIdRatioBased(f64::from(config.samples_per_million) / 1e6);
+        let ratio_sampler = Sampler::TraceIdRatioBased(f64::from(config.samples_per_million) / 1e6);
         let provider = SdkTracerProvider::builder()
-            .with_batch_exporter(Logging(exporter?))
+            .with_batch_exporter(LoggingExporter(exporter?))
             .with_resource(resource.build())
-            .with_sampler(Sampler::ParentBased(Box::new(by_rate)))
+            .with_sampler(Sampler::ParentBased(Box::new(ratio_sampler)))
             .build();
         Ok(Self { tracer: provider.tracer("etcdd"), provider })
     }
@@ -70,15 +70,15 @@ impl Spans {
     }
 }
 
-impl Tracer for Spans {
+impl Tracer for OtlpTracer {
     fn begin(
         &self,
         method: &'static str,
         headers: &HeaderMap,
         connection: &Connection,
     ) -> Option<Box<dyn Trace>> {
-        let parent =
-            TraceContextPropagator::new().extract_with_context(&Context::new(), &Headers(headers));
+        let parent = TraceContextPropagator::new()
+            .extract_with_context(&Context::new(), &HeaderExtractor(headers));
         let span = SpanBuilder::from_name(method).with_kind(SpanKind::Server);
         let mut span = span.start_with_context(&self.tracer, &parent);
         if !span.is_recording() {
@@ -132,9 +132,9 @@ fn canonical_name(code: Code) -> String {
     name
 }
 
-struct Headers<'a>(&'a HeaderMap);
+struct HeaderExtractor<'a>(&'a HeaderMap);
 
-impl Extractor for Headers<'_> {
+impl Extractor for HeaderExtractor<'_> {
     fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).filter(|value| value.len() <= HEADER_BYTES_MAX)?.to_str().ok()
     }
@@ -146,9 +146,9 @@ impl Extractor for Headers<'_> {
 
 /// Logs the batches that are lost.
 #[derive(Debug)]
-struct Logging(opentelemetry_otlp::SpanExporter);
+struct LoggingExporter(opentelemetry_otlp::SpanExporter);
 
-impl SpanExporter for Logging {
+impl SpanExporter for LoggingExporter {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let spans = batch.len();
         self.0.export(batch).await.inspect_err(|error| {

@@ -2,7 +2,7 @@ use lifecycle::{Event, Membership};
 use state::Member;
 use units::{ClusterId, NodeId};
 
-use super::{compare, origin};
+use super::{initial_cluster, match_members};
 use crate::Config;
 
 /// The configuration of a member that advertises [`OWN`], unless `more` names other URLs.
@@ -21,13 +21,13 @@ fn member(id: u64, url: &str, client_urls: &[&str]) -> Member {
 const OWN: &str = "http://127.0.0.1:1";
 
 #[tokio::test]
-async fn founders_agree_on_who_they_are() {
+async fn bootstrap_members_compute_the_same_cluster() {
     let cluster = format!("b=http://127.0.0.1:2,a={OWN}");
     // Schemes are equal in upper and lower case.
-    let shouted = cluster.replace("http", "HTTP");
-    let one = origin(&config("a", &shouted, &[])).await;
+    let uppercase = cluster.replace("http", "HTTP");
+    let one = initial_cluster(&config("a", &uppercase, &[])).await;
     let advertised = ["--initial-advertise-peer-urls=http://127.0.0.1:2"];
-    let two = origin(&config("b", &cluster, &advertised)).await;
+    let two = initial_cluster(&config("b", &cluster, &advertised)).await;
     let (Ok(one), Ok(two)) = (one, two) else { panic!("both found the cluster") };
     assert_eq!((one.identity.cluster, &one.members), (two.identity.cluster, &two.members));
     assert_ne!(one.identity.node, two.identity.node);
@@ -35,62 +35,64 @@ async fn founders_agree_on_who_they_are() {
 }
 
 #[tokio::test]
-async fn flags_that_do_not_fit_are_refused() {
-    let refused = async |name, cluster: &str, advertised: &str| {
+async fn inconsistent_flags_are_rejected_with_etcds_errors() {
+    let error_for = async |name, cluster: &str, advertised: &str| {
         let config = config(name, cluster, &["--initial-advertise-peer-urls", advertised]);
-        origin(&config).await.expect_err("they do not fit").to_string()
+        initial_cluster(&config).await.expect_err("they do not fit").to_string()
     };
     assert_eq!(
-        refused("x", "a=http://127.0.0.1:1", OWN).await,
+        error_for("x", "a=http://127.0.0.1:1", OWN).await,
         "couldn't find local name \"x\" in the initial cluster configuration"
     );
     assert_eq!(
-        refused("a", "a=http://127.0.0.1:2", OWN).await,
+        error_for("a", "a=http://127.0.0.1:2", OWN).await,
         "--initial-cluster has a=http://127.0.0.1:2 but missing from \
          --initial-advertise-peer-urls=http://127.0.0.1:1 \
          (resolved urls: \"http://127.0.0.1:1\" != \"http://127.0.0.1:2\")"
     );
     assert_eq!(
-        refused("a", &format!("a={OWN},a={OWN}"), OWN).await,
+        error_for("a", &format!("a={OWN},a={OWN}"), OWN).await,
         "failed to resolve http://127.0.0.1:1 to match \
          --initial-cluster=a=http://127.0.0.1:1 \
          (len([\"http://127.0.0.1:1\"]) != len([\"http://127.0.0.1:1\" \"http://127.0.0.1:1\"]))"
     );
     assert_eq!(
-        refused("a", &format!("a={OWN}"), &format!("{OWN},http://127.0.0.1:2")).await,
+        error_for("a", &format!("a={OWN}"), &format!("{OWN},http://127.0.0.1:2")).await,
         "--initial-advertise-peer-urls has http://127.0.0.1:2 but missing from \
          --initial-cluster=a=http://127.0.0.1:1,a=http://127.0.0.1:2"
     );
     assert_eq!(
-        refused("a", &format!("a={OWN},b={OWN}"), OWN).await,
+        error_for("a", &format!("a={OWN},b={OWN}"), OWN).await,
         "initial cluster a=http://127.0.0.1:1,b=http://127.0.0.1:1 has duplicate url"
     );
 }
 
 #[tokio::test]
-async fn names_are_looked_up() {
+async fn host_names_are_resolved_before_urls_are_compared() {
     let arguments = ["--initial-advertise-peer-urls", "http://localhost:1"];
-    origin(&config("a", &format!("a={OWN}"), &arguments)).await.expect("it is the same address");
+    initial_cluster(&config("a", &format!("a={OWN}"), &arguments))
+        .await
+        .expect("it is the same address");
 }
 
 #[tokio::test]
 async fn a_member_finds_itself_in_an_existing_cluster() {
     let url = "http://127.0.0.1:2";
     let members = vec![member(9, url, &["http://127.0.0.1:3"]), member(7, OWN, &[])];
-    let compared = async |cluster: String| {
+    let run_match = async |cluster: String| {
         let known =
             Membership { cluster: ClusterId(0xc1), members: members.clone(), first_revision: None };
         let config = config("a", &cluster, &["--initial-cluster-state=existing"]);
-        let Event::Matched { own, mismatch, .. } = compare(&config, known).await else {
+        let Event::Matched { own, mismatch, .. } = match_members(&config, known).await else {
             panic!("the comparison has another result")
         };
         (own, mismatch.unwrap_or_default())
     };
-    assert_eq!(compared(format!("a={OWN},b={url}")).await, (Some(NodeId(7)), String::new()));
+    assert_eq!(run_match(format!("a={OWN},b={url}")).await, (Some(NodeId(7)), String::new()));
 
-    let (own, error) = compared(format!("a={OWN},b={url},c=http://127.0.0.1:9")).await;
+    let (own, error) = run_match(format!("a={OWN},b={url},c=http://127.0.0.1:9")).await;
     assert!(own == Some(NodeId(7)) && error.ends_with("member count is unequal"), "{error}");
-    let (own, error) = compared(format!("a=http://127.0.0.1:9,b={url}")).await;
+    let (own, error) = run_match(format!("a=http://127.0.0.1:9,b={url}")).await;
     // The message of etcd 3.7.
     let words = format!(
         "error validating peerURLs {{ClusterID:c1 Members:[&{{ID:9 \

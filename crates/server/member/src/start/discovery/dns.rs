@@ -28,26 +28,26 @@ pub(super) enum DnsDiscoveryError {
 
 /// The members in the records. This member is recognized by the address of a peer URL. The others
 /// have numbers until they publish their names.
-pub(super) async fn members(
+pub(super) async fn discover_members(
     config: &Config,
     domain: &Domain,
 ) -> Result<BTreeMap<String, Urls>, DnsDiscoveryError> {
     let mut own = BTreeMap::new();
     for url in config.advertise_peer_urls.iter().filter(|url| !url.is_unix()) {
-        own.extend(addresses(url).await?.into_iter().map(|address| (address, url)));
+        own.extend(resolve(url).await?.into_iter().map(|address| (address, url)));
     }
     let mut numbers =
         (0_u32..).map(|number| number.to_string()).filter(|name| *name != config.name);
     let mut listed = Vec::new();
-    for url in records(domain.clone()).await?.iter() {
+    for url in lookup_srv(domain.clone()).await?.iter() {
         // As in etcd, a record that cannot be used is skipped.
-        let Ok(found) = addresses(url).await.inspect_err(|why| skipped(&why.to_string())) else {
+        let Ok(found) = resolve(url).await.inspect_err(|why| warn_skipped(&why.to_string())) else {
             continue;
         };
         let name = match found.iter().find_map(|address| own.get(address)) {
             Some(own) if own.scheme() == url.scheme() => config.name.clone(),
             Some(own) => {
-                skipped(&format!(
+                warn_skipped(&format!(
                     "bootstrap at {url} from DNS has scheme mismatch with expected peer {own}"
                 ));
                 continue;
@@ -66,12 +66,12 @@ pub(super) async fn members(
 }
 
 /// The URLs with and without TLS. Most domains have only one kind.
-async fn records(domain: Domain) -> Result<Urls, DnsDiscoveryError> {
+async fn lookup_srv(domain: Domain) -> Result<Urls, DnsDiscoveryError> {
     let found = spawn_blocking(move || domain.urls(Service::Peers)).await;
     let urls = match found? {
         [Ok(secure), Ok(plain)] => [secure, plain].concat(),
         [Ok(urls), Err(why)] | [Err(why), Ok(urls)] => {
-            skipped(&why);
+            warn_skipped(&why);
             urls
         }
         [Err(secure), Err(plain)] => return Err(DnsDiscoveryError::NoRecords { secure, plain }),
@@ -79,13 +79,13 @@ async fn records(domain: Domain) -> Result<Urls, DnsDiscoveryError> {
     Ok(Urls::parse(&urls)?)
 }
 
-async fn addresses(url: &Url) -> Result<Vec<SocketAddr>, DnsDiscoveryError> {
+async fn resolve(url: &Url) -> Result<Vec<SocketAddr>, DnsDiscoveryError> {
     let found = lookup_host((url.host(), url.port())).await;
     Ok(found
         .map_err(|error| DnsDiscoveryError::NoAddress { host: url.host().to_string(), error })?
         .collect())
 }
 
-fn skipped(why: &str) {
+fn warn_skipped(why: &str) {
     warn!("error" = why, "failed to resolve during SRV discovery");
 }

@@ -38,14 +38,14 @@ pub(super) enum DiscoveryServiceError {
 }
 
 /// Registers this member, and waits until all founders have registered.
-pub(super) async fn members(
+pub(super) async fn discover_members(
     config: &Config,
 ) -> Result<BTreeMap<String, Urls>, DiscoveryServiceError> {
     info!("Bootstrapping cluster using v3 discovery.");
     let (token, urls) = (&config.cluster.discovery_token, &config.advertise_peer_urls);
     let root = format!("/_etcd/registry/{}", token.trim_matches('/'));
     let client = Client::new(config.cluster.discovery_client.clone());
-    let registry = Registry {
+    let session = DiscoverySession {
         // A member of the service that has lost its leader would never report new founders.
         client: client?.requiring_leader(),
         key: format!("{root}/members/{}", ids::founding_member(urls, token)),
@@ -54,7 +54,7 @@ pub(super) async fn members(
     };
     let mut backoff = BACKOFF_MIN;
     loop {
-        match registry.step().await {
+        match session.try_register().await {
             Ok(Some(cluster)) => {
                 let members = urls::parse_cluster(&cluster)
                     .map_err(|_| DiscoveryServiceError::InvalidPeerUrl)?;
@@ -62,8 +62,10 @@ pub(super) async fn members(
                 return Ok(members);
             }
             Ok(None) => backoff = BACKOFF_MIN,
-            Err(Failure::Final(why)) => return Err(DiscoveryServiceError::Rejected(why)),
-            Err(Failure::Temporary(error)) => {
+            Err(DiscoveryError::Permanent(why)) => {
+                return Err(DiscoveryServiceError::Rejected(why));
+            }
+            Err(DiscoveryError::Temporary(error)) => {
                 warn!(
                     "error" = %error,
                     "backoff" = go::format_duration(backoff),
@@ -77,7 +79,7 @@ pub(super) async fn members(
 }
 
 /// The keys of one token, and this member's record in them.
-struct Registry {
+struct DiscoverySession {
     client: Client,
     root: String,
     key: String,
@@ -85,25 +87,25 @@ struct Registry {
 }
 
 /// Why a step has failed.
-enum Failure {
+enum DiscoveryError {
     /// An operator must act.
-    Final(String),
+    Permanent(String),
     /// The step is retried.
     Temporary(String),
 }
 
-impl From<&str> for Failure {
+impl From<&str> for DiscoveryError {
     fn from(why: &str) -> Self {
-        Self::Final(why.to_owned())
+        Self::Permanent(why.to_owned())
     }
 }
 
-impl From<client::Error> for Failure {
+impl From<client::Error> for DiscoveryError {
     fn from(error: client::Error) -> Self {
         match error {
             client::Error::Refused {
                 code: Code::InvalidArgument | Code::PermissionDenied, ..
-            } => Self::Final(error.to_string()),
+            } => Self::Permanent(error.to_string()),
             // The message of a timeout would hide causes such as a rejected certificate.
             client::Error::Deadline { last: Some(last) } => Self::Temporary(last.to_string()),
             _ => Self::Temporary(error.to_string()),
@@ -111,27 +113,27 @@ impl From<client::Error> for Failure {
     }
 }
 
-impl Registry {
+impl DiscoverySession {
     /// Returns the founders if they are complete. Otherwise registers this member, or waits for a
     /// change.
-    async fn step(&self) -> Result<Option<String>, Failure> {
-        let size = self.size().await?;
+    async fn try_register(&self) -> Result<Option<String>, DiscoveryError> {
+        let size = self.cluster_size().await?;
         let keys = || Keys::prefix(format!("{}/members/", self.root));
         let found =
             self.client.get(Get::new(keys()).sorted(SortBy::Create, Order::Ascending)).await?;
-        let (mut founders, mut own) = (Vec::new(), None);
+        let (mut registered, mut own) = (Vec::new(), None);
         for record in &found.kvs {
             let value = String::from_utf8_lossy(&record.value).trim().to_owned();
             if !value.contains('=') {
                 warn!("memberInfo" = value, "invalid peer info returned from discovery service");
-            } else if founders.len() < size {
+            } else if registered.len() < size {
                 if record.key == self.key {
                     own = Some(value.clone());
                 }
-                founders.push(value);
+                registered.push(value);
             }
         }
-        if own.is_none() && founders.len() == size {
+        if own.is_none() && registered.len() == size {
             warn!("do not reuse discovery token; generate a new one to bootstrap a cluster");
             return Err("discovery: cluster is full".into());
         }
@@ -144,12 +146,12 @@ impl Registry {
             );
             return Ok(None);
         }
-        if founders.len() == size {
-            return Ok(Some(founders.join(",")));
+        if registered.len() == size {
+            return Ok(Some(registered.join(",")));
         }
         info!(
             "clusterSize" = size,
-            "found-peers" = founders.len(),
+            "found-peers" = registered.len(),
             "waiting for peers from discovery service"
         );
         let next = found.header.map_or(0, |header| header.revision).saturating_add(1);
@@ -158,7 +160,7 @@ impl Registry {
         Ok(None)
     }
 
-    async fn size(&self) -> Result<usize, Failure> {
+    async fn cluster_size(&self) -> Result<usize, DiscoveryError> {
         let found = self.client.get(Get::new(format!("{}/_config/size", self.root))).await?;
         let record = found.kvs.first().ok_or("discovery: size key not found")?;
         let size = String::from_utf8_lossy(&record.value).parse::<NonZeroUsize>();

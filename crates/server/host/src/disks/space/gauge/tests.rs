@@ -66,7 +66,7 @@ fn a_reserve_that_is_too_large_shrinks_when_its_space_is_needed() {
 #[test]
 fn reserve_and_level_are_consistent_for_any_free_space() {
     for (total, data) in [(400 * MIB, 0), (400 * MIB, GIB), (2 * GIB, 0), (100 * GIB, GIB)] {
-        let limits = SpaceLimits::new(total, SpaceDemand::of_data(data));
+        let limits = SpaceLimits::new(total, SpaceDemand::idle(data));
         let (mut level, mut reserved, steps) = (Ample, 0, 1000);
         for step in (0..=steps).rev().chain(0..=steps) {
             let unused = (total / steps * step).max(reserved);

@@ -1,0 +1,353 @@
+//! Compares the revision and the hash of this member with those of each peer.
+//!
+//! Each peer hashes at its own newest revision, because etcd cannot wait for an index. This member
+//! then catches up, and hashes at the same revisions. A difference counts when a later round shows
+//! it again.
+//!
+//! etcd commits no write while it hashes, so the rest between rounds grows with the data. An idle
+//! cluster is not compared again.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::mem;
+use core::time::Duration;
+
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use tracing::{error, info, warn};
+use units::{Index, NodeId, Revision, Time};
+
+use super::mismatch::{DataMatch, MismatchAction, decide_action};
+use crate::broadcast::{Broadcast, is_unsupported};
+use crate::effect::{Effect, PeerRequestId, Task, TaskId, TaskOutput};
+use crate::error::TaskError;
+use crate::facts::UpkeepFacts;
+use crate::io::TaskIo;
+use crate::mark::corrupt_alarm;
+use crate::peer_rpc::{Hashed, LeaseTtlQuery, PeerRequest, PeerResponse};
+
+/// The shortest regular rest between two rounds.
+const INTERVAL_MIN: Duration = Duration::from_secs(10);
+
+/// The regular rest has a second for so many bytes of data. etcd hashes several hundred times as
+/// much in a second.
+const BYTES_PER_SECOND: u64 = 1 << 20;
+
+/// After a doubt or a suspicion, the rest is the regular one divided by this. It doubles with each
+/// round, because a peer may apply the doubtful entry later than this member.
+const SPEEDUP: u32 = 32;
+
+/// For how long another hash or a higher revision must last. A compaction can cause one briefly.
+const MISMATCH_GRACE: Duration = Duration::from_millis(500);
+
+/// For how long a peer must stay at a lower revision. Only this tells it from a peer that lags.
+const LAG_GRACE: Duration = Duration::from_secs(5);
+
+/// The comparisons of a member of an open cluster. Only one runs at a time.
+#[derive(Default)]
+pub(crate) struct PeerComparisons {
+    /// When the last round has ended.
+    ended_at: Time,
+    /// The present rest is the regular one divided by this, if it is above 1.
+    speedup: u32,
+    /// The applied index at which all peers were last found equal.
+    verified: Option<Index>,
+    /// What was found about each peer that seems to differ, and since when.
+    suspects: BTreeMap<NodeId, (Symptom, Time)>,
+    /// The requests that wait for a result.
+    waiting: Vec<PeerRequestId>,
+    round: ComparisonRound,
+    phase: ComparisonPhase,
+}
+
+/// What suggests that a peer differs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Symptom {
+    /// It has another hash, or a revision that this member lacks.
+    Mismatch,
+    /// It is at this revision, although it has applied the entries of later ones.
+    StuckAt(i64),
+}
+
+/// What a round has gathered.
+#[derive(Default)]
+struct ComparisonRound {
+    /// This member's applied index and revision before any question.
+    before: (Index, i64),
+    /// Whether [`UpkeepFacts::has_keys`] held at each look.
+    has_keys: bool,
+    etcd_peers: BTreeSet<NodeId>,
+    /// The peers that have applied all that they know to be committed.
+    caught_up: BTreeSet<NodeId>,
+    /// The hashes of peers that are not compared yet.
+    hashes: Vec<(NodeId, Hashed)>,
+    results: BTreeMap<NodeId, DataMatch>,
+    symptoms: BTreeMap<NodeId, Symptom>,
+}
+
+/// A round goes through these phases from top to bottom.
+#[derive(Default)]
+enum ComparisonPhase {
+    #[default]
+    Idle,
+    ReadingState(TaskId),
+    /// Its heartbeats tell a majority that this member's entries are committed.
+    Linearizing(TaskId),
+    QueryingStatus(Broadcast),
+    /// etcd answers a question about a lease when it has applied its committed entries.
+    AwaitingPeers(Broadcast),
+    QueryingHashes(Broadcast),
+    /// Afterwards this member has applied every entry that a peer had applied for its hash.
+    CatchingUp(TaskId),
+    ReadingStateAgain(TaskId),
+    Hashing(i64, TaskId),
+    Acting(TaskId),
+}
+
+impl PeerComparisons {
+    /// Makes the next rounds follow soon.
+    pub(crate) fn speed_up(&mut self) {
+        (self.speedup, self.verified) = (2 * SPEEDUP, None);
+    }
+
+    /// Has the request answered after a round that leaves no suspicion undecided.
+    pub(crate) fn request(&mut self, id: PeerRequestId) {
+        self.waiting.push(id);
+        self.verified = None;
+    }
+
+    /// Forgets all findings, because this member's data was replaced.
+    pub(crate) fn reset(&mut self) {
+        let waiting = mem::take(&mut self.waiting);
+        *self = Self { ended_at: self.ended_at, waiting, ..Self::default() };
+    }
+
+    pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
+        if !facts.policy().compares_with_etcd || facts.is_out_of_service() {
+            self.complete_requests(io);
+            self.reset();
+            return None;
+        }
+        self.phase = self.step(io, facts)?.unwrap_or_else(|error| {
+            warn!("error" = %error, "failed to compare the data with that of the other members");
+            self.complete_requests(io);
+            self.end_round(io.now)
+        });
+        Some(())
+    }
+
+    fn step(
+        &mut self,
+        io: &mut TaskIo,
+        facts: &UpkeepFacts,
+    ) -> Option<Result<ComparisonPhase, TaskError>> {
+        let round = &mut self.round;
+        Some(match &mut self.phase {
+            ComparisonPhase::Idle => {
+                if self.waiting.is_empty() || !self.suspects.is_empty() {
+                    let regular = Duration::from_secs(facts.state.size() / BYTES_PER_SECOND);
+                    io.wait_until(self.ended_at + regular.max(INTERVAL_MIN) / self.speedup.max(1))?;
+                }
+                Ok(ComparisonPhase::ReadingState(io.run(Task::ReportState)))
+            }
+            ComparisonPhase::ReadingState(task) => io.result(*task)?.map(|_| {
+                let before = (facts.state.applied.index, facts.state.snapshot.revision().0);
+                if self.verified == Some(before.0) {
+                    return self.end_round(io.now);
+                }
+                self.round = ComparisonRound {
+                    before,
+                    has_keys: facts.has_keys,
+                    ..ComparisonRound::default()
+                };
+                ComparisonPhase::Linearizing(io.run(Task::Linearize))
+            }),
+            ComparisonPhase::Linearizing(task) => io.result(*task)?.map(|_| {
+                ComparisonPhase::QueryingStatus(Broadcast::start(
+                    io,
+                    facts.peers(),
+                    PeerRequest::Status(()),
+                ))
+            }),
+            ComparisonPhase::QueryingStatus(broadcast) => {
+                let mut peers = Vec::new();
+                for (id, response) in broadcast.wait(io)? {
+                    if let Ok(PeerResponse::OutOfService(_)) = response {
+                        round.results.insert(id, DataMatch::OutOfService);
+                    } else if response.is_ok() || is_unsupported(&response) {
+                        round.etcd_peers.extend(is_unsupported(&response).then_some(id));
+                        peers.push(id);
+                    }
+                }
+                let request = PeerRequest::TimeToLive(LeaseTtlQuery::default());
+                Ok(ComparisonPhase::AwaitingPeers(Broadcast::start(io, peers, request)))
+            }
+            ComparisonPhase::AwaitingPeers(broadcast) => {
+                let mut responses = broadcast.wait(io)?;
+                round
+                    .caught_up
+                    .extend(responses.iter().filter(|(_, one)| one.is_ok()).map(|(id, _)| id));
+                responses.retain(|_, one| {
+                    !matches!(one, Err(TaskError::Call(_))) || is_unsupported(one)
+                });
+                let peers = responses.into_keys();
+                Ok(ComparisonPhase::QueryingHashes(Broadcast::start(
+                    io,
+                    peers,
+                    PeerRequest::Hash(0),
+                )))
+            }
+            ComparisonPhase::QueryingHashes(broadcast) => {
+                for (id, response) in broadcast.wait(io)? {
+                    if let Ok(PeerResponse::Hashed(hashed)) = response {
+                        round.hashes.push((id, hashed));
+                    }
+                }
+                Ok(ComparisonPhase::CatchingUp(io.run(Task::Linearize)))
+            }
+            ComparisonPhase::CatchingUp(task) => io
+                .result(*task)?
+                .map(|_| ComparisonPhase::ReadingStateAgain(io.run(Task::ReportState))),
+            ComparisonPhase::ReadingStateAgain(task) => io.result(*task)?.map(|_| {
+                self.round.compare_revisions(facts);
+                self.hash_or_conclude(io, facts)
+            }),
+            ComparisonPhase::Hashing(revision, task) => {
+                // The revision may have been compacted meanwhile.
+                let own = io.result(*task)?.ok();
+                round.compare_hashes(*revision, own);
+                Ok(self.hash_or_conclude(io, facts))
+            }
+            ComparisonPhase::Acting(task) => io.result(*task)?.map(|_| {
+                self.complete_requests(io);
+                self.end_round(io.now)
+            }),
+        })
+    }
+
+    fn hash_or_conclude(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> ComparisonPhase {
+        if let Some((_, Hashed { newest, .. })) = self.round.hashes.first() {
+            return ComparisonPhase::Hashing(*newest, io.run(Task::HashAsEtcd(Revision(*newest))));
+        }
+        let is_undecided = self.confirm_symptoms(io.now, facts);
+        let ComparisonRound { results, etcd_peers, before: (index, _), .. } = &self.round;
+        let different = results.iter().filter(|(_, one)| **one == DataMatch::Different);
+        let different = join_ids(different.map(|(id, _)| *id));
+        let skipped = join_ids(facts.peers().filter(|id| !results.contains_key(id)));
+        if is_undecided {
+            self.speed_up();
+            return self.end_round(io.now);
+        }
+        if !different.is_empty() {
+            error!(
+                "remote-peer-ids" = different,
+                "found data inconsistency with peers; see `etcdctl migrate status`"
+            );
+        } else if skipped.is_empty() {
+            self.verified = Some(*index).filter(|_| self.speedup <= 1);
+            if !self.waiting.is_empty() {
+                info!(
+                    "local-member-id" = %io.node,
+                    "initial corruption checking passed; no corruption"
+                );
+            }
+        } else if !self.waiting.is_empty() {
+            warn!(
+                "remote-peer-ids" = skipped,
+                "the data was not compared with these members; run `etcdctl migrate status`"
+            );
+        }
+        match decide_action(io.node, &facts.state.members, results, etcd_peers) {
+            MismatchAction::LeaveService => {
+                let reason =
+                    format!("at which its data differs from that of the members {different}");
+                return ComparisonPhase::Acting(io.run(Task::LeaveService(reason)));
+            }
+            MismatchAction::Alarm(ids) => {
+                if let Some(id) = ids.into_iter().find(|id| !facts.has_alarm(*id)) {
+                    let alarm = corrupt_alarm(AlarmAction::Activate, id);
+                    return ComparisonPhase::Acting(io.propose_urgently(alarm));
+                }
+            }
+            MismatchAction::Serve => {}
+        }
+        self.complete_requests(io);
+        self.end_round(io.now)
+    }
+
+    /// Counts the peers whose signs have lasted as different. Returns whether others have signs.
+    fn confirm_symptoms(&mut self, now: Time, facts: &UpkeepFacts) -> bool {
+        let ComparisonRound { results, symptoms, .. } = &mut self.round;
+        self.suspects
+            .retain(|id, _| symptoms.contains_key(id) && facts.peers().any(|one| one == *id));
+        let mut is_undecided = false;
+        for (&id, &symptom) in &*symptoms {
+            let suspect = self.suspects.entry(id).or_insert((symptom, now));
+            if suspect.0 != symptom {
+                *suspect = (symptom, now);
+                // A peer that has moved on only lags. It must not delay a start, or cause haste.
+                if symptom != Symptom::Mismatch {
+                    continue;
+                }
+            }
+            let needed = if symptom == Symptom::Mismatch { MISMATCH_GRACE } else { LAG_GRACE };
+            if now.since(suspect.1) >= needed {
+                results.insert(id, DataMatch::Different);
+            } else {
+                is_undecided = true;
+            }
+        }
+        is_undecided
+    }
+
+    fn end_round(&mut self, now: Time) -> ComparisonPhase {
+        (self.ended_at, self.speedup) = (now, self.speedup / 2);
+        ComparisonPhase::Idle
+    }
+
+    fn complete_requests(&mut self, io: &mut TaskIo) {
+        let done = |id| Effect::Respond { id, response: Some(PeerResponse::Done(())) };
+        io.effects.extend(self.waiting.drain(..).map(done));
+    }
+}
+
+impl ComparisonRound {
+    /// Notes the peers that are ahead, and drops the hashes that cannot be compared.
+    fn compare_revisions(&mut self, facts: &UpkeepFacts) {
+        let snapshot = &facts.state.snapshot;
+        self.has_keys &= facts.has_keys;
+        self.hashes.retain(|(id, hashed)| {
+            if hashed.newest > snapshot.revision().0 {
+                self.symptoms.insert(*id, Symptom::Mismatch);
+                return false;
+            }
+            // Before the first compaction, the compacted revision is -1 or 0.
+            hashed.compacted.max(0) == snapshot.compacted().0.max(0)
+        });
+    }
+
+    /// Compares the hashes of the peers at this revision with the output of [`Task::HashAsEtcd`].
+    fn compare_hashes(&mut self, revision: i64, own: Option<TaskOutput>) {
+        let peers = self.hashes.extract_if(.., |(_, hashed)| hashed.newest == revision);
+        for (id, hashed) in peers.collect::<Vec<_>>() {
+            let Some(TaskOutput::Hashed(own)) = &own else { continue };
+            if own.compacted.max(0) != hashed.compacted.max(0) {
+                continue;
+            }
+            if own.hash != hashed.hash {
+                if self.has_keys || own.compacted <= 0 {
+                    self.symptoms.insert(id, Symptom::Mismatch);
+                }
+            } else if revision >= self.before.1 {
+                self.results.insert(id, DataMatch::Equal);
+            } else if self.caught_up.contains(&id) {
+                self.symptoms.insert(id, Symptom::StuckAt(revision));
+            }
+        }
+    }
+}
+
+fn join_ids(ids: impl Iterator<Item = NodeId>) -> String {
+    ids.map(|id| id.to_string()).collect::<Vec<_>>().join(",")
+}

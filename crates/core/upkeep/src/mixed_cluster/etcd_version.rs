@@ -1,0 +1,83 @@
+//! Sets the version of a new open cluster, and raises it when all members that run etcd are
+//! upgraded.
+//!
+//! Entries are applied by the rules of the cluster's version, but a newer etcd has new rules at
+//! once. etcd cannot raise the version itself, because etcdd reports the former one to it.
+
+use core::time::Duration;
+
+use state::{CommonVersion, Level, Version};
+use tracing::{info, warn};
+use units::Time;
+
+use crate::broadcast::{Broadcast, PeerResponses, is_unsupported, reported_version};
+use crate::effect::TaskId;
+use crate::facts::UpkeepFacts;
+use crate::io::TaskIo;
+use crate::peer_rpc::PeerRequest;
+use crate::versions::short_version;
+
+/// How often the members are asked. The rules can differ for so long after an upgrade.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The state of the duty.
+pub(crate) enum VersionTracker {
+    Idle(Time),
+    QueryingStatus(Broadcast),
+    /// Only the members that run etcd are asked.
+    QueryingVersions(Broadcast),
+    Proposing(TaskId),
+}
+
+impl VersionTracker {
+    pub(crate) fn advance(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
+        let next = match self {
+            Self::Idle(until) => {
+                let can_rise = facts.state.cluster_version < Some(newest_supported(facts));
+                (facts.policy().pinned.is_some() && can_rise && !facts.is_out_of_service())
+                    .then_some(())?;
+                io.wait_until(*until)?;
+                let broadcast = Broadcast::start(io, facts.peers(), PeerRequest::Status(()));
+                Some(Self::QueryingStatus(broadcast))
+            }
+            Self::QueryingStatus(broadcast) => {
+                let statuses = broadcast.wait(io)?;
+                let etcd = statuses.iter().filter(|(_, response)| is_unsupported(response));
+                // A member that is down may run the former etcd.
+                let all_responded =
+                    statuses.values().all(|response| response.is_ok() || is_unsupported(response));
+                all_responded.then(|| {
+                    let etcd = etcd.map(|(id, _)| *id);
+                    Self::QueryingVersions(Broadcast::start(io, etcd, PeerRequest::Version(())))
+                })
+            }
+            Self::QueryingVersions(broadcast) => {
+                next_version(facts, &broadcast.wait(io)?).map(|version| {
+                    info!("to" = short_version(version), "updating cluster version using v3 API");
+                    let command = CommonVersion { version, level: Level::FIRST }.command();
+                    Self::Proposing(io.propose(command, None))
+                })
+            }
+            Self::Proposing(task) => {
+                if let Err(error) = io.result(*task)? {
+                    warn!("error" = %error, "failed to update cluster version");
+                }
+                None
+            }
+        };
+        *self = next.unwrap_or(Self::Idle(io.now + POLL_INTERVAL));
+        Some(())
+    }
+}
+
+fn newest_supported(facts: &UpkeepFacts) -> Version {
+    facts.config.supported.version.without_patch()
+}
+
+/// The lowest version of the members that run etcd, if the cluster should have it and does not.
+fn next_version(facts: &UpkeepFacts, versions: &PeerResponses) -> Option<Version> {
+    let lowest = versions.keys().map(|id| reported_version(versions, *id)).min()??;
+    let lowest = lowest.without_patch().min(newest_supported(facts));
+    let may_change = facts.policy().pinned.is_some() && facts.state.downgrade.is_none();
+    (may_change && Some(lowest) > facts.state.cluster_version).then_some(lowest)
+}

@@ -1,0 +1,294 @@
+//! Signs certificates.
+
+use std::cmp::Reverse;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyIdMethod, KeyPair,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm, SigningKey,
+    date_time_ymd,
+};
+use serde::{Deserialize, Serialize};
+use tls::ParsedCertificate;
+use x509_cert::der::asn1::BitString;
+use x509_cert::der::{Decode, Encode};
+use x509_cert::ext::pkix::{self, SubjectKeyIdentifier};
+use x509_cert::name::Name;
+use x509_cert::{Certificate, TbsCertificate};
+
+use crate::bundle;
+use crate::error::Error;
+use crate::token::{hash, hex, new_secret, serial_of, unhex};
+
+/// The life of a generated CA, and the longest of any certificate. It outlasts a cluster.
+pub const LIFE_MAX: Duration = Duration::from_secs(50 * 365 * 24 * 3_600);
+
+/// A certificate is valid from this long before it is signed, because clocks differ.
+pub const BACKDATED: Duration = Duration::from_secs(3_600);
+
+/// How the serial numbers of user certificates end. This tells them from certificates that another
+/// tool has signed with the same CA, and has not [backdated](BACKDATED).
+pub const USER_SERIAL_SUFFIX: &str = "e7cdd015";
+
+/// The length of an uncompressed point on the curve P-256.
+pub(crate) const POINT_BYTES: usize = 65;
+
+/// A certificate that can sign others, and its key.
+#[derive(Clone, Deserialize, Serialize)]
+pub struct CertificateAuthority {
+    /// Its certificate, followed by those of its issuers, in PEM.
+    pub certificate: String,
+    pub(crate) key: String,
+}
+
+/// A private key on the curve P-256.
+pub struct PrivateKey(pub(crate) KeyPair);
+
+/// For what a certificate can be used.
+#[derive(Clone, Copy)]
+pub enum CertificateUsage {
+    /// To connect.
+    Client,
+    /// To connect without being a user. The name is not a common name.
+    Anonymous,
+    /// To accept connections.
+    Server,
+    /// For both.
+    Peer,
+}
+
+/// What a certificate says.
+#[derive(Clone, Copy)]
+pub struct CertificateSpec<'a> {
+    /// The common name. For a client, it is the user.
+    pub name: &'a str,
+    /// The hosts and addresses.
+    pub hosts: &'a [&'a str],
+    /// For what it can be used.
+    pub purpose: CertificateUsage,
+    /// The result of [`serial_of`].
+    pub serial: &'a str,
+    /// For how long it is valid.
+    pub life: Duration,
+}
+
+struct P256PublicKey<'a>(&'a [u8]);
+
+impl PrivateKey {
+    /// A new key.
+    pub fn generate() -> Result<Self, Error> {
+        Ok(Self(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?))
+    }
+
+    /// The key in a PEM text that belongs to this certificate.
+    #[must_use]
+    pub fn for_certificate(certificate: &ParsedCertificate, keys: &str) -> Option<Self> {
+        let mut keys = bundle::keys(keys).into_iter().flat_map(|key| KeyPair::from_pem(&key));
+        keys.find(|key| certificate.public_key().ends_with(&hex(key.der_bytes()))).map(Self)
+    }
+
+    /// The public key, for [`CertificateAuthority::sign`].
+    #[must_use]
+    pub fn public(&self) -> Vec<u8> {
+        self.0.der_bytes().to_vec()
+    }
+
+    /// The private key in PEM.
+    #[must_use]
+    pub fn to_pem(&self) -> String {
+        self.0.serialize_pem()
+    }
+}
+
+impl CertificateAuthority {
+    /// A new authority. Its name gets a random part, so that errors tell clusters apart.
+    pub fn generate(name: &str) -> Result<Self, Error> {
+        let mut params = params(&format!("{name} {:.8}", new_secret()), &[], LIFE_MAX)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        // A CA from a machine whose clock is ahead must work on the others.
+        params.not_before = params.not_before.min(date_time_ymd(2026, 1, 1));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let key = PrivateKey::generate()?;
+        Ok(Self { certificate: params.self_signed(&key.0)?.pem(), key: key.to_pem() })
+    }
+
+    /// An existing CA, from its key and from its chain in any order. Fails unless it can sign.
+    pub fn import(certificates: &str, key: &str) -> Result<Self, Error> {
+        let reject = |reason: &str| Err(Error(reason.to_owned()));
+        let (mut others, Some(key)) =
+            (bundle::parse(certificates), bundle::keys(key).into_iter().next())
+        else {
+            return reject("the authority has no PRIVATE KEY in PEM");
+        };
+        if others.is_empty() {
+            return reject("the authority has no CERTIFICATE in PEM");
+        }
+        let mut ca = Self { certificate: String::new(), key };
+        ca.key()?;
+        // Of several certificates for one key, the chain gets the one that lasts longest.
+        others.sort_by_key(|it| Reverse(it.validity()[1]));
+        let mut next =
+            others.iter().position(|it| PrivateKey::for_certificate(it, &ca.key).is_some());
+        while let Some(certificate) = next.map(|at| others.remove(at)) {
+            ca.certificate += &bundle::encode([&certificate]);
+            others.retain(|it| it.public_key() != certificate.public_key());
+            next = others.iter().position(|it| certificate.is_signed_by(it));
+        }
+        if ca.certificate.is_empty() {
+            return reject("the authority's key does not match its certificate");
+        }
+        let ca_certificate = parse_single(&bundle::first(&ca.certificate))?;
+        if !matches!(ca_certificate.get::<pkix::BasicConstraints>(), Ok(Some((_, it))) if it.ca) {
+            return reject("the authority's certificate may not sign others: it lacks CA:TRUE");
+        }
+        if ca_certificate.validity.not_after.to_system_time() < SystemTime::now() {
+            return reject("the authority's certificate has expired");
+        }
+        let (serial, purpose) = (&serial_of(&new_secret()), CertificateUsage::Client);
+        let subject =
+            CertificateSpec { name: "test", hosts: &[], purpose, serial, life: BACKDATED };
+        ca.sign(subject, &PrivateKey::generate()?.public())?;
+        Ok(ca)
+    }
+
+    /// The hash of the public key in a PEM text with exactly one certificate.
+    pub fn fingerprint(certificate: &str) -> Result<String, Error> {
+        let key = parse_single(certificate)?.subject_public_key_info.to_der();
+        key.map(hash).map_err(|error| Error(error.to_string()))
+    }
+
+    /// Makes a certificate in PEM for a [public key](PrivateKey::public), with the intermediate CAs.
+    /// Fails if the CA's constraints or its validity would make it unusable.
+    pub fn sign(&self, subject: CertificateSpec<'_>, public_key: &[u8]) -> Result<String, Error> {
+        if public_key.len() != POINT_BYTES {
+            return Err(Error("the public key is not a point on the curve P-256".to_owned()));
+        }
+        let mut params = params(subject.name, subject.hosts, subject.life)?;
+        let serial = unhex(subject.serial).ok_or_else(|| Error("bad serial number".to_owned()))?;
+        params.serial_number = Some(serial.into());
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = match subject.purpose {
+            CertificateUsage::Client | CertificateUsage::Anonymous => vec![ClientAuth],
+            CertificateUsage::Server => vec![ServerAuth],
+            CertificateUsage::Peer => vec![ServerAuth, ClientAuth],
+        };
+        // Without a DNS name among the SANs, OpenSSL checks a dotted CN against name constraints.
+        let is_dotted =
+            matches!(subject.purpose, CertificateUsage::Server) && subject.name.contains('.');
+        if is_dotted || matches!(subject.purpose, CertificateUsage::Anonymous) {
+            params.distinguished_name.remove(DnType::CommonName);
+            params.distinguished_name.push(DnType::OrganizationName, subject.name);
+        }
+        let (ca_certificate, mut issuer) =
+            (parse_single(&bundle::first(&self.certificate))?, CertificateParams::default());
+
+        if let Ok(Some((_, SubjectKeyIdentifier(id)))) = ca_certificate.get() {
+            issuer.key_identifier_method = KeyIdMethod::PreSpecified(id.into_bytes());
+            params.use_authority_key_identifier_extension = true;
+        }
+        let issuer = Issuer::new(issuer, self.key()?);
+        let draft = params.signed_by(&P256PublicKey(public_key), &issuer)?;
+        let signed = with_issuer_name(draft.der(), ca_certificate.subject, issuer.key())?;
+        let chain = bundle::parse(&self.certificate);
+        let verified = ParsedCertificate::from_der(&signed)
+            .and_then(|it| it.verify(&chain, subject.hosts.first().copied()).map(|()| it))
+            .map_err(|reason| {
+                Error(format!("the CA cannot issue a valid certificate: {reason}"))
+            })?;
+        let intermediates = chain.iter().filter(|ca| !ca.is_signed_by(ca));
+        Ok(bundle::encode([&verified].into_iter().chain(intermediates)))
+    }
+
+    fn key(&self) -> Result<KeyPair, Error> {
+        let reason = "the authority's key cannot be read; it must have no passphrase";
+        KeyPair::from_pem(&self.key).map_err(|_| Error(reason.to_owned()))
+    }
+}
+
+impl PublicKeyData for P256PublicKey<'_> {
+    fn der_bytes(&self) -> &[u8] {
+        self.0
+    }
+
+    fn algorithm(&self) -> &'static SignatureAlgorithm {
+        &PKCS_ECDSA_P256_SHA256
+    }
+}
+
+/// A random serial number for a user's certificate.
+#[must_use]
+pub fn new_user_serial() -> String {
+    format!("4{:.23}{USER_SERIAL_SUFFIX}", new_secret())
+}
+
+/// The earliest time at which a user's certificate can have been signed.
+#[must_use]
+pub fn issued_at(certificate: &ParsedCertificate) -> SystemTime {
+    let is_backdated = certificate.serial().ends_with(USER_SERIAL_SUFFIX);
+    certificate.validity()[0] + if is_backdated { BACKDATED } else { Duration::ZERO }
+}
+
+/// The life with which a certificate was signed.
+#[must_use]
+pub fn lifetime_of(certificate: &ParsedCertificate) -> Duration {
+    let [start, end] = certificate.validity();
+    end.duration_since(start + BACKDATED).unwrap_or_default()
+}
+
+fn params(name: &str, hosts: &[&str], life: Duration) -> Result<CertificateParams, Error> {
+    if life > LIFE_MAX {
+        return Err(Error("a certificate can be valid for at most 50 years".to_owned()));
+    }
+    let mut params = CertificateParams::new(Vec::from_iter(hosts.iter().map(|&it| it.to_owned())))?;
+    params.distinguished_name.push(DnType::CommonName, name);
+    let now = date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().unwrap_or_default();
+    (params.not_before, params.not_after) = (now - BACKDATED, now + life);
+    Ok(params)
+}
+
+/// A second certificate in the text would be trusted, although no fingerprint covers it.
+fn parse_single(text: &str) -> Result<TbsCertificate, Error> {
+    let block = pem::parse(text).ok().filter(|_| text.matches("BEGIN ").count() == 1);
+    let block = block.filter(|block| tls::has_valid_lengths(block.contents()));
+    let certificate = block.and_then(|block| Certificate::from_der(block.contents()).ok());
+    let reason = "the authority's certificate is malformed";
+    Ok(certificate.ok_or_else(|| Error(reason.to_owned()))?.tbs_certificate)
+}
+
+/// Signs a certificate again with its issuer's exact name. Go compares names by their bytes, and
+/// rcgen cannot express every name, such as Active Directory's `DC=com,DC=corp`.
+fn with_issuer_name(der: &[u8], name: Name, key: &KeyPair) -> Result<Vec<u8>, Error> {
+    let malformed = |error| Error(format!("cannot encode a certificate: {error}"));
+    let mut certificate = Certificate::from_der(der).map_err(malformed)?;
+    certificate.tbs_certificate.issuer = name;
+    let signature = key.sign(&certificate.tbs_certificate.to_der().map_err(malformed)?)?;
+    certificate.signature = BitString::from_bytes(&signature).map_err(malformed)?;
+    certificate.to_der().map_err(malformed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ca_is_imported_only_with_its_own_key() {
+        let [one, other] =
+            ["one", "other"].map(|name| CertificateAuthority::generate(name).unwrap());
+        let both = format!("{}{}", one.key, one.certificate).replace('\n', "\r\n");
+        assert!(!CertificateAuthority::import(&both, &both).unwrap().certificate.contains("KEY"));
+        let error = CertificateAuthority::import(&one.certificate, &other.key).err().unwrap();
+        assert!(error.to_string().contains("does not match"));
+    }
+
+    #[test]
+    fn a_pem_with_two_certificates_has_no_fingerprint() {
+        let [one, other] =
+            ["one", "other"].map(|it| CertificateAuthority::generate(it).unwrap().certificate);
+        assert_ne!(
+            CertificateAuthority::fingerprint(&one).unwrap(),
+            CertificateAuthority::fingerprint(&other).unwrap()
+        );
+        assert!(CertificateAuthority::fingerprint(&(one + &other)).is_err());
+    }
+}

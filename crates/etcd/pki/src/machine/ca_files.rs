@@ -1,0 +1,139 @@
+//! The files with the CAs and their keys.
+//!
+//! `ca.json` has the cluster's own CAs, and the files that TLS reads are derived from it. An
+//! operator can append other CAs to those, so a change keeps the unknown certificates.
+
+use tls::ParsedCertificate;
+
+use super::{CA_FILES, CA_KEY_FILES, CA_STATE, CHAIN, MachineDir};
+use crate::bundle;
+use crate::ca::PrivateKey;
+use crate::ca_state::CaState;
+use crate::error::Error;
+use crate::files::read;
+use crate::keyring::Keyring;
+
+impl MachineDir {
+    /// Whether the machine has the keys of the CAs.
+    #[must_use]
+    pub fn can_sign(&self) -> bool {
+        CA_KEY_FILES.iter().all(|name| self.file(name).exists())
+    }
+
+    /// Deletes the keys of the CAs.
+    pub fn delete_keys(&self) -> Result<(), Error> {
+        CA_KEY_FILES.iter().try_for_each(|name| self.set(name, None))
+    }
+
+    /// The CAs with their keys, if the machine [can sign](Self::can_sign).
+    pub fn keyring(&self) -> Result<Keyring, Error> {
+        let [clients, peers] = CA_KEY_FILES.map(|name| read(&self.file(name)));
+        Ok(Keyring { state: self.ca_state()?, keys: [clients?, peers?] })
+    }
+
+    /// The cluster's CAs, without those that an operator has appended to the files.
+    pub fn ca_state(&self) -> Result<CaState, Error> {
+        let stored = serde_json::from_str::<CaState>(&self.read_or_empty(CA_STATE)?).ok();
+        if let Some(state) = stored.clone().filter(|it| it.version > 0 || has_issuers(it)) {
+            return Ok(state);
+        }
+        let initial = |index: usize| {
+            let stored = stored.as_ref().and_then(|it| bundle::parse(&it.current[index]).pop());
+            self.initial_ca(index, stored).map(|ca| bundle::encode([&ca]))
+        };
+        Ok(CaState { current: [initial(0)?, initial(1)?], ..CaState::default() })
+    }
+
+    /// Adopts a [later](CaState::is_successor_of) state of the CAs. Returns whether this is one.
+    pub fn advance_ca_state(&self, state: &CaState) -> Result<bool, Error> {
+        let _lock = self.lock()?;
+        let is_later = state.is_successor_of(&self.ca_state()?);
+        if is_later {
+            self.write_state(state)?;
+        }
+        Ok(is_later)
+    }
+
+    /// Writes the files again that follow from the state of the CAs. Returns those that differed.
+    pub fn regenerate(&self) -> Result<Vec<&'static str>, Error> {
+        let (_lock, names) = (self.lock()?, [CA_FILES[0], CA_FILES[1], CA_STATE, CHAIN]);
+        let before = names.map(|name| (name, self.read_best_effort(name)));
+        self.write_state(&self.ca_state()?)?;
+        let changed = before.iter().filter(|(name, text)| *text != self.read_best_effort(name));
+        Ok(changed.map(|(name, _)| *name).collect())
+    }
+
+    /// Stores the keys of CAs that the cluster is about to trust.
+    pub fn add_keys(&self, keyring: &Keyring) -> Result<(), Error> {
+        let _lock = self.lock()?;
+        self.merge_keys(&keyring.keys)
+    }
+
+    /// The state is written last, so an interrupted change is repeated.
+    pub(super) fn write_state(&self, state: &CaState) -> Result<(), Error> {
+        let previous = self.ca_state().ok();
+        for (index, name) in CA_FILES.into_iter().enumerate() {
+            // The root above an intermediate CA is not trusted: its other CAs could certify `root`.
+            let trusted = |state: &CaState| {
+                String::from_iter(state.trusted().map(|pair| bundle::first(&pair[index])))
+            };
+            let to_remove =
+                previous.as_ref().map(trusted).unwrap_or_default() + &state.retired_bundle();
+            let current = self.read_or_empty(name)?;
+            if !current.is_empty() && bundle::parse(&current).is_empty() {
+                // It may have the only copy of an appended CA.
+                self.set(&format!("{name}.damaged"), Some(&current))?;
+            }
+            self.set(name, Some(&bundle::update(&current, &trusted(state), &to_remove)))?;
+        }
+        let retired = bundle::parse(&state.retired_bundle());
+        for name in CA_KEY_FILES.into_iter().filter(|_| !retired.is_empty() && self.can_sign()) {
+            let all = bundle::keys(&self.read_or_empty(name)?);
+            let is_retained = |key: &&String| {
+                retired.iter().all(|ca| PrivateKey::for_certificate(ca, key).is_none())
+            };
+            if !all.iter().all(|key| is_retained(&key)) {
+                self.set(name, Some(&String::from_iter(all.iter().filter(is_retained).cloned())))?;
+            }
+        }
+        self.set(CHAIN, has_issuers(state).then(|| state.client_bundle()).as_deref())?;
+        self.set_json(CA_STATE, Some(state))
+    }
+
+    /// Keeps the present keys, because a rotation may just be starting with one of them.
+    pub(super) fn merge_keys(&self, added: &[String; 2]) -> Result<(), Error> {
+        for (name, added) in CA_KEY_FILES.into_iter().zip(added) {
+            let (added, mut existing) =
+                (bundle::keys(added), bundle::keys(&self.read_or_empty(name)?));
+            existing.retain(|key| !added.contains(key));
+            self.set(name, Some(&(added.concat() + &existing.concat())))?;
+        }
+        Ok(())
+    }
+
+    /// The client CA or the peer CA before the first rotation. Its file counts more than the
+    /// `stored` copy, because an operator can put an extended certificate there.
+    fn initial_ca(
+        &self,
+        index: usize,
+        stored: Option<ParsedCertificate>,
+    ) -> Result<ParsedCertificate, Error> {
+        let (all, keys) = (
+            bundle::parse(&self.read_or_empty(CA_FILES[index])?),
+            self.read_or_empty(CA_KEY_FILES[index]),
+        );
+        let leaf = self.certificate(Self::CERTIFICATES[index]);
+        let found = (all
+            .iter()
+            .find(|ca| keys.iter().any(|keys| PrivateKey::for_certificate(ca, keys).is_some())))
+        .or_else(|| all.iter().find(|ca| leaf.iter().any(|it| it.is_signed_by(ca))))
+        .or(stored.as_ref())
+        .or(all.first());
+        let path = self.file(CA_FILES[index]);
+        found.cloned().ok_or_else(|| Error(format!("{} has no certificate", path.display())))
+    }
+}
+
+fn has_issuers(state: &CaState) -> bool {
+    state.trusted().any(|[chain, _]| bundle::parse(chain).len() > 1)
+}

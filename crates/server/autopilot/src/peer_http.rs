@@ -1,0 +1,107 @@
+//! Requests and answers in JSON on the peer port. A refusal is a status of gRPC.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::http::{Method, Request, StatusCode, header};
+use hyper_util::rt::TokioIo;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tls::http1::Connection;
+use tls::{ConnectError, Connector};
+use tokio::time::timeout;
+use tonic::Status;
+use urls::Url;
+
+/// The application protocol that a guest offers. It is HTTP/1.1.
+pub const ENROLMENT_ALPN: &[u8] = b"etcdd-join";
+
+pub(crate) const CLUSTER_INFO_PATH: &str = "/authority";
+
+/// How long a guest's connection may take. This allows for one lost packet.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long the answer to a guest may take. It covers a proposal during an election.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The longest answer. It has room for thousands of members.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+/// The longest request. Strangers can send them, and they contain only public keys, SANs and a
+/// timeline.
+const REQUEST_BYTES_MAX: usize = 10 << 10;
+
+/// How long the body of a request may take. It fits into a few packets.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The peer port of a machine.
+pub(crate) struct PeerHttpClient<'a> {
+    pub(crate) connector: &'a Connector,
+    pub(crate) url: &'a Url,
+    /// One of the addresses of the URL's host.
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) time_limit: Duration,
+}
+
+impl PeerHttpClient<'_> {
+    /// Sends a request. The outer error means silence. A request that changes something uses PUT,
+    /// which no foreign page in a browser can send.
+    pub(crate) async fn send<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: Option<String>,
+    ) -> Result<Result<T, Status>, ConnectError> {
+        let Self { connector, url, address, time_limit } = *self;
+        let exchange = async {
+            let method = if body.is_some() { Method::PUT } else { Method::GET };
+            let request = Request::builder().method(method).uri(path);
+            let request =
+                request.header(header::HOST, url.address()).body(body.unwrap_or_default())?;
+            let host = address.map_or_else(|| url.host().to_owned(), |address| address.to_string());
+            let stream = connector.connect_plain(&host, url.port()).await?;
+            let connection = if url.is_secure() {
+                Connection::over(TokioIo::new(connector.over(stream, url.host()).await?)).await?
+            } else {
+                Connection::over(TokioIo::new(stream)).await?
+            };
+            connection.exchange(request, RESPONSE_BYTES_MAX).await
+        };
+        let response = timeout(time_limit, exchange).await.map_err(|_| "timed out".to_owned())?;
+        let response = response.map_err(|error| ConnectError::of(&*error))?;
+        Ok(match serde_json::from_slice::<Result<T, (i32, String)>>(response.body()) {
+            Ok(result) => result.map_err(|(code, message)| Status::new(code.into(), message)),
+            Err(_) => {
+                Err(Status::unimplemented(format!("answers {path} with {}", response.status())))
+            }
+        })
+    }
+}
+
+pub(crate) fn json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("messages are plain data")
+}
+
+/// Reads the body of a request.
+pub(crate) async fn read_request<T: DeserializeOwned>(body: Body) -> Result<T, Status> {
+    let bytes = timeout(BODY_TIMEOUT, to_bytes(body, REQUEST_BYTES_MAX)).await;
+    let parsed = bytes.ok().and_then(|bytes| serde_json::from_slice(&bytes.ok()?).ok());
+    parsed.ok_or_else(|| Status::invalid_argument("the request is malformed"))
+}
+
+pub(crate) fn json_response(result: Result<impl Serialize, Status>) -> (StatusCode, String) {
+    let result = result.map_err(|status| (i32::from(status.code()), status.message().to_owned()));
+    (if result.is_ok() { StatusCode::OK } else { StatusCode::CONFLICT }, json(&result))
+}
+
+/// Without an authority, the connector accepts any server.
+pub(crate) fn enrolment_connector(trusted: Option<&Path>) -> Connector {
+    let (trusts_any_server, trusted) = (trusted.is_none(), trusted.map(Path::to_owned));
+    let settings = tls::Settings { trusted, trusts_any_server, ..tls::Settings::default() };
+    Connector::new(&settings, &[ENROLMENT_ALPN]).with_connect_timeout(CONNECT_TIMEOUT)
+}
+
+pub(crate) fn enrolment_client<'a>(connector: &'a Connector, url: &'a Url) -> PeerHttpClient<'a> {
+    PeerHttpClient { connector, url, address: None, time_limit: RESPONSE_TIMEOUT }
+}

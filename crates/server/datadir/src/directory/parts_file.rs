@@ -1,0 +1,239 @@
+//! The note in a data directory that names the parts that wrote it.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use super::{check_owned_by_etcdd, io_error, sync_directory};
+use crate::Error;
+
+/// The name of the note's file, in the member's directory.
+pub(crate) const FILE: &str = "parts";
+
+/// The first line of a note. Notes of other formats begin with another line.
+const HEADER: &str = "etcdd data directory 1";
+
+/// The content of the note while a conversion is writing the directory.
+const UNFINISHED: &str = "etcdd data directory, not finished\n";
+
+/// Stands for the raft log of a journal's member. No part can have this name, so every release that
+/// knows no journals refuses the directory.
+pub(crate) const IN_JOURNAL: &str = "in_journal";
+
+/// The names of the parts that write a data directory. A part cannot read the data of another one.
+/// If it took the directory for an empty one, the member would lose its votes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoreNames {
+    /// The raft log.
+    pub log: String,
+    /// The engine.
+    pub engine: String,
+}
+
+impl StoreNames {
+    /// Reads the names of the parts that wrote a data directory.
+    pub(crate) fn of(data_dir: &Path) -> Result<Self, Error> {
+        let member = data_dir.join("member");
+        check_owned_by_etcdd(data_dir)?;
+        let none = || Error::DataDir(format!("{} holds no data", data_dir.display()));
+        Self::read(&member)?.ok_or_else(none)
+    }
+
+    /// Checks that these parts wrote the directory, or that it is new.
+    pub(super) fn check(&self, member: &Path) -> Result<(), Error> {
+        let Some(found) = Self::read(member)? else { return Ok(()) };
+        if found == *self {
+            return Ok(());
+        }
+        let shown = member.display();
+        Err(Error::DataDir(match (found.uses_journal(), self.uses_journal()) {
+            (false, false) => format!(
+                "{shown} was written with --raft-log={} --backend={}, and cannot be read with \
+                 --raft-log={} --backend={}",
+                found.log, found.engine, self.log, self.engine
+            ),
+            (false, true) => return Err(not_a_journal_member_error(member)),
+            (true, false) => format!(
+                "{shown} belongs to a journal's member, and needs --consensus=journal: to leave \
+                 the journal, save a snapshot and restore it with etcdutl snapshot restore"
+            ),
+            (true, true) => format!(
+                "{shown} was written with --backend={}: remove it to use --backend={}, and the \
+                 member loads its state from the journal again",
+                found.engine, self.engine
+            ),
+        }))
+    }
+
+    /// Whether these are the parts of a journal's member.
+    pub(crate) fn uses_journal(&self) -> bool {
+        self.log == IN_JOURNAL
+    }
+
+    /// Whether the directory has a note.
+    pub(crate) fn file_exists(member: &Path) -> bool {
+        member.join(FILE).exists()
+    }
+
+    pub(crate) fn read(member: &Path) -> Result<Option<Self>, Error> {
+        let path = member.join(FILE);
+        let text = match fs::read_to_string(&path) {
+            Ok(text) => text,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(Self::infer_legacy(member));
+            }
+            Err(error) => return Err(io_error("reading", &path, &error)),
+        };
+        if text == UNFINISHED {
+            return Err(Error::DataDir(format!(
+                "{} belongs to a conversion or a restore that is not finished: remove it, and run \
+                 the command again",
+                member.display()
+            )));
+        }
+        let names = Self::parse(&text).ok_or_else(|| {
+            let path = path.display();
+            Error::DataDir(format!(
+                "{path} does not say which parts wrote the directory: copy it from another member, \
+                 or remove it if this member uses the default --raft-log and --backend"
+            ))
+        })?;
+        Ok(Some(names))
+    }
+
+    /// A directory without a note, but with data, was written by a version of etcdd that had no
+    /// other parts than these.
+    fn infer_legacy(member: &Path) -> Option<Self> {
+        let is_old = member.join("wal").exists() || member.join("lsm").exists();
+        is_old.then(|| Self { log: "wal".to_owned(), engine: "lsm".to_owned() })
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let mut lines = text.lines();
+        (lines.next()? == HEADER).then_some(())?;
+        let log = lines.next()?.strip_prefix("raft-log=")?.to_owned();
+        let engine = lines.next()?.strip_prefix("backend=")?.to_owned();
+        lines.next().is_none().then_some(Self { log, engine })
+    }
+
+    /// Marks the directory as unfinished, durably. No server opens it until [`StoreNames::mark_finished`]
+    /// is called.
+    pub(crate) fn mark_unfinished(member: &Path) -> Result<(), Error> {
+        replace(member, UNFINISHED)
+    }
+
+    /// Marks the directory as finished and written by these parts, atomically and durably.
+    pub(crate) fn mark_finished(&self, member: &Path) -> Result<(), Error> {
+        replace(member, &self.text())
+    }
+
+    /// Whether the directory is marked as unfinished, or a crash has interrupted the marking.
+    pub(crate) fn is_unfinished(member: &Path) -> bool {
+        let prefix = format!("{FILE}.tmp-");
+        let is_temporary =
+            |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with(&prefix);
+        match fs::read_to_string(member.join(FILE)) {
+            Ok(text) => text == UNFINISHED,
+            Err(_) => fs::read_dir(member)
+                .is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_temporary))),
+        }
+    }
+
+    /// Removes the note, after all other names in the directory are durable.
+    pub(crate) fn remove_file(member: &Path) -> Result<(), Error> {
+        let path = member.join(FILE);
+        let removed = sync_directory(member)
+            .and_then(|()| fs::remove_file(&path))
+            .and_then(|()| sync_directory(member));
+        removed.map_err(|error| io_error("removing", &path, &error))
+    }
+
+    /// Moves the note to another folder, after all other names in the directory are durable.
+    pub(crate) fn move_file(member: &Path, destination: &Path) -> Result<(), Error> {
+        let path = member.join(FILE);
+        let moved = sync_directory(member)
+            .and_then(|()| fs::rename(&path, destination.join(FILE)))
+            .and_then(|()| [destination, member].into_iter().try_for_each(sync_directory));
+        moved.map_err(|error| io_error("moving", &path, &error))
+    }
+
+    fn text(&self) -> String {
+        format!("{HEADER}\nraft-log={}\nbackend={}\n", self.log, self.engine)
+    }
+
+    /// Writes the note atomically and durably, unless there is one.
+    pub(super) fn write(&self, member: &Path) -> Result<(), Error> {
+        let path = member.join(FILE);
+        match self.write_new(member, &path) {
+            // Two processes may start at the same time with different parts. The one that writes
+            // its note later fails here.
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => self.check(member),
+            written => written.map_err(|error| io_error("writing", &path, &error)),
+        }
+    }
+
+    fn write_new(&self, member: &Path, path: &Path) -> io::Result<()> {
+        let temporary = write_temporary(member, &self.text())?;
+        let renamed =
+            rename_no_replace(&temporary, path, |temporary, path| fs::hard_link(temporary, path));
+        // An existing note needs this too, because its writer may have ended before its own sync.
+        sync_directory(member).and(renamed)
+    }
+}
+
+/// The error for a journal's member that is given the directory of a member with a raft log.
+pub(super) fn not_a_journal_member_error(directory: &Path) -> Error {
+    Error::DataDir(format!(
+        "{} belongs to a member with a raft log, and cannot be used with --consensus=journal: to \
+         move the cluster, save a snapshot, load it with etcdutl snapshot restore --journal, and \
+         start the members with empty data directories",
+        directory.display()
+    ))
+}
+
+/// Renames a file, unless the new name is taken. A link does this atomically. If the file system
+/// has no links, the file is renamed, and replaces a file that another process creates at the same
+/// time.
+pub(super) fn rename_no_replace(
+    temporary: &Path,
+    path: &Path,
+    link: impl FnOnce(&Path, &Path) -> io::Result<()>,
+) -> io::Result<()> {
+    let linked = match link(temporary, path) {
+        Err(error) if are_links_unsupported(&error) => {
+            if !path.exists() {
+                return fs::rename(temporary, path);
+            }
+            Err(io::ErrorKind::AlreadyExists.into())
+        }
+        linked => linked,
+    };
+    fs::remove_file(temporary)?;
+    linked
+}
+
+/// Whether an error may mean that the file system has no links. Linux then answers `EPERM`, and
+/// network file systems answer `EOPNOTSUPP` or `ENOSYS`.
+fn are_links_unsupported(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported)
+}
+
+/// Writes a note to a temporary file, and returns its path.
+fn write_temporary(member: &Path, text: &str) -> io::Result<PathBuf> {
+    let temporary = member.join(format!("{FILE}.tmp-{}", std::process::id()));
+    let mut file = File::create(&temporary)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    Ok(temporary)
+}
+
+/// Replaces the note. All other names in the directory are made durable first.
+fn replace(member: &Path, text: &str) -> Result<(), Error> {
+    let path = member.join(FILE);
+    let replaced = write_temporary(member, text).and_then(|temporary| {
+        sync_directory(member)?;
+        fs::rename(temporary, &path)?;
+        sync_directory(member)
+    });
+    replaced.map_err(|error| io_error("writing", &path, &error))
+}

@@ -1,0 +1,172 @@
+//! Defragmenting and migrating the data directory of a stopped member, of etcdd or of etcd.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::path::{Path, PathBuf};
+
+use backend::Fault;
+use bytes::Bytes;
+use home::LockableFile;
+use state::Version;
+use state::database::{META, STORAGE_VERSION, TERM};
+
+use super::database::{self, BoltDatabase, NEWEST_VERSION, etcd_version};
+use super::{DB, is_used_by_etcd, snap_dir};
+use crate::convert::StoppedMember;
+use crate::directory::{io_error, sync_directory};
+use crate::{Error, Parts};
+
+/// Returns the space of compacted history to the file system.
+///
+/// # Errors
+///
+/// [`Error::InUse`] if a server uses the directory. Otherwise it has no data or is damaged, or the
+/// disk fails. Its content is unchanged then.
+pub fn defragment(parts: &Parts, root: &Path) -> Result<(), Error> {
+    if is_used_by_etcd(root)? {
+        return rewrite(root, |_| {});
+    }
+    let StoppedMember { chosen, engine, .. } = StoppedMember::find(parts, root, None)?;
+    // Opening would create a missing engine, and hide its loss.
+    fs::metadata(&engine).map_err(|error| io_error("stat", &engine, &error))?;
+    match chosen.engine.open_for_tools(&engine) {
+        Err(Fault::Locked { .. }) => Err(Error::InUse(engine)),
+        backend => Ok(backend?.defragment()?),
+    }
+}
+
+/// A change of the storage version, which lets an older etcd open a directory of a newer one.
+#[derive(Clone, Debug)]
+pub struct StorageMigration {
+    /// The data directory.
+    pub data_dir: PathBuf,
+    /// The major and the minor version of the etcd that is to open it.
+    pub target: (u16, u16),
+    /// Whether the version is also set if that etcd may not understand the data.
+    pub is_forced: bool,
+}
+
+/// The result of a [`StorageMigration`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MigrationOutcome {
+    /// The directory already had the version.
+    Unchanged,
+    /// The directory has the new version.
+    Updated,
+    /// The version was set in spite of this error.
+    Forced(Error),
+}
+
+impl StorageMigration {
+    /// Changes the version. A directory of etcdd always has the newest one.
+    ///
+    /// # Errors
+    ///
+    /// As [`defragment`], or the data does not suit the version.
+    pub fn run(&self, parts: &Parts) -> Result<MigrationOutcome, Error> {
+        let root = &self.data_dir;
+        let target = Version { major: self.target.0, minor: self.target.1, patch: 0 };
+        if !is_used_by_etcd(root)? {
+            let root = StoppedMember::find(parts, root, None)?.root;
+            check_supported(target)?;
+            return (target == NEWEST_VERSION).then_some(MigrationOutcome::Unchanged).ok_or_else(
+                || {
+                    Error::DataDir(format!(
+                        "{} is a directory of etcdd, which has no older storage version: etcdutl \
+                     convert --to etcd writes one for every etcd from 3.4 on",
+                        root.display()
+                    ))
+                },
+            );
+        }
+        let current = storage_version(root)?;
+        if current == target {
+            return Ok(MigrationOutcome::Unchanged);
+        }
+        // The log needs no check, because etcd 3.5 knows all entries that 3.6 and 3.7 write.
+        let migrated = match check_supported(current.max(target)) {
+            Ok(()) => MigrationOutcome::Updated,
+            Err(error) if self.is_forced => MigrationOutcome::Forced(error),
+            Err(error) => return Err(error),
+        };
+        rewrite(root, |meta| {
+            meta.remove(STORAGE_VERSION);
+            if target >= etcd_version(6) {
+                meta.insert(STORAGE_VERSION.into(), target.to_string().into());
+            }
+        })?;
+        Ok(migrated)
+    }
+}
+
+fn storage_version(root: &Path) -> Result<Version, Error> {
+    let (database, _lock) = open_exclusive(root)?;
+    match database.version(META, STORAGE_VERSION)? {
+        Some(version) => Ok(version),
+        None if database.reader.get(META.as_bytes(), TERM)?.is_some() => Ok(etcd_version(5)),
+        None => Err(Error::DataDir("missing term information".to_owned())),
+    }
+}
+
+fn check_supported(version: Version) -> Result<(), Error> {
+    if version <= NEWEST_VERSION {
+        return Ok(());
+    }
+    let text = format!("cannot create migration plan: version \"{version}\" is not supported");
+    Err(Error::DataDir(text))
+}
+
+/// Opens etcd's database with the lock that etcd takes.
+fn open_exclusive(root: &Path) -> Result<(BoltDatabase, LockableFile), Error> {
+    let path = snap_dir(root).join(DB);
+    let lock = File::open(&path).map_err(|error| io_error("opening", &path, &error))?;
+    let lock = LockableFile::from(lock);
+    match lock.try_lock() {
+        Ok(()) => Ok((BoltDatabase::open_any_version(&path)?, lock)),
+        Err(TryLockError::WouldBlock) => Err(Error::InUse(path)),
+        Err(TryLockError::Error(error)) => Err(io_error("locking", &path, &error)),
+    }
+}
+
+/// Replaces etcd's database atomically by a copy without free pages. `change` edits its bucket
+/// `meta`.
+fn rewrite(root: &Path, change: impl FnOnce(&mut BTreeMap<Bytes, Bytes>)) -> Result<(), Error> {
+    let (BoltDatabase { reader, .. }, lock) = open_exclusive(root)?;
+    let dir = snap_dir(root);
+    let mut meta = reader.records(META.as_bytes())?.collect::<Result<_, _>>()?;
+    change(&mut meta);
+    // If a crash leaves the copy, etcd removes it because of its name.
+    let copy = dir.join("tmp.db");
+    let written = database::write(&copy, |writer| {
+        for bucket in reader.buckets().map_err(io::Error::other)? {
+            writer.bucket(&bucket)?;
+            if bucket == META {
+                meta.iter().try_for_each(|(key, value)| writer.put(key, value))?;
+                continue;
+            }
+            for record in reader.records(&bucket).map_err(io::Error::other)? {
+                let (key, value) = record.map_err(io::Error::other)?;
+                writer.put(&key, &value)?;
+            }
+        }
+        Ok(())
+    });
+    let replace = || {
+        // The user of etcd must still own the file if an administrator runs this.
+        let owner = lock.metadata()?;
+        if owner.uid() != fs::metadata(&copy)?.uid() {
+            chown(&copy, Some(owner.uid()), Some(owner.gid()))?;
+        }
+        fs::rename(&copy, dir.join(DB))?;
+        sync_directory(&dir)
+    };
+    let done =
+        written.and_then(|()| replace().map_err(|error| io_error("renaming", &copy, &error)));
+    if copy.exists() {
+        return done
+            .and(fs::remove_file(&copy).map_err(|error| io_error("removing", &copy, &error)));
+    }
+    done
+}

@@ -1,0 +1,112 @@
+//! Finds the separate directory to which release 93cde8e has converted a directory of etcd.
+//!
+//! That release left etcd's files in `DIR`, and wrote to `DIR.etcdd` or `DIR/etcdd`. The file
+//! `member/origin` there has a fingerprint of etcd's database.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{DB, snap_dir};
+use crate::Error;
+use crate::directory::{DirOwner, io_error};
+use crate::target::TargetDir;
+
+/// The name of the separate directory, or the extension of its name.
+const NAME: &str = "etcdd";
+
+/// The file in the separate directory's `member` that has the fingerprint.
+pub(super) const ORIGIN: &str = "origin";
+
+/// The beginning of a database that contains both meta pages, with any size of pages. etcd changes
+/// them at each start.
+const FINGERPRINT_BYTES: u64 = 128 << 10;
+
+/// The separate directory that has the data of the member with this `--data-dir`, if there is one.
+/// It is an error if the directory of etcd has changed since the conversion.
+pub(crate) fn find(root: &Path) -> Result<Option<PathBuf>, Error> {
+    let owner = DirOwner::of(root)?;
+    let Some(separate) = locate(root)?.filter(|_| owner != DirOwner::ConvertingFromEtcd) else {
+        return Ok(None);
+    };
+    let (db, origin) = (snap_dir(root).join(DB), origin(&separate));
+    let is_unchanged = owner == DirOwner::Etcd && db.exists() && has_fingerprint(&db, &origin)?;
+    // Restoring the same snapshot again gives the same fingerprint, in a newer file.
+    if is_unchanged && modified(&db)? <= modified(&origin)? {
+        return Ok(Some(separate));
+    }
+    // Only the operator knows which data is wanted. A wrong choice would lose writes.
+    let (root, new) = (root.display(), separate.display());
+    let remedy = if is_unchanged {
+        format!("run touch {}", origin.display())
+    } else {
+        format!("use --data-dir={new} without --wal-dir")
+    };
+    Err(Error::DataDir(format!(
+        "etcd's data in {root} was changed or removed after it was converted to {new}: to continue \
+         with the converted data, {remedy}; otherwise remove {new}"
+    )))
+}
+
+/// Checks that a separate directory is used with its own log. `--wal-dir` still names etcd's log,
+/// which has the same ids but lacks all later entries.
+pub(crate) fn check_log(member: &Path, own_log: &Path, chosen_log: &Path) -> Result<(), Error> {
+    let is_different =
+        own_log.canonicalize().is_ok_and(|own_log| chosen_log.canonicalize().ok() != Some(own_log));
+    if !is_different || !member.join(ORIGIN).exists() {
+        return Ok(());
+    }
+    Err(Error::DataDir(format!(
+        "the raft log of this member is in {}, not in {}: leave out --wal-dir, or move the log",
+        own_log.display(),
+        chosen_log.display()
+    )))
+}
+
+/// The finished separate directory. The content of `root` is not checked.
+pub(super) fn locate(root: &Path) -> Result<Option<PathBuf>, Error> {
+    let (inside, next_to) = (root.join(NAME), sibling(root));
+    match (is_converted(&inside)?, is_converted(&next_to)?) {
+        (false, false) => Ok(None),
+        (true, false) => Ok(Some(inside)),
+        (false, true) => Ok(Some(next_to)),
+        (true, true) => Err(Error::DataDir(format!(
+            "both {} and {} were converted from etcd's data: remove the one that is not wanted",
+            inside.display(),
+            next_to.display()
+        ))),
+    }
+}
+
+/// Whether a conversion has finished this directory. It is an error if the directory cannot be
+/// read, because another conversion would lack its writes.
+fn is_converted(new: &Path) -> Result<bool, Error> {
+    let has_origin = || origin(new).try_exists().map_err(|error| io_error("stat", new, &error));
+    Ok(new.is_dir() && has_origin()? && !TargetDir::is_available(new)?)
+}
+
+fn modified(path: &Path) -> Result<SystemTime, Error> {
+    let time = fs::metadata(path).and_then(|metadata| metadata.modified());
+    time.map_err(|error| io_error("stat", path, &error))
+}
+
+fn has_fingerprint(db: &Path, origin: &Path) -> Result<bool, Error> {
+    let recorded =
+        fs::read_to_string(origin).map_err(|error| io_error("reading", origin, &error))?;
+    let mut head = Vec::new();
+    let read = File::open(db).and_then(|db| db.take(FINGERPRINT_BYTES).read_to_end(&mut head));
+    read.map_err(|error| io_error("reading", db, &error))?;
+    Ok(recorded == format!("{:032x}\n", xxh3_128(&head)))
+}
+
+fn origin(separate: &Path) -> PathBuf {
+    separate.join("member").join(ORIGIN)
+}
+
+/// The path beside the directory, also if `root` is a link or ends with a dot.
+fn sibling(root: &Path) -> PathBuf {
+    root.canonicalize().unwrap_or_else(|_| root.to_owned()).with_added_extension(NAME)
+}

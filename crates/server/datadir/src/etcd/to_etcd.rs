@@ -1,0 +1,321 @@
+//! Converts a data directory of etcdd to one on which etcd starts, with the same ids.
+//!
+//! The directory of a closed cluster suits etcd 3.4 to 3.7, and all members must be converted. That
+//! of an open cluster keeps its version and its entries, so the other members can keep running.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use backend::Backend;
+use prost::Message;
+use proto::raftpb::{ConfChange, ConfChangeType};
+use raftlog::Opened;
+use state::{Level, Machine, Published};
+use units::{Entry, EntryKind, Index, Time};
+
+use super::to_etcd_swap::ToEtcdSwap;
+use super::{
+    DB, FileHashKv, WAL, database, default_wal_dir, entries, hash_kv, is_used_by_etcd, snap,
+    snap_dir,
+};
+use crate::convert::{StoppedMember, check_log_matches_engine, log_site};
+use crate::directory::{DirOwner, sync_dir};
+use crate::progress::ProgressFn;
+use crate::source::LockedSource;
+use crate::target::{TargetDir, create_dirs, lock_dir, with_cleanup_error};
+use crate::{
+    Conversion, Converted, DataDir, DataLocation, Error, LogPart, Parts, Progress, log, machine,
+};
+
+impl Conversion {
+    /// Writes a data directory for etcd instead of other parts, and compares its database with the
+    /// source. If this fails, nothing is left. If it is interrupted, no server opens the directory,
+    /// and it can be run again.
+    ///
+    /// When etcd has started on the new directory, the source must not be used again.
+    ///
+    /// # Errors
+    ///
+    /// As [`run`](Self::run).
+    pub fn to_etcd(
+        &self,
+        parts: &Parts,
+        on_progress: &mut dyn FnMut(Progress),
+    ) -> Result<Converted, Error> {
+        let (_, wal) = parts.logs.choose(Some(WAL))?;
+        let stopped =
+            StoppedMember::find_convertible(parts, &self.data_dir, self.wal_dir.as_deref())?;
+        let source = stopped.lock()?;
+        let target = TargetDir::create(&self.output_dir, &[&stopped.root, source.log()])?;
+        let converted = target.undo_on_error(|| {
+            EtcdExport::open(&stopped, &source, &target, on_progress)?.write(
+                &*wal,
+                &self.output_dir,
+                on_progress,
+            )
+        })?;
+        target.finish_for_etcd()?;
+        Ok(converted)
+    }
+
+    /// Replaces the files of a member of an open cluster with those for etcd, while the other
+    /// members may run. Only `data_dir` and `wal_dir` are used. At most one of the two programs
+    /// accepts the directory at any time, and another call continues an interrupted one.
+    ///
+    /// Returns `None` if the directory is etcd's already, or if an earlier call has written and
+    /// compared the files.
+    ///
+    /// # Errors
+    ///
+    /// As [`run`](Self::run), or the cluster is closed.
+    pub fn to_etcd_in_place(
+        &self,
+        parts: &Parts,
+        on_progress: &mut dyn FnMut(Progress),
+    ) -> Result<Option<Converted>, Error> {
+        let (root, wal_dir) = (&self.data_dir, self.wal_dir.as_deref());
+        let member = root.join("member");
+        if !member.is_dir() {
+            return Err(no_data_error(root));
+        }
+        let _lock = lock_dir(&member)?;
+        let swap = ToEtcdSwap::new(root, wal_dir);
+        if DirOwner::of(root)? == DirOwner::ConvertingToEtcd {
+            return swap.finish().map(|()| None);
+        }
+        if is_used_by_etcd(root)? {
+            return swap.clean_up().map(|()| None);
+        }
+        // The locks keep a server out until the old files are removed.
+        let (converted, _source) = self.prepare(&swap, parts, on_progress)?;
+        swap.commit()?;
+        swap.finish()?;
+        Ok(Some(converted))
+    }
+
+    /// Writes the new files of a conversion in place. Also returns the locks on the old ones.
+    pub(super) fn prepare(
+        &self,
+        swap: &ToEtcdSwap<'_>,
+        parts: &Parts,
+        on_progress: ProgressFn<'_>,
+    ) -> Result<(Converted, LockedSource), Error> {
+        let (_, wal) = parts.logs.choose(Some(WAL))?;
+        let stopped =
+            StoppedMember::find_convertible(parts, &self.data_dir, self.wal_dir.as_deref())?;
+        if stopped.root != self.data_dir {
+            return Err(Error::DataDir(format!(
+                "the member's data is in {}: convert it with --output-dir",
+                stopped.root.display()
+            )));
+        }
+        let source = stopped.lock()?;
+        let written = swap.abort().and_then(|()| {
+            let target = TargetDir::create(&swap.new_root(), &[source.log()])?;
+            let export = EtcdExport::open(&stopped, &source, &target, on_progress)?;
+            if export.published.open_version().is_none() {
+                return Err(etcdd_only_error(&stopped.root, &export.published));
+            }
+            let converted = export.write(&*wal, &swap.new_root(), on_progress)?;
+            target.finish_for_etcd()?;
+            Ok(converted)
+        });
+        let converted = written.map_err(|error| with_cleanup_error(error, swap.abort()))?;
+        Ok((converted, source))
+    }
+}
+
+/// A copy of a member's data that etcd can continue from.
+struct EtcdExport<'a> {
+    stopped: &'a StoppedMember,
+    source: &'a LockedSource,
+    opened: Opened,
+    published: Arc<Published>,
+    /// Keeps the engine of `published` open.
+    _backend: Arc<dyn Backend>,
+}
+
+impl<'a> EtcdExport<'a> {
+    fn open(
+        stopped: &'a StoppedMember,
+        source: &'a LockedSource,
+        target: &TargetDir,
+        on_progress: ProgressFn<'_>,
+    ) -> Result<Self, Error> {
+        let (opened, backend) = stopped.open_copy(source, target, on_progress)?;
+        let published = apply_committed(&opened, &backend)?;
+        if published.applied.index == Index(0) {
+            return Err(no_data_error(&stopped.root));
+        }
+        if published.open_version().is_none() {
+            check_no_v2(&opened, &published, &stopped.root)?;
+            check_no_limits(&opened, &published, &stopped.root)?;
+        }
+        let export = Self { stopped, source, opened, published, _backend: backend };
+        if export.published.open_version().is_some() {
+            export.check_mixed_member()?;
+        }
+        Ok(export)
+    }
+
+    /// Checks that etcd can take the place of a member of an open cluster.
+    fn check_mixed_member(&self) -> Result<(), Error> {
+        let (root, log) = (&self.stopped.root, self.source.log());
+        let location = DataLocation { root, wal_dir: Some(log), skips_syncs: false };
+        let chosen = &self.stopped.chosen;
+        let contents = DataDir::at(&location, chosen).inspect(chosen)?;
+        if contents.note.is_some() || !contents.has_engine {
+            return Err(Error::DataDir(format!(
+                "the data in {} is damaged or outdated: replace this member",
+                root.display()
+            )));
+        }
+        log::for_each_entry(&self.opened, self.published.applied.index, &mut |entry| {
+            if entries::migration_command(&entry).is_none() {
+                return Ok(());
+            }
+            let why = "it closes or opens the cluster, and is not applied yet; start this member \
+                       with etcdd, wait until it is ready, and stop it with SIGTERM";
+            Err(entries::entry_error(&entry, log, why))
+        })
+    }
+
+    /// Writes the database, the `.snap` file and the log to a new data directory.
+    fn write(
+        self,
+        wal: &dyn LogPart,
+        root: &Path,
+        on_progress: ProgressFn<'_>,
+    ) -> Result<Converted, Error> {
+        let Self { stopped, source, opened, published, .. } = &self;
+        let (dir, is_mixed) = (snap_dir(root), published.open_version().is_some());
+        create_dirs(&dir)?;
+        let records = if is_mixed {
+            database::dump_mixed(&dir.join(DB), published, on_progress)?
+        } else {
+            database::dump(&dir.join(DB), published, on_progress)?
+        };
+        snap::write(&dir, published)?;
+        sync_dir(&dir)?;
+        let new = wal.create(&log_site(&default_wal_dir(root)), opened.identity)?;
+        log::copy(opened, new, &machine::marker(published), &mut |entry| {
+            if is_mixed {
+                Ok(entry)
+            } else {
+                entries::to_etcd(entry, &published.auth, source.log())
+            }
+        })?;
+        let FileHashKv { hash, revision, compacted } = hash_kv(&dir.join(DB), 0)?;
+        let names = stopped.chosen.names.clone();
+        Ok(Converted {
+            from: (names.log, names.engine),
+            to: (WAL.to_owned(), "bbolt".to_owned()),
+            revision,
+            compacted,
+            hash,
+            records,
+            entries: opened.last.index.0 - published.applied.index.0,
+            repaired: opened.repaired.clone(),
+        })
+    }
+}
+
+fn no_data_error(root: &Path) -> Error {
+    Error::DataDir(format!("{} holds no data", root.display()))
+}
+
+/// Applies the committed entries that the engine lacks after a crash, unless etcd can apply them.
+/// An older etcd does not know all commands of a closed cluster.
+fn apply_committed(opened: &Opened, backend: &Arc<dyn Backend>) -> Result<Arc<Published>, Error> {
+    let mut machine = machine::open(backend, 0)?;
+    check_log_matches_engine(opened, machine.published())?;
+    let (commit, mut last_transition) = (opened.hard_state.commit, Index(0));
+    log::for_each_entry(opened, machine.published().applied.index, &mut |entry| {
+        if entry.index <= commit && entries::migration_command(&entry).is_some() {
+            last_transition = entry.index;
+        }
+        Ok(())
+    })?;
+    apply_up_to(opened, &mut machine, last_transition)?;
+    // etcd applies the other entries of an open cluster, also one at which this member has stopped.
+    if machine.published().open_version().is_none() || machine.published().applied.index == Index(0)
+    {
+        apply_up_to(opened, &mut machine, commit)?;
+    }
+    machine::finish_compaction(&mut machine)?;
+    Ok(Arc::clone(machine.published()))
+}
+
+fn apply_up_to(opened: &Opened, machine: &mut Machine, last: Index) -> Result<(), Error> {
+    let mut should_apply = true;
+    log::for_each_chunk(opened, machine.published().applied.index, &mut |mut chunk| {
+        chunk.retain(|entry| {
+            // Whether a learner is admitted depends on a flag of the member, so etcd must decide.
+            should_apply &= entry.index <= last && !adds_learner(entry);
+            should_apply
+        });
+        machine.apply(Time::default(), &chunk)?;
+        Ok(())
+    })
+}
+
+/// Fails if the state has data of the v2 API, or if an entry after it may create some.
+fn check_no_v2(opened: &Opened, published: &Published, root: &Path) -> Result<(), Error> {
+    let mut has_data = published.v2()?.has_data()?;
+    log::for_each_chunk(opened, published.applied.index, &mut |chunk| {
+        let entries = chunk.into_iter().filter(|entry| entry.kind == EntryKind::Normal);
+        has_data |= entries
+            .filter_map(|entry| state::v2::request(&state::decode(entry.data).ok()?))
+            .any(|request| request.stored_bytes().is_some());
+        Ok(())
+    })?;
+    if !has_data {
+        return Ok(());
+    }
+    Err(Error::DataDir(format!(
+        "{} cannot be converted: it has keys, directories, users or roles of the v2 API; start \
+         this member and delete them, or move without them by etcdutl snapshot save --data-dir and \
+         etcd's own etcdutl snapshot restore",
+        root.display()
+    )))
+}
+
+/// The refusal to convert a member of a closed cluster in place.
+fn etcdd_only_error(root: &Path, published: &Published) -> Error {
+    let members = published.members.current.values();
+    let urls: Vec<&str> = members.filter_map(|one| Some(&**one.client_urls.first()?)).collect();
+    Error::DataDir(format!(
+        "the cluster of {} is closed, so etcd cannot run in it: start this member and run `etcdctl \
+         migrate reopen --endpoints={}`, or stop all members and convert each with --output-dir",
+        root.display(),
+        urls.join(",")
+    ))
+}
+
+/// Fails if the state has quotas or limits of users, or if an entry after it changes them. etcd
+/// would drop them silently.
+fn check_no_limits(opened: &Opened, published: &Published, root: &Path) -> Result<(), Error> {
+    let mut has_limits = !published.limits().is_empty();
+    log::for_each_entry(opened, published.applied.index, &mut |entry| {
+        has_limits |= entry.kind == EntryKind::Normal
+            && state::decode(entry.data)
+                .is_ok_and(|it| state::required_level(&it) == Level::LIMITS);
+        Ok(())
+    })?;
+    if !has_limits {
+        return Ok(());
+    }
+    Err(Error::DataDir(format!(
+        "{} cannot be converted: it has quotas or limits of users, which etcd does not know; \
+         start this member and remove them with etcdctl quota delete and etcdctl limit delete, or \
+         move without them by etcdutl snapshot save --data-dir and etcd's own etcdutl snapshot \
+         restore",
+        root.display()
+    )))
+}
+
+fn adds_learner(entry: &Entry) -> bool {
+    entry.kind == EntryKind::ConfChange
+        && ConfChange::decode(entry.data.clone())
+            .is_ok_and(|change| change.r#type() == ConfChangeType::ConfChangeAddLearnerNode)
+}

@@ -1,0 +1,257 @@
+//! Puts files for etcd into the places of etcdd's, so that a crash at any step can be continued.
+//!
+//! ```text
+//!   member/leaving/new         the new data directory, while it is written
+//!                  committed   contains the value of --wal-dir, if the member has one
+//! ```
+//!
+//! 1. The new files are written. The directory is still etcdd's, and the next attempt begins again.
+//! 2. `committed` gets its name. etcdd refuses the directory, and so does etcd, because of the
+//!    placeholder. The next attempt continues with the following steps.
+//! 3. etcdd's files are removed, and etcd's former ones. The note of the parts goes last, because
+//!    it tells the old log from the new one.
+//! 4. The new log and the `.snap` file move to their places.
+//! 5. One rename replaces the placeholder with the database. The directory is etcd's.
+//! 6. `leaving` is removed.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::{Path, PathBuf};
+
+use super::from_etcd_swap::{former_files, move_entries, sorted_entry_names};
+use super::{DB, WAL, default_wal_dir, snap_dir};
+use crate::clean_stop::STOPPED;
+use crate::directory::{
+    COMMITTED, FORCE_IDS, FORCE_TOKEN, LEAVING, TIMELINE, TIMES, io_error, log_dir_name, sync_dir,
+    write_placeholder,
+};
+use crate::target::{create_file, remove_tree};
+use crate::{Error, StoreNames};
+
+/// What etcdd may have in `member`, besides the folders of its parts.
+const ETCDD_ENTRIES: [&str; 10] = [
+    home::HighWaterMark::FILE,
+    FORCE_IDS,
+    FORCE_TOKEN,
+    STOPPED,
+    TIMELINE,
+    TIMES,
+    "lsm",
+    "repair",
+    "reserve",
+    "spool",
+];
+
+/// The handover of one data directory.
+pub(super) struct ToEtcdSwap<'a> {
+    root: &'a Path,
+    wal_dir: Option<&'a Path>,
+    member: PathBuf,
+    work_dir: PathBuf,
+}
+
+/// A step after the commit. It can be repeated until the directory is etcd's.
+type SwapStep<'a> = fn(&ToEtcdSwap<'a>) -> Result<(), Error>;
+
+impl<'a> ToEtcdSwap<'a> {
+    pub(super) fn new(root: &'a Path, wal_dir: Option<&'a Path>) -> Self {
+        let member = root.join("member");
+        Self { root, wal_dir, work_dir: member.join(LEAVING), member }
+    }
+
+    /// Where the new data directory must be written.
+    pub(super) fn new_root(&self) -> PathBuf {
+        self.work_dir.join("new")
+    }
+
+    /// Removes everything that was written. The handover must not be committed.
+    pub(super) fn abort(&self) -> Result<(), Error> {
+        remove_tree(&self.work_dir)
+    }
+
+    /// Makes etcdd refuse the directory. The new files must be durable.
+    pub(super) fn commit(&self) -> Result<(), Error> {
+        // The following steps rely on both files, and a directory of an earlier release lacks them.
+        if !StoreNames::file_exists(&self.member) {
+            StoreNames::of(self.root)?.mark_finished(&self.member)?;
+        }
+        write_placeholder(&self.member)?;
+        sync_dir(&self.member)?;
+        let (path, wal_dir) = (self.work_dir.join(COMMITTED), self.absolute_wal_dir()?);
+        let partial = path.with_added_extension("tmp");
+        let write = |mut file: File| file.write_all(&wal_dir).and_then(|()| file.sync_all());
+        let written =
+            create_file(&partial).and_then(write).and_then(|()| fs::rename(&partial, &path));
+        written.map_err(|error| io_error("writing", &path, &error))?;
+        sync_dir(&self.work_dir)
+    }
+
+    /// Does the steps after the commit that are not done yet.
+    pub(super) fn finish(&self) -> Result<(), Error> {
+        self.check_wal_dir_flag()?;
+        Self::steps().iter().try_for_each(|step| step(self))
+    }
+
+    /// The steps after the commit, in their order.
+    pub(super) fn steps() -> [SwapStep<'a>; 6] {
+        [
+            Self::remove_old_files,
+            Self::remove_parts_file,
+            Self::install_log,
+            Self::install_snap_file,
+            Self::install_database,
+            Self::clean_up,
+        ]
+    }
+
+    /// Ends a handover after the directory has become etcd's. Does nothing if there is none.
+    pub(super) fn clean_up(&self) -> Result<(), Error> {
+        if !self.work_dir.exists() {
+            return Ok(());
+        }
+        self.chown_new_files()?;
+        remove_tree(&self.work_dir)?;
+        sync_dir(&self.member)
+    }
+
+    fn wal(&self) -> PathBuf {
+        self.wal_dir.map_or_else(|| default_wal_dir(self.root), Path::to_owned)
+    }
+
+    /// The absolute path in `--wal-dir`; empty without that flag.
+    fn absolute_wal_dir(&self) -> Result<Vec<u8>, Error> {
+        let Some(wal_dir) = self.wal_dir else { return Ok(Vec::new()) };
+        let path =
+            std::path::absolute(wal_dir).map_err(|error| io_error("resolving", wal_dir, &error))?;
+        Ok(path.components().collect::<PathBuf>().into_os_string().into_encoded_bytes())
+    }
+
+    /// Checks that no other log is removed, and that the new one does not end up in two places.
+    fn check_wal_dir_flag(&self) -> Result<(), Error> {
+        let path = self.work_dir.join(COMMITTED);
+        let recorded = fs::read(&path).map_err(|error| io_error("reading", &path, &error))?;
+        if recorded == self.absolute_wal_dir()? {
+            return Ok(());
+        }
+        let remedy = if recorded.is_empty() {
+            "without --wal-dir".to_owned()
+        } else {
+            format!("with --wal-dir={}", String::from_utf8_lossy(&recorded))
+        };
+        Err(Error::DataDir(format!(
+            "the conversion of {} for etcd is not finished: run the command again {remedy}",
+            self.root.display()
+        )))
+    }
+
+    fn remove_old_files(&self) -> Result<(), Error> {
+        if !StoreNames::file_exists(&self.member) {
+            return Ok(());
+        }
+        self.check_new_database()?;
+        let Some(stores) = StoreNames::read(&self.member)? else { return Ok(()) };
+        let is_segment = |name: &OsString| {
+            Path::new(name)
+                .extension()
+                .is_some_and(|extension| extension == "wal" || extension == "tmp")
+        };
+        // The folders stay, because each may be a mount point or a link to another disk. A log in
+        // `member/wal` can be left over from before the member got `--wal-dir`.
+        remove_entries(&default_wal_dir(self.root), &is_segment)?;
+        if let Some(wal_dir) = self.wal_dir {
+            let is_non_wal_log_file = |name: &OsString| stores.log != WAL && name != "lost+found";
+            remove_entries(wal_dir, &|name| is_segment(name) || is_non_wal_log_file(name))?;
+        }
+        remove_entries(&snap_dir(self.root), &|name| name != DB && name != "lost+found")?;
+        former_files(self.root)?.iter().try_for_each(|dir| remove_tree(dir))?;
+        let log = self.member.join(log_dir_name(&stores.log));
+        if stores.log != WAL && self.wal_dir.is_none() {
+            remove_tree(&log)?;
+        }
+        remove_entries(&self.member, &|name| {
+            name == stores.engine.as_str() || ETCDD_ENTRIES.iter().any(|own| name == own)
+        })
+    }
+
+    fn remove_parts_file(&self) -> Result<(), Error> {
+        if StoreNames::file_exists(&self.member) {
+            StoreNames::remove_file(&self.member)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn install_log(&self) -> Result<(), Error> {
+        move_entries(&default_wal_dir(&self.new_root()), &self.wal(), &|_| true)
+    }
+
+    fn install_snap_file(&self) -> Result<(), Error> {
+        move_entries(&snap_dir(&self.new_root()), &snap_dir(self.root), &|name| name != DB)
+    }
+
+    fn install_database(&self) -> Result<(), Error> {
+        self.check_new_database()?;
+        move_entries(&snap_dir(&self.new_root()), &snap_dir(self.root), &|name| name == DB)
+    }
+
+    fn check_new_database(&self) -> Result<(), Error> {
+        let path = snap_dir(&self.new_root()).join(DB);
+        if path.exists() {
+            return Ok(());
+        }
+        Err(Error::DataDir(format!(
+            "the conversion of {} for etcd is not finished, and {} is missing: put it back, or \
+             replace this member",
+            self.root.display(),
+            path.display()
+        )))
+    }
+
+    /// If an administrator runs the conversion, the member's user must own the new files.
+    fn chown_new_files(&self) -> Result<(), Error> {
+        let metadata = fs::metadata(&self.member);
+        let metadata = metadata.map_err(|error| io_error("stat", &self.member, &error))?;
+        if !rustix::process::geteuid().is_root() || metadata.uid() == 0 {
+            return Ok(());
+        }
+        let is_etcd_file = |name: &OsString| {
+            name == DB
+                || Path::new(name)
+                    .extension()
+                    .is_some_and(|extension| extension == "wal" || extension == "snap")
+        };
+        for dir in [self.wal(), snap_dir(self.root)].iter().filter(|dir| dir.is_dir()) {
+            let files = sorted_entry_names(dir)?
+                .into_iter()
+                .filter(is_etcd_file)
+                .map(|name| dir.join(name));
+            for path in files.chain([dir.clone()]) {
+                let changed = lchown(&path, Some(metadata.uid()), Some(metadata.gid()));
+                changed.map_err(|error| io_error("changing the owner of", &path, &error))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Removes the chosen files and folders of a directory, durably. The directory may be missing.
+fn remove_entries(
+    directory: &Path,
+    should_remove: &dyn Fn(&OsString) -> bool,
+) -> Result<(), Error> {
+    if !directory.exists() {
+        return Ok(());
+    }
+    for path in sorted_entry_names(directory)?
+        .into_iter()
+        .filter(should_remove)
+        .map(|name| directory.join(name))
+    {
+        let removed =
+            if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+        removed.map_err(|error| io_error("removing", &path, &error))?;
+    }
+    sync_dir(directory)
+}

@@ -1,0 +1,338 @@
+//! The program: reads arguments, runs a member, and returns an exit code.
+
+mod notify;
+
+use std::io::{self, Write};
+use std::os::unix::process::CommandExt;
+use std::pin::pin;
+use std::process::{Command, ExitCode};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{env, thread};
+
+use config::build_info::{GO_VERSION, architecture, git_sha};
+use config::secrets::without_secrets;
+use config::{
+    BadConfig, Config, Error, Invocation, LogConfig, LogLevel, Misuse, Remark, SHADOWED, Settings,
+    help, parse, usage,
+};
+use datadir::raise_descriptors_max;
+use lifecycle::ExitAction;
+use tokio::runtime::{Builder, Runtime};
+use tokio::signal::unix::{SignalKind, signal};
+use tracing::{Dispatch, Level, error, info, warn};
+
+use crate::failure::MemberExit;
+use crate::log::{Logger, log_exit};
+use crate::plan::CheckedConfig;
+use crate::serving::RoutesFactory;
+use crate::{Assembly, Member};
+
+/// The pause before the program restarts, so that a disk that damages every copy does not keep the
+/// other members busy without a break.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+
+/// The exit code of Go's programs when a flag is invalid.
+const EXIT_SYNTAX: u8 = 2;
+
+/// The exit code of Go's programs when they panic.
+const EXIT_PANIC: u8 = 2;
+
+/// Does what the arguments (without the program's name) and the environment ask for: shows the help
+/// or the version, or runs a member until it receives SIGTERM or SIGINT. With `--auto-repair` or
+/// a journal, a damaged engine makes the process execute its own program again. A journal's member
+/// that has expired starts again with a new ID.
+#[must_use]
+pub fn run(
+    arguments: impl IntoIterator<Item = String>,
+    environment: impl IntoIterator<Item = (String, String)>,
+) -> ExitCode {
+    run_of(Assembly::usual(), arguments, environment)
+}
+
+/// Like [`run()`], with a member that is assembled from `assembly`.
+#[must_use]
+pub fn run_of(
+    assembly: Assembly,
+    arguments: impl IntoIterator<Item = String>,
+    environment: impl IntoIterator<Item = (String, String)>,
+) -> ExitCode {
+    let arguments: Vec<String> = arguments.into_iter().collect();
+    let environment: Vec<(String, String)> = environment.into_iter().collect();
+    let notify = environment.iter().find(|(name, _)| name == notify::SOCKET_ENV_VAR);
+    let notify = notify.map(|(_, socket)| socket.clone());
+    let settings = match parse(arguments.iter().cloned(), environment) {
+        Ok(Invocation::Help) => return print_stdout(&help(assembly.commands)),
+        Ok(Invocation::Version) => return print_stdout(&version_text(assembly.release)),
+        Ok(Invocation::Run(settings)) => settings,
+        Err(Misuse::Syntax(text)) => {
+            eprint!("{text}\n{}", usage(assembly.commands));
+            return ExitCode::from(EXIT_SYNTAX);
+        }
+        Err(Misuse::Refused(text)) => return reject_flags(&text),
+        Err(Misuse::Shadowed(name)) => {
+            return fail_early(LogLevel::Fatal, SHADOWED, ("environment-variable", &name));
+        }
+    };
+    raise_descriptors_max();
+    let configured = LogConfig::from_settings(&settings)
+        .map_err(Error::from)
+        .and_then(|log| Logger::open(&log).map_err(|why| Error::Log(why.to_string())))
+        .and_then(|log| Ok((log, Config::from_settings(&settings)?)))
+        .and_then(|(log, config)| {
+            // A part that is not available is reported like an invalid flag.
+            Ok((log, assembly.resolve(config)?))
+        });
+    let (log, (checked, routes)) = match configured {
+        Ok(configured) => configured,
+        Err(Error::Config(error @ BadConfig::LogLevel(_))) => {
+            eprintln!("panic: {error}");
+            return ExitCode::from(EXIT_PANIC);
+        }
+        Err(Error::Config(error @ BadConfig::AdvertiseClientUrls)) => {
+            let text = error.to_string();
+            reject_flags(&text);
+            return fail_early(
+                LogLevel::Warn,
+                "advertise client URLs are not set",
+                ("error", &text),
+            );
+        }
+        Err(error) => return reject_flags(&error.to_string()),
+    };
+    let log = Arc::new(log);
+    // A program that embeds members may have installed a log. That log is used then.
+    drop(tracing::dispatcher::set_global_default(Dispatch::from(Arc::clone(&log))));
+    info!("args" = ?without_secrets(&arguments), "Running: ");
+    log_remarks(&settings, &checked.config);
+    serve(checked, routes, notify.as_deref())
+        .map_or_else(|exit| exit_or_restart(exit, &log), |()| ExitCode::SUCCESS)
+}
+
+/// Reports how the member has ended, or executes the program again.
+fn exit_or_restart(MemberExit { error, next }: MemberExit, log: &Logger) -> ExitCode {
+    match next {
+        // It has expired during its start, or has routes that cannot be made again.
+        ExitAction::Rejoin | ExitAction::Force => {
+            log_restart(next);
+            let error = reexec().to_string();
+            log_exit(log, LogLevel::Fatal, "failed to restart", ("error", &error));
+            return ExitCode::FAILURE;
+        }
+        ExitAction::Retire => {
+            warn!("the member has been permanently removed from the cluster");
+            return ExitCode::SUCCESS;
+        }
+        ExitAction::Repair => {
+            error!("error" = %error, "the data of this member is damaged; restarting to repair it");
+            let error = reexec();
+            warn!("error" = %error, "failed to restart; the next start repairs this member");
+        }
+        ExitAction::Fail | ExitAction::SyncAndFail => {}
+    }
+    let message = match error {
+        Error::Ended(_) => "the member failed",
+        // etcd's message for every error that prevents a start.
+        _ => "discovery failed",
+    };
+    log_exit(log, LogLevel::Fatal, message, ("error", &error.to_string()));
+    ExitCode::FAILURE
+}
+
+/// The monitor has logged why a force is due.
+fn log_restart(next: ExitAction) {
+    if next == ExitAction::Rejoin {
+        warn!("starting again as a new member");
+    }
+}
+
+/// Replaces this process with a new start of the same program. That ends all threads, also those of
+/// a failed engine, and keeps the process id. Returns only if it fails.
+fn reexec() -> io::Error {
+    thread::sleep(RESTART_DELAY);
+    match env::current_exe() {
+        Ok(binary) => Command::new(binary).args(env::args_os().skip(1)).exec(),
+        Err(error) => error,
+    }
+}
+
+/// Runs another service than a member, such as a proxy, as the program: with the log in etcd's
+/// format on standard error, and with a notice to systemd when it is ready. The log has debug lines
+/// if `level` includes them.
+///
+/// `start` returns the future that serves. Its argument becomes true after SIGTERM or SIGINT, and
+/// that future must end then.
+///
+/// # Errors
+///
+/// When `start` fails, or when the system refuses threads or signal handlers.
+pub fn run_service<F, S>(
+    level: Level,
+    start: impl FnOnce(tokio::sync::watch::Receiver<bool>) -> F,
+) -> Result<(), String>
+where
+    F: Future<Output = Result<S, String>>,
+    S: Future<Output = ()>,
+{
+    raise_descriptors_max();
+    let level = if level >= Level::DEBUG { LogLevel::Debug } else { LogLevel::Info };
+    let log = Logger::open(&LogConfig { level, ..LogConfig::default() })
+        .map_err(|error| error.to_string())?;
+    // A program may have installed a log. That log is used then.
+    drop(tracing::dispatcher::set_global_default(Dispatch::new(log)));
+    build_runtime().map_err(|error| error.to_string())?.block_on(async {
+        let mut shutdown = pin!(stop_signal().map_err(|error| error.to_string())?);
+        let (stop, stopping) = tokio::sync::watch::channel(false);
+        let serving = tokio::select! {
+            started = start(stopping) => started?,
+            () = &mut shutdown => return Ok(()),
+        };
+        let mut serving = pin!(serving);
+        notify::ready(env::var(notify::SOCKET_ENV_VAR).ok().as_deref());
+        tokio::select! {
+            () = &mut serving => return Ok(()),
+            () = shutdown => {}
+        }
+        stop.send_replace(true);
+        serving.await;
+        Ok(())
+    })
+}
+
+/// Writes to standard output. `print!` would panic if this fails, for example on a full disk.
+fn print_stdout(text: &str) -> ExitCode {
+    let mut out = io::stdout().lock();
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+        Ok(()) => ExitCode::SUCCESS,
+        // Shells report this status for etcd, which dies by SIGPIPE.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(141),
+        Err(_) => ExitCode::FAILURE,
+    }
+}
+
+#[track_caller]
+fn reject_flags(text: &str) -> ExitCode {
+    fail_early(LogLevel::Warn, "failed to verify flags", ("error", text))
+}
+
+/// Reports an error with the log's default settings, because the configured log is not open.
+#[track_caller]
+fn fail_early(level: LogLevel, message: &str, field: (&str, &str)) -> ExitCode {
+    match Logger::open(&LogConfig::default()) {
+        Ok(log) => log_exit(&log, level, message, field),
+        Err(error) => eprintln!("{message}: {} ({error})", field.1),
+    }
+    ExitCode::FAILURE
+}
+
+fn log_remarks(settings: &Settings, config: &Config) {
+    for remark in &settings.remarks {
+        match remark {
+            Remark::File(path) => info!(
+                "path" = path,
+                "loaded server configuration, other configuration command line flags and \
+                 environment variables will be ignored if provided"
+            ),
+            Remark::Former { setting, replacement } => warn!(
+                "setting" = setting,
+                "replacement" = replacement,
+                "this setting has another name in etcd 3.7"
+            ),
+            Remark::Idle { setting, why } => {
+                warn!("setting" = setting, "reason" = why, "this setting has no effect");
+            }
+            Remark::IgnoredFlag(name) => {
+                warn!("flag" = name, "command-line flag is ignored");
+            }
+            Remark::SpecialVariable { name, value } => {
+                warn!("key" = name, "value" = value, "cannot set special environment variable");
+            }
+            Remark::UnknownKey(key) => {
+                warn!("key" = key, "unrecognized key in the configuration file is ignored");
+            }
+            Remark::UnknownVariable(variable) => {
+                warn!("environment-variable" = variable, "unrecognized environment variable");
+            }
+            Remark::UsedVariable { name, value } => info!(
+                "variable-name" = name,
+                "variable-value" = value,
+                "recognized and used environment variable"
+            ),
+        }
+    }
+    settings.warn(config);
+}
+
+fn serve(
+    checked: CheckedConfig,
+    mut routes: Option<RoutesFactory>,
+    notify: Option<&str>,
+) -> Result<(), MemberExit> {
+    // Routes can be made only once.
+    let can_restart = routes.is_none();
+    build_runtime()?.block_on(async {
+        // Without these handlers, a signal during the start would kill the process.
+        let mut shutdown = pin!(stop_signal()?);
+        loop {
+            let member = tokio::select! {
+                member = Member::assemble(checked.clone(), routes.take()) => member?,
+                // The member serves no clients yet, so it can end at once.
+                () = &mut shutdown => return Ok(()),
+            };
+            notify::ready(notify);
+            let ended = tokio::select! {
+                ended = member.wait_for_exit() => Some(ended),
+                () = &mut shutdown => None,
+            };
+            match ended {
+                None => return Ok(member.stop().await?),
+                Some(Err(exit))
+                    if matches!(exit.next, ExitAction::Rejoin | ExitAction::Force)
+                        && can_restart =>
+                {
+                    member.stop().await?;
+                    log_restart(exit.next);
+                }
+                Some(Err(exit)) if exit.next == ExitAction::SyncAndFail => {
+                    member.stop().await?;
+                    return Err(exit);
+                }
+                Some(ended) => return ended,
+            }
+        }
+    })
+}
+
+fn build_runtime() -> Result<Runtime, Error> {
+    Builder::new_multi_thread().enable_all().build().map_err(|error| {
+        Error::System(format!("the threads of the runtime cannot be started: {error}"))
+    })
+}
+
+/// Installs the handlers for SIGTERM and SIGINT. The future waits for one of these signals.
+fn stop_signal() -> Result<impl Future<Output = ()>, Error> {
+    let mut terminate = install_handler(SignalKind::terminate())?;
+    let mut interrupt = install_handler(SignalKind::interrupt())?;
+    Ok(async move {
+        let name = tokio::select! {
+            _ = terminate.recv() => "terminated",
+            _ = interrupt.recv() => "interrupt",
+        };
+        info!("signal" = name, "received signal; shutting down");
+    })
+}
+
+fn install_handler(kind: SignalKind) -> Result<tokio::signal::unix::Signal, Error> {
+    signal(kind)
+        .map_err(|error| Error::System(format!("the signal handlers cannot be installed: {error}")))
+}
+
+/// Four lines as in etcd, because tools read the version from them.
+fn version_text(release: &str) -> String {
+    let sha = git_sha(release);
+    let (os, arch) = (env::consts::OS, architecture());
+    format!(
+        "etcd Version: {}\nGit SHA: {sha}\nGo Version: {GO_VERSION}\nGo OS/Arch: {os}/{arch}\n",
+        api::VERSION
+    )
+}

@@ -1,0 +1,75 @@
+//! Tells systemd that the member serves clients, for a unit of `Type=notify`.
+
+use std::io;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+use tracing::{error, info};
+
+/// The environment variable with the address of systemd's socket.
+pub(crate) const SOCKET_ENV_VAR: &str = "NOTIFY_SOCKET";
+
+/// The message that systemd waits for.
+const READY: &[u8] = b"READY=1";
+
+/// Sends the message to this socket, if there is one. A failure does not end the member, because it
+/// already serves clients.
+pub(crate) fn ready(socket: Option<&str>) {
+    info!("notifying init daemon");
+    // Like etcd, this reports success if no daemon waits for the message.
+    match socket.filter(|socket| !socket.is_empty()).map_or(Ok(()), send_ready) {
+        Ok(()) => info!("successfully notified init daemon"),
+        Err(why) => {
+            error!("error" = go::system_words(&why), "failed to notify systemd for readiness");
+        }
+    }
+}
+
+fn send_ready(socket: &str) -> io::Result<()> {
+    let sent = UnixDatagram::unbound()?.send_to_addr(READY, &address(socket)?)?;
+    assert_eq!(sent, READY.len(), "a datagram is sent whole or not at all");
+    Ok(())
+}
+
+/// The address of the socket: a path, or an abstract name after `@`.
+fn address(socket: &str) -> io::Result<SocketAddr> {
+    #[cfg(target_os = "linux")]
+    if let Some(name) = socket.strip_prefix('@') {
+        return <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name);
+    }
+    SocketAddr::from_pathname(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixDatagram;
+
+    use super::{address, send_ready};
+
+    fn receive(listener: &UnixDatagram) -> Vec<u8> {
+        let mut buffer = [0; 64];
+        let length = listener.recv(&mut buffer).expect("a message was sent");
+        buffer[..length].to_vec()
+    }
+
+    #[test]
+    fn readiness_is_sent_to_a_socket_with_a_path() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().join("notify");
+        let socket = path.to_str().expect("it is text");
+        send_ready(socket).expect_err("there is no listener");
+        let listener = UnixDatagram::bind(&path).expect("it is free");
+        send_ready(socket).expect("there is a listener");
+        assert_eq!(receive(&listener), b"READY=1");
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn readiness_is_sent_to_an_abstract_socket() {
+        let socket = format!("@etcdd-notify-{}", std::process::id());
+        let address = address(&socket).expect("it is short enough");
+        assert!(address.as_pathname().is_none());
+        let listener = UnixDatagram::bind_addr(&address).expect("it is free");
+        send_ready(&socket).expect("there is a listener");
+        assert_eq!(receive(&listener), b"READY=1");
+    }
+}

@@ -1,0 +1,100 @@
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+
+use datadir::etcd::former_files;
+use datadir::{Conversion, Parts};
+use harness::{MemberSetup, until, within};
+use lifecycle::ConversionStatus;
+use listen::{Bound, Ports};
+use tokio::task::{JoinHandle, block_in_place};
+
+use crate::peer_client::status_text;
+use crate::start::early_peer_port::EarlyPeerPort;
+use crate::{Config, Error, Member};
+
+type StartTask = JoinHandle<Result<Member, Error>>;
+
+fn config_of(setup: &MemberSetup, cluster: &str) -> Config {
+    let flags = setup.flags(cluster);
+    Config::from_flags(flags.iter().map(String::as_str)).expect("the flags are valid")
+}
+
+fn start(setup: &MemberSetup, cluster: &str, data_dir: PathBuf) -> StartTask {
+    let mut config = config_of(setup, cluster);
+    config.data_dir = data_dir;
+    tokio::spawn(Member::start(config))
+}
+
+/// Waits until all members serve, and then stops them.
+async fn serve_and_stop(starting: [StartTask; 2]) {
+    let mut members = Vec::new();
+    for member in starting {
+        members.push(within("the start", member).await.expect("no panic").expect("it starts"));
+    }
+    for member in members {
+        within("the stop", member.stop()).await.expect("it stops well");
+    }
+}
+
+/// Converts the directory of a stopped member for etcd.
+fn convert_to_etcd(setup: &MemberSetup) -> PathBuf {
+    let output_dir = setup.folder.path().join("of-etcd");
+    let conversion = Conversion {
+        data_dir: setup.data_dir(),
+        wal_dir: None,
+        output_dir: output_dir.clone(),
+        backend: None,
+        raft_log: None,
+    };
+    // The member's threads can hold its locks for a moment after the stop.
+    until("it is converted", || conversion.to_etcd(&Parts::compiled_in(), &mut |_| {}).is_ok());
+    output_dir
+}
+
+fn get_version(url: &str) -> io::Result<String> {
+    http_get(url, "/version")
+}
+
+fn http_get(url: &str, path: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect(url.trim_start_matches("http://"))?;
+    stream.write_all(
+        format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").as_bytes(),
+    )?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conversion_waits_until_a_majority_has_started_etcdd() {
+    let setups = ["one", "two"].map(MemberSetup::new);
+    let cluster = format!("{},{}", setups[0].listing(), setups[1].listing());
+    serve_and_stop(setups.each_ref().map(|setup| start(setup, &cluster, setup.data_dir()))).await;
+    let [one, two] = block_in_place(|| setups.each_ref().map(convert_to_etcd));
+
+    let first = start(&setups[0], &cluster, one.clone());
+    let waiting = status_text(ConversionStatus::Waiting);
+    let waits =
+        || get_version(&setups[0].peer_url).is_ok_and(|response| response.contains(waiting));
+    block_in_place(|| until("the first member waits", waits));
+
+    // A supervisor must not restart it, and an operator can see why it is not ready.
+    assert!(http_get(&setups[0].client_url, "/livez").unwrap().starts_with("HTTP/1.1 200 "));
+    let ready = block_in_place(|| http_get(&setups[0].client_url, "/readyz")).unwrap();
+    assert!(ready.contains(" 503 ") && ready.contains("a majority that has left etcd"), "{ready}");
+
+    // The second member begins a conversion for an open cluster, and ends before it is complete.
+    let config = config_of(&setups[1], &cluster);
+    let bound = Bound::bind(&config.listen_peer_urls, Ports::Exclusive).await;
+    let mut port = EarlyPeerPort::new(bound.expect("the address is free"), &config);
+    port.announce_conversion(ConversionStatus::ToMixed, None).expect("it listens");
+    let is_withdrawn = |response: String| response.contains(" 503 ") && !response.contains(waiting);
+    let withdraws = || get_version(&setups[0].peer_url).is_ok_and(is_withdrawn);
+    block_in_place(|| until("the first member withdraws its notice", withdraws));
+    port.close().await;
+    assert!(former_files(&one).expect("it is readable").is_empty());
+
+    serve_and_stop([first, start(&setups[1], &cluster, two)]).await;
+    assert_eq!(former_files(&one).expect("it is readable").len(), 1);
+}

@@ -1,0 +1,76 @@
+//! Starting beside a peer that has the pages of etcd.
+
+use harness::until;
+use server::Member;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::block_in_place;
+
+use crate::test_node::{TestNode, file_names, within};
+
+/// Serves the pages of an etcd with this minor version, whose cluster lists `node` as a new member.
+/// Returns the value of `--initial-cluster`.
+async fn spawn_fake_etcd(node: &TestNode, minor: u16) -> String {
+    let etcd = TestNode::new("etcd");
+    let address = etcd.peer_url.strip_prefix("http://").expect("it is not secured");
+    let listener = TcpListener::bind(address).await.expect("the port is free");
+    let (own, other) = (&etcd.peer_url, &node.peer_url);
+    let members = format!(r#"[{{"id":1,"peerURLs":["{own}"]}},{{"id":2,"peerURLs":["{other}"]}}]"#);
+    let version = format!(r#"{{"etcdserver":"3.{minor}.9","etcdcluster":"3.{minor}.0"}}"#);
+    let probing = r#"{"OK":true,"Now":"2026-01-01T00:00:00Z"}"#.to_owned();
+    let endpoints = [("/members", members), ("/version", version), ("/raft/probing", probing)];
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(serve_connection(stream, endpoints.clone()));
+        }
+    });
+    format!("{},{}", node.listing(), etcd.listing())
+}
+
+/// Answers the requests of one connection.
+async fn serve_connection(
+    stream: TcpStream,
+    endpoints: [(&'static str, String); 3],
+) -> std::io::Result<()> {
+    let (reader, mut writer) = stream.into_split();
+    let (mut lines, mut path) = (BufReader::new(reader).lines(), String::new());
+    while let Some(line) = lines.next_line().await? {
+        if let Some(rest) = line.strip_prefix("GET ") {
+            path = rest.split(' ').next().unwrap_or_default().to_owned();
+        } else if line.is_empty() {
+            let endpoint = endpoints.iter().find(|(known, _)| *known == path);
+            let found = endpoint.map(|(_, body)| ("200 OK", body.as_str()));
+            let (status, body) = found.unwrap_or(("404 Not Found", ""));
+            let head = format!("HTTP/1.1 {status}\r\nX-Etcd-Cluster-ID: c1\r\n");
+            let response = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
+            writer.write_all(response.as_bytes()).await?;
+        }
+    }
+    Ok(())
+}
+
+/// A busy machine must not turn a probe into one without an answer.
+const LONG_TIMEOUT: &str = "--election-timeout=50000";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn joining_an_unsupported_etcd_fails_with_its_version_and_creates_no_files() {
+    let node = TestNode::new("one");
+    let flags = ["--initial-cluster-state=existing", LONG_TIMEOUT];
+    let config = node.config(&spawn_fake_etcd(&node, 3).await, &flags);
+    let refused = within("the refusal", Member::start(config)).await.err();
+    let refused = refused.expect("it is refused").to_string();
+    assert!(refused.contains("runs etcd 3.3.9: etcdd can run only beside"), "{refused}");
+    assert_eq!(file_names(node.folder.path()), [""; 0]);
+}
+
+/// In a closed cluster, the placeholder is written only after the member has joined.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_joins_etcd_enters_mixed_mode_before_it_receives_an_entry() {
+    let node = TestNode::new("one");
+    let flags = ["--initial-cluster-state=existing", LONG_TIMEOUT];
+    let config = node.config(&spawn_fake_etcd(&node, 5).await, &flags);
+    let placeholder = config.data_dir.join("member/snap/db");
+    let starting = tokio::spawn(Member::start(config));
+    block_in_place(|| until("the placeholder is written", || placeholder.exists()));
+    starting.abort();
+}
