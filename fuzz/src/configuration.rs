@@ -1,7 +1,7 @@
 //! Flags, variables and configuration files.
 
-use config::secrets::without_secrets;
-use config::{Config, Settings, fuzzing};
+use config::secrets::redact_arguments;
+use config::{Config, RawSettings, fuzzing};
 use fastrand::Rng;
 
 use crate::input::{number, pick, several};
@@ -50,7 +50,7 @@ pub(crate) fn check_flags(input: &[u8]) -> bool {
     let text = String::from_utf8_lossy(input);
     let (variables, arguments): (Vec<_>, Vec<_>) =
         text.lines().map(str::to_owned).partition(|line| line.starts_with("ETCD_"));
-    assert_eq!(without_secrets(&arguments).len(), arguments.len());
+    assert_eq!(redact_arguments(&arguments).len(), arguments.len());
     let variables = variables.iter().filter_map(|line| line.split_once('='));
     let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
     fuzzing::read_flags(arguments, variables.collect()).is_some_and(is_valid)
@@ -86,6 +86,6 @@ fn setting(random: &mut Rng) -> (&'static str, String) {
     )
 }
 
-fn is_valid(settings: Settings) -> bool {
+fn is_valid(settings: RawSettings) -> bool {
     Config::from_settings(&settings).is_ok_and(|config| !config.request_timeout().is_zero())
 }

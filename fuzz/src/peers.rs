@@ -7,7 +7,7 @@ use proto::raftpb::MessageType;
 use recovery::{Timeline, TimelineGate};
 use state::open::{V2Content, read_store, write_store};
 use state::{Members, Version};
-use transport_quic::fuzzing::rewritten_introduction;
+use transport_quic::fuzzing::reencode_hello;
 use units::NodeId;
 use upkeep::peer_rpc::{LeaseTtlQuery, PeerRequest, PeerResponse};
 
@@ -39,13 +39,13 @@ pub(crate) fn native_stream(random: &mut Rng) -> Vec<u8> {
 
 /// Both transports find the same frames in any chunks. All contents survive being sent on.
 pub(crate) fn check_native_stream(input: &[u8]) -> bool {
-    let mut frames = transport_grpc::fuzzing::frames(input, FRAME_BYTES_MAX);
-    let of_quic = transport_quic::fuzzing::frames(&chunks(input), FRAME_BYTES_MAX);
-    assert_eq!(of_quic, transport_quic::fuzzing::frames(&[input], FRAME_BYTES_MAX));
+    let mut frames = transport_grpc::fuzzing::decode_frames(input, FRAME_BYTES_MAX);
+    let of_quic = transport_quic::fuzzing::decode_frames(&chunks(input), FRAME_BYTES_MAX);
+    assert_eq!(of_quic, transport_quic::fuzzing::decode_frames(&[input], FRAME_BYTES_MAX));
     // QUIC has no answers to pings, so it stops at the first.
     assert!(frames.starts_with(&of_quic));
-    if let Some(record) = rewritten_introduction(input) {
-        assert_eq!(rewritten_introduction(&record), Some(record));
+    if let Some(record) = reencode_hello(input) {
+        assert_eq!(reencode_hello(&record), Some(record));
     }
     if let Some(question) = PeerRequest::from_wire(input) {
         assert_eq!(PeerRequest::from_wire(&question.into_wire()), Some(question));
@@ -80,12 +80,14 @@ pub(crate) fn etcd_stream(random: &mut Rng) -> Vec<u8> {
 
 /// A stream has the same messages in any chunks. All contents survive being sent on.
 pub(crate) fn check_etcd_stream(input: &[u8]) -> bool {
-    let frames_in =
-        |chunks: &[&[u8]]| transport_etcd::fuzzing::frames(chunks, FROM, TO, FRAME_BYTES_MAX);
+    let frames_in = |chunks: &[&[u8]]| {
+        transport_etcd::fuzzing::decode_frames(chunks, FROM, TO, FRAME_BYTES_MAX)
+    };
     let frames = frames_in(&[input]);
     assert_eq!(frames, frames_in(&chunks(input)));
     let body = Bytes::copy_from_slice(input);
-    let answers = questions().map(|question| transport_etcd::fuzzing::answer(question, &body));
+    let answers =
+        questions().map(|question| transport_etcd::fuzzing::decode_response(question, &body));
     answers.into_iter().flatten().for_each(check_answer);
     check_frames(&frames.concat()) || read_store(input).is_some()
 }

@@ -20,7 +20,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use transport::memory::Network;
 use transport::{
-    Answer, CallError, CallTicket, Lane, Peer, Sink, Source, Transport, UnreadableSnapshot,
+    CallError, CallTicket, Lane, Peer, Responder, Sink, Source, Transport, UnreadableSnapshot,
 };
 use units::{ClusterId, NodeId};
 
@@ -89,7 +89,7 @@ impl Sink for CountingSink {
         self.heard.add(1);
     }
 
-    fn call(&self, _from: NodeId, _request: Bytes, _answer: Box<dyn Answer>) {}
+    fn call(&self, _from: NodeId, _request: Bytes, _answer: Box<dyn Responder>) {}
     fn called(&self, _ticket: CallTicket, _result: Result<Bytes, CallError>) {}
     fn unreachable(&self, _peer: NodeId) {}
     fn removed(&self, _by: NodeId) {}

@@ -9,7 +9,7 @@ use cmdline::command::Command;
 use cmdline::failure::Failure;
 use cmdline::flags::Parsed;
 use member::Keepalive;
-use proxy::{Config, Registration};
+use proxy::{Config, ProxyRegistration};
 use tls::{Pair, Protocol, Settings};
 use tracing::{Level, info, warn};
 use urls::{Url, Urls};
@@ -77,7 +77,7 @@ async fn config(flags: &Parsed) -> Result<Config, String> {
     Ok(config)
 }
 
-fn registration(flags: &Parsed) -> Result<Option<Registration>, String> {
+fn registration(flags: &Parsed) -> Result<Option<ProxyRegistration>, String> {
     match (flags.string("resolver-prefix"), flags.int("resolver-ttl")) {
         ("", ..=0) => Ok(None),
         ("", _) => Err("invalid resolver-prefix \"\"".to_owned()),
@@ -85,7 +85,7 @@ fn registration(flags: &Parsed) -> Result<Option<Registration>, String> {
         _ if flags.string("advertise-client-url").is_empty() => {
             Err("invalid advertise-client-url \"\"".to_owned())
         }
-        (prefix, ttl_s) => Ok(Some(Registration::new(prefix.to_owned(), ttl_s))),
+        (prefix, ttl_s) => Ok(Some(ProxyRegistration::new(prefix.to_owned(), ttl_s))),
     }
 }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use client::Credentials;
-use console::{LocalConsole, Source};
+use console::{ConsoleSource, LocalConsole};
 use tls::Expiry;
 
 use crate::call::Call;
@@ -29,8 +29,8 @@ pub(crate) fn console(call: &Call) -> Result<(), Failure> {
     let user = user(settings)?;
     call.wait(async {
         let source = match &settings.offline {
-            Some(offline) => Source::file(&offline.name(), client),
-            None => Source::cluster(client, settings.tls.clone(), user),
+            Some(offline) => ConsoleSource::file(&offline.name(), client),
+            None => ConsoleSource::cluster(client, settings.tls.clone(), user),
         };
         let mut signals = Signals::new()?;
         eprintln!("Open this URL in a browser. It grants your rights until this command ends.");

@@ -28,8 +28,8 @@ const LEASE_TTL_S: i64 = 60;
 ///
 /// When it is not called on a runtime.
 #[must_use]
-pub fn over(mut services: Services) -> Services {
-    let locks = Arc::new(Locks {
+pub fn with_locks_and_elections(mut services: Services) -> Services {
+    let locks = Arc::new(ConcurrencyService {
         services: Arc::new(services.clone()),
         unfinished: Unfinished::default(),
         runtime: Runtime::current(),
@@ -41,18 +41,18 @@ pub fn over(mut services: Services) -> Services {
 
 /// What the calls for locks and elections share.
 #[derive(Clone)]
-struct Locks {
+struct ConcurrencyService {
     services: Arc<Services>,
     unfinished: Unfinished,
     runtime: Runtime,
 }
 
 #[async_trait]
-impl Lock for Locks {
+impl Lock for ConcurrencyService {
     async fn lock(&self, caller: &Caller, request: LockRequest) -> Result<LockResponse, Status> {
         let lease = self.lease_or_new(caller, request.lease).await?;
-        let locked = locks::lock(&self.keys_of(caller), &request.name, lease).await;
-        let (lock, header) = locked.map_err(failed)?;
+        let locked = locks::lock(&self.keyspace_for(caller), &request.name, lease).await;
+        let (lock, header) = locked.map_err(lock_error_status)?;
         Ok(LockResponse { header: Some(header), key: lock.key })
     }
 
@@ -63,13 +63,14 @@ impl Lock for Locks {
     ) -> Result<UnlockResponse, Status> {
         // As in etcd, any key can be given, and it need not exist.
         let request = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };
-        let deleted = self.services.kv.delete_range(caller, request).await.map_err(relayed)?;
+        let deleted =
+            self.services.kv.delete_range(caller, request).await.map_err(relayed_status)?;
         Ok(UnlockResponse { header: deleted.header })
     }
 }
 
 #[async_trait]
-impl Election for Locks {
+impl Election for ConcurrencyService {
     async fn campaign(
         &self,
         caller: &Caller,
@@ -77,8 +78,8 @@ impl Election for Locks {
     ) -> Result<CampaignResponse, Status> {
         let CampaignRequest { name, lease, value } = request;
         let lease = self.lease_or_new(caller, lease).await?;
-        let won = locks::campaign(&self.keys_of(caller), &name, lease, value).await;
-        let (Ownership { key, revision, lease }, header) = won.map_err(failed)?;
+        let won = locks::campaign(&self.keyspace_for(caller), &name, lease, value).await;
+        let (Ownership { key, revision, lease }, header) = won.map_err(lock_error_status)?;
         let leader = Some(LeaderKey { name, key, rev: revision, lease });
         Ok(CampaignResponse { header: Some(header), leader })
     }
@@ -89,8 +90,8 @@ impl Election for Locks {
         request: ProclaimRequest,
     ) -> Result<ProclaimResponse, Status> {
         let leader = ownership(request.leader)?;
-        let proclaimed = locks::proclaim(&self.keys_of(caller), &leader, request.value).await;
-        Ok(ProclaimResponse { header: Some(proclaimed.map_err(failed)?) })
+        let proclaimed = locks::proclaim(&self.keyspace_for(caller), &leader, request.value).await;
+        Ok(ProclaimResponse { header: Some(proclaimed.map_err(lock_error_status)?) })
     }
 
     async fn leader(
@@ -98,7 +99,7 @@ impl Election for Locks {
         caller: &Caller,
         request: LeaderRequest,
     ) -> Result<LeaderResponse, Status> {
-        locks::leader(&self.keys_of(caller), &request.name).await.map_err(failed)
+        locks::leader(&self.keyspace_for(caller), &request.name).await.map_err(lock_error_status)
     }
 
     async fn observe(
@@ -106,9 +107,9 @@ impl Election for Locks {
         caller: &Caller,
         request: LeaderRequest,
     ) -> Result<Messages<LeaderResponse>, Status> {
-        let observer = locks::observe(&self.keys_of(caller), &request.name);
+        let observer = locks::observe(&self.keyspace_for(caller), &request.name);
         let leaders = stream::try_unfold(observer, |mut observer| async move {
-            let leader = observer.next().await.map_err(failed)?;
+            let leader = observer.next().await.map_err(lock_error_status)?;
             Ok(Some((leader, observer)))
         });
         Ok(leaders.boxed())
@@ -119,14 +120,14 @@ impl Election for Locks {
         caller: &Caller,
         request: ResignRequest,
     ) -> Result<ResignResponse, Status> {
-        let resigned = locks::resign(&self.keys_of(caller), &ownership(request.leader)?).await;
-        Ok(ResignResponse { header: Some(resigned.map_err(failed)?) })
+        let resigned = locks::resign(&self.keyspace_for(caller), &ownership(request.leader)?).await;
+        Ok(ResignResponse { header: Some(resigned.map_err(lock_error_status)?) })
     }
 }
 
-impl Locks {
-    fn keys_of(&self, caller: &Caller) -> Keys {
-        Keys(Arc::new((self.clone(), caller.clone())))
+impl ConcurrencyService {
+    fn keyspace_for(&self, caller: &Caller) -> CallerKeyspace {
+        CallerKeyspace(Arc::new((self.clone(), caller.clone())))
     }
 
     /// The lease of a request, or a new one if the request has none.
@@ -135,30 +136,30 @@ impl Locks {
             return Ok(lease);
         }
         let request = LeaseGrantRequest { ttl: LEASE_TTL_S, id: 0 };
-        Ok(self.services.lease.lease_grant(caller, request).await.map_err(relayed)?.id)
+        Ok(self.services.lease.lease_grant(caller, request).await.map_err(relayed_status)?.id)
     }
 }
 
 /// The keys of the services, for a caller.
 #[derive(Clone)]
-struct Keys(Arc<(Locks, Caller)>);
+struct CallerKeyspace(Arc<(ConcurrencyService, Caller)>);
 
-impl Keyspace for Keys {
+impl Keyspace for CallerKeyspace {
     type Error = Status;
     type Watcher = Messages<WatchResponse>;
 
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
-        let (Locks { services, .. }, caller) = &*self.0;
+        let (ConcurrencyService { services, .. }, caller) = &*self.0;
         services.kv.range(caller, request).await
     }
 
     async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
-        let (Locks { services, .. }, caller) = &*self.0;
+        let (ConcurrencyService { services, .. }, caller) = &*self.0;
         services.kv.txn(caller, request).await
     }
 
     async fn watch(&self, request: WatchCreateRequest) -> Result<Self::Watcher, Status> {
-        let (Locks { services, .. }, caller) = &*self.0;
+        let (ConcurrencyService { services, .. }, caller) = &*self.0;
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) };
         let requests: Messages<WatchRequest> = Box::pin(stream::iter([Ok(request)]));
         services.watch.watch(caller, requests).await
@@ -196,16 +197,16 @@ fn ownership(leader: Option<LeaderKey>) -> Result<Ownership, Status> {
     Ok(Ownership { key, revision: rev, lease })
 }
 
-fn failed(error: locks::Error<Status>) -> Status {
+fn lock_error_status(error: locks::Error<Status>) -> Status {
     match error {
-        locks::Error::Keyspace(status) => relayed(status),
+        locks::Error::Keyspace(status) => relayed_status(status),
         error => Status::unknown(error.to_string()),
     }
 }
 
 /// The status of a request that was made for a caller. In etcd, these requests go through a client
 /// in the server's process, which keeps only the text. Limits that etcd lacks keep their code.
-fn relayed(status: Status) -> Status {
+fn relayed_status(status: Status) -> Status {
     match Reason::of(status.message()) {
         Reason::Other if status.code() == Code::ResourceExhausted => status,
         // A stopping etcd closes the connection first, so its clients see `Unavailable`.
@@ -216,12 +217,15 @@ fn relayed(status: Status) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use super::{Code, Reason, Status, relayed, status};
+    use super::{Code, Reason, Status, relayed_status, status};
 
     #[test]
-    fn only_a_stop_and_limits_that_etcd_lacks_keep_their_code() {
-        assert_eq!(relayed(status(Reason::Stopped)).code(), Code::Unavailable);
-        assert_eq!(relayed(Status::resource_exhausted("a quota")).code(), Code::ResourceExhausted);
-        assert_eq!(relayed(status(Reason::NoSpace)).code(), Code::Unknown);
+    fn only_shutdown_and_etcdd_limit_errors_keep_their_status_code() {
+        assert_eq!(relayed_status(status(Reason::Stopped)).code(), Code::Unavailable);
+        assert_eq!(
+            relayed_status(Status::resource_exhausted("a quota")).code(),
+            Code::ResourceExhausted
+        );
+        assert_eq!(relayed_status(status(Reason::NoSpace)).code(), Code::Unknown);
     }
 }

@@ -15,8 +15,8 @@
 //!
 //! # Where to start
 //!
-//! [`over`].
+//! [`with_locks_and_elections`].
 
 mod calls;
 
-pub use self::calls::over;
+pub use self::calls::with_locks_and_elections;

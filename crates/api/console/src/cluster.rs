@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 use services::Status;
 use tools::inspect::{Measure, Monitor, TopError, TopOptions};
 
-use crate::json::{CallError, encode};
+use crate::json::{ConsoleError, encode};
 use crate::source::UnreachableMember;
-use crate::source::{Login, SourceKind};
+use crate::source::{RequestLogin, SourceKind};
 
 /// The longest period of `top`. The browser waits for its end.
 const INTERVAL_MAX_MS: u64 = 10_000;
@@ -55,7 +55,10 @@ pub(crate) struct TransferRequest {
     target: String,
 }
 
-pub(crate) async fn top(login: &Login, request: TrafficRequest) -> Result<Value, CallError> {
+pub(crate) async fn top(
+    login: &RequestLogin,
+    request: TrafficRequest,
+) -> Result<Value, ConsoleError> {
     let mut options = TopOptions::new(TopRequest {
         interval_ms: request.interval_ms.min(INTERVAL_MAX_MS),
         separator: Bytes::from_static(b"/"),
@@ -70,36 +73,37 @@ pub(crate) async fn top(login: &Login, request: TrafficRequest) -> Result<Value,
     };
     let list = members(login).await?;
     // All members are reached first, so that their periods begin together.
-    let reached: Vec<_> = list.members.iter().map(|member| reach(login, &list, member)).collect();
-    let reached = join_all(reached).await;
-    let (mut monitor, mut missing, mut refusal) = (Monitor::new(options), Vec::new(), None);
-    for (member, client) in list.members.iter().zip(reached) {
-        let name = name(member);
+    let clients: Vec<_> =
+        list.members.iter().map(|member| connect_to_member(login, &list, member)).collect();
+    let clients = join_all(clients).await;
+    let (mut monitor, mut missing, mut last_error) = (Monitor::new(options), Vec::new(), None);
+    for (member, client) in list.members.iter().zip(clients) {
+        let name = display_name(member);
         match client {
-            Err(why) => missing.push(format!("{name}: {why}")),
+            Err(reason) => missing.push(format!("{name}: {reason}")),
             Ok(client) => {
                 if let Err(error) = monitor.add(&name, client).await {
                     missing.push(error.to_string());
-                    refusal = Some(top_error(error));
+                    last_error = Some(top_error(error));
                 }
             }
         }
     }
     if missing.len() == list.members.len() {
-        return Err(refusal.unwrap_or_else(|| Status::unavailable(missing.join("; ")).into()));
+        return Err(last_error.unwrap_or_else(|| Status::unavailable(missing.join("; ")).into()));
     }
     let period = monitor.next().await.map_err(top_error)?;
     Ok(json!({
         "members": period.members,
         "missing": missing,
         "elapsed_ms": period.elapsed_ms,
-        "prefixes": rows(&period.prefixes),
-        "clients": rows(&period.clients),
+        "prefixes": traffic_rows(&period.prefixes),
+        "clients": traffic_rows(&period.clients),
     }))
 }
 
-pub(crate) async fn quotas(login: &Login) -> Result<Value, CallError> {
-    refuse_file(login)?;
+pub(crate) async fn quotas(login: &RequestLogin) -> Result<Value, ConsoleError> {
+    require_cluster(login)?;
     let list = login.client.limits().await?;
     let quotas = list.quotas.iter().map(|quota| {
         json!({
@@ -120,13 +124,13 @@ pub(crate) async fn quotas(login: &Login) -> Result<Value, CallError> {
     Ok(json!({"quotas": quotas.collect::<Value>(), "users": users.collect::<Value>()}))
 }
 
-pub(crate) async fn events(login: &Login) -> Result<Value, CallError> {
-    refuse_file(login)?;
+pub(crate) async fn events(login: &RequestLogin) -> Result<Value, ConsoleError> {
+    require_cluster(login)?;
     let list = login.client.events(Default::default()).await.map_err(|error| match error {
         Error::Refused { code: Code::Unimplemented, .. } => {
             Status::unimplemented("events need etcdd 0.1.3 or later").into()
         }
-        error => CallError::from(error),
+        error => ConsoleError::from(error),
     })?;
     let events = list.events.iter().map(
         |it| json!({"time_ms": it.time_ms, "kind": it.kind, "text": it.text, "reason": it.reason}),
@@ -135,24 +139,27 @@ pub(crate) async fn events(login: &Login) -> Result<Value, CallError> {
 }
 
 pub(crate) async fn move_leader(
-    login: &Login,
+    login: &RequestLogin,
     request: TransferRequest,
-) -> Result<Value, CallError> {
+) -> Result<Value, ConsoleError> {
     let target = u64::from_str_radix(&request.target, 16)
         .map_err(|_| Status::invalid_argument("console: the target is not a hexadecimal ID"))?;
     let list = members(login).await?;
     let id = login.client.status().await?.leader;
     let leader = list.members.iter().find(|member| member.id == id);
     let leader = leader.ok_or_else(|| Status::unavailable("console: there is no leader"))?;
-    let client = reach(login, &list, leader).await.map_err(|why| {
-        Status::unavailable(format!("console: cannot reach the leader {}: {why}", name(leader)))
+    let client = connect_to_member(login, &list, leader).await.map_err(|reason| {
+        Status::unavailable(format!(
+            "console: cannot reach the leader {}: {reason}",
+            display_name(leader)
+        ))
     })?;
     client.move_leader(target).await?;
     Ok(json!({}))
 }
 
-pub(crate) async fn snapshot(login: &Login) -> Result<Response, CallError> {
-    refuse_file(login)?;
+pub(crate) async fn snapshot(login: &RequestLogin) -> Result<Response, ConsoleError> {
+    require_cluster(login)?;
     let mut snapshot = login.client.snapshot().await?;
     // etcd refuses the call in place of the first chunk.
     let first = snapshot.next().await?.map(|chunk| Ok(chunk.blob));
@@ -162,7 +169,7 @@ pub(crate) async fn snapshot(login: &Login) -> Result<Response, CallError> {
 }
 
 /// Refuses a call that needs a cluster.
-pub(crate) fn refuse_file(login: &Login) -> Result<(), Status> {
+pub(crate) fn require_cluster(login: &RequestLogin) -> Result<(), Status> {
     match login.source.kind {
         SourceKind::File => Err(Status::unimplemented("console: this call needs a cluster")),
         SourceKind::Cluster(_) | SourceKind::Member(..) => Ok(()),
@@ -174,27 +181,27 @@ async fn next_chunk(mut snapshot: Snapshot) -> Result<Option<(Bytes, Snapshot)>,
     Ok(chunk.map(|chunk| (chunk.blob, snapshot)))
 }
 
-async fn members(login: &Login) -> Result<MemberListResponse, CallError> {
-    refuse_file(login)?;
+async fn members(login: &RequestLogin) -> Result<MemberListResponse, ConsoleError> {
+    require_cluster(login)?;
     Ok(login.client.members(Consistency::Serializable).await?)
 }
 
 /// A client of this member that has had an answer, or why there is none.
-async fn reach(
-    login: &Login,
+async fn connect_to_member(
+    login: &RequestLogin,
     list: &MemberListResponse,
     member: &Member,
 ) -> Result<Client, UnreachableMember> {
-    let has_listed = list.header.as_ref().is_some_and(|header| header.member_id == member.id);
-    if has_listed && matches!(login.source.kind, SourceKind::Member(..)) {
+    let is_responder = list.header.as_ref().is_some_and(|header| header.member_id == member.id);
+    if is_responder && matches!(login.source.kind, SourceKind::Member(..)) {
         return Ok(login.client.clone());
     }
-    let mut why = UnreachableMember::NotStarted;
+    let mut reason = UnreachableMember::NotStarted;
     for url in &member.client_urls {
         let client = match login.client_at(url) {
             Ok(client) => client,
-            Err(refusal) => {
-                why = refusal;
+            Err(message) => {
+                reason = message;
                 continue;
             }
         };
@@ -202,28 +209,28 @@ async fn reach(
         match status {
             // A URL such as `http://localhost:2379` can lead to another member.
             Ok(status) if status.header.unwrap_or_default().member_id != member.id => {
-                why = UnreachableMember::OtherMember { url: url.clone() };
+                reason = UnreachableMember::OtherMember { url: url.clone() };
             }
             // A refusal is an answer, too. The call itself reports it.
             Ok(_) | Err(Error::Refused { code: Code::PermissionDenied, .. }) => return Ok(client),
-            Err(error) => why = UnreachableMember::Status(CallError::from(error).0),
+            Err(error) => reason = UnreachableMember::Status(ConsoleError::from(error).0),
         }
     }
-    Err(why)
+    Err(reason)
 }
 
-fn name(member: &Member) -> String {
+fn display_name(member: &Member) -> String {
     if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
 }
 
-fn top_error(error: TopError) -> CallError {
+fn top_error(error: TopError) -> ConsoleError {
     match error {
         TopError::Request { source, .. } => source.into(),
         error => Status::unimplemented(error.to_string()).into(),
     }
 }
 
-fn rows(sources: &[(Bytes, Traffic)]) -> Value {
+fn traffic_rows(sources: &[(Bytes, Traffic)]) -> Value {
     let row = |(name, traffic): &(Bytes, Traffic)| {
         json!({
             "name": encode(name),

@@ -6,22 +6,22 @@ use axum::body::{Body, to_bytes};
 use axum::http::{Method, Request, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use gateway::{Gateway, refusal};
+use gateway::{Gateway, error_response};
 use grpc::Grpc;
-use port::{FrontEnd, JSON, failure, not_found, redirect, skip_body};
+use port::{FrontEnd, JSON, drain_body, not_found, redirect, text_response};
 use serde::de::DeserializeOwned;
 use services::{Caller, Connection, PayloadKind, Status, Unsent, async_trait};
 
-use crate::guard::{Guard, HEADERS};
-use crate::json::CallError;
-use crate::source::{Login, Source};
+use crate::guard::{RequestGuard, SECURITY_HEADERS};
+use crate::json::ConsoleError;
+use crate::source::{ConsoleSource, RequestLogin};
 use crate::{cluster, health, info, keys, times};
 
 /// The path of the page, and the beginning of all other paths.
 pub(crate) const ROOT: &str = "/console/";
 
 /// The files of the pages: the path below [`ROOT`], the type and the content.
-const FILES: [(&str, &str, &[u8]); 3] = [
+const ASSETS: [(&str, &str, &[u8]); 3] = [
     ("", "text/html; charset=utf-8", include_bytes!("../assets/index.html")),
     ("console.css", "text/css; charset=utf-8", include_bytes!("../assets/console.css")),
     ("console.js", "text/javascript; charset=utf-8", include_bytes!("../assets/console.js")),
@@ -33,13 +33,13 @@ const REQUEST_BYTES_MAX: usize = 256 << 10;
 /// The front end for the paths below `/console/`.
 pub struct Console {
     gateway: Gateway,
-    source: Arc<Source>,
-    guard: Guard,
+    source: Arc<ConsoleSource>,
+    guard: RequestGuard,
 }
 
 #[async_trait]
 impl FrontEnd for Console {
-    fn has(&self, path: &str) -> bool {
+    fn serves_path(&self, path: &str) -> bool {
         path.starts_with(ROOT) || path == ROOT.trim_end_matches('/')
     }
 
@@ -47,23 +47,23 @@ impl FrontEnd for Console {
         false
     }
 
-    async fn answer(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
+    async fn serve(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
         let mut response = self.route(connection, request).await;
-        response.headers_mut().extend(HEADERS);
+        response.headers_mut().extend(SECURITY_HEADERS);
         response
     }
 }
 
 impl Console {
-    /// The console of a member. `calls` and `source` serve the same member. `hosts` are the URLs or
+    /// The console of a member. `grpc` and `source` serve the same member. `hosts` are the URLs or
     /// the names with which a browser may address it without TLS, beside IP addresses.
     #[must_use]
-    pub fn new(calls: Grpc, source: Source, hosts: &[String]) -> Self {
-        Self::guarded(calls, source, Guard::member(hosts))
+    pub fn new(grpc: Grpc, source: ConsoleSource, hosts: &[String]) -> Self {
+        Self::with_guard(grpc, source, RequestGuard::member(hosts))
     }
 
-    pub(crate) fn guarded(calls: Grpc, source: Source, guard: Guard) -> Self {
-        Self { gateway: Gateway::new(calls), source: Arc::new(source), guard }
+    pub(crate) fn with_guard(grpc: Grpc, source: ConsoleSource, guard: RequestGuard) -> Self {
+        Self { gateway: Gateway::new(grpc), source: Arc::new(source), guard }
     }
 
     async fn route(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
@@ -74,46 +74,46 @@ impl Console {
             checked = self.guard.check_call(&request);
         }
         if let Err(status) = checked {
-            skip_body(request).await;
-            return refusal(&status);
+            drain_body(request).await;
+            return error_response(&status);
         }
         let outcome = match (path.as_deref(), call) {
             (None, _) => return redirect(request, ROOT).await,
-            (Some(path), None) => return file(path, request).await,
+            (Some(path), None) => return serve_asset(path, request).await,
             (_, Some(name)) if name.starts_with("v3/") => {
-                self.etcd_call(name, connection, request).await
+                self.serve_etcd_call(name, connection, request).await
             }
-            (_, Some(name)) => self.own_call(name, connection, request).await,
+            (_, Some(name)) => self.serve_console_call(name, connection, request).await,
         };
-        outcome.unwrap_or_else(|CallError(status)| refusal(&status))
+        outcome.unwrap_or_else(|ConsoleError(status)| error_response(&status))
     }
 
-    async fn etcd_call(
+    async fn serve_etcd_call(
         &self,
         name: &str,
         connection: &Arc<Connection>,
         mut request: Request<Body>,
-    ) -> Result<Response, CallError> {
+    ) -> Result<Response, ConsoleError> {
         *request.uri_mut() = format!("/{name}").parse::<Uri>().map_err(|_| unknown_call(name))?;
         Ok(self.gateway.call(connection, request).await)
     }
 
-    async fn own_call(
+    async fn serve_console_call(
         &self,
         name: &str,
         connection: &Arc<Connection>,
         request: Request<Body>,
-    ) -> Result<Response, CallError> {
+    ) -> Result<Response, ConsoleError> {
         let token = Caller::new(connection, request.headers()).token;
         // The size of the body is not known yet, so its room is that of the longest one.
-        let room = connection.budget.for_a_message(REQUEST_BYTES_MAX).await?;
+        let permit = connection.budget.for_a_message(REQUEST_BYTES_MAX).await?;
         let text = to_bytes(request.into_body(), REQUEST_BYTES_MAX).await.map_err(|error| {
             Status::invalid_argument(format!("console: cannot read the request: {error}"))
         })?;
-        drop(room);
+        drop(permit);
         connection.budget.to_send(PayloadKind::Answer).await;
-        let login = Login::new(&self.source, connection, token)?;
-        let answer = match name {
+        let login = RequestLogin::new(&self.source, connection, token)?;
+        let result = match name {
             "doctor" => health::doctor(&login).await?,
             "events" => cluster::events(&login).await?,
             "info" => info::info(&login, parse(&text)?).await?,
@@ -123,39 +123,40 @@ impl Console {
             "quotas" => cluster::quotas(&login).await?,
             "sizes" => keys::sizes(&login.client, parse(&text)?).await?,
             "snapshot" => return cluster::snapshot(&login).await,
-            "survey" => health::survey(&login).await?,
+            "survey" => health::cluster_report(&login).await?,
             "times" => times::times(&login.client, parse(&text)?).await?,
             "top" => cluster::top(&login, parse(&text)?).await?,
             "tree" => keys::tree(&login.client, parse(&text)?).await?,
             "usage" => keys::usage(&login.client, parse(&text)?).await?,
             _ => return Err(unknown_call(name).into()),
         };
-        let text = answer.to_string();
+        let text = result.to_string();
         let unsent = Unsent::new(connection, PayloadKind::Answer, text.len());
-        let body = Bytes::from_owner(Counted { text, _unsent: unsent });
+        let body = Bytes::from_owner(BudgetedJson { text, _unsent: unsent });
         Ok(([(header::CONTENT_TYPE, JSON)], body).into_response())
     }
 }
 
 /// An answer that counts against the budget of its connection until it is sent.
-struct Counted {
+struct BudgetedJson {
     text: String,
     _unsent: Option<Unsent>,
 }
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for BudgetedJson {
     fn as_ref(&self) -> &[u8] {
         self.text.as_bytes()
     }
 }
 
-async fn file(path: &str, request: Request<Body>) -> Response {
-    let Some((_, kind, content)) = FILES.into_iter().find(|file| file.0 == path) else {
+async fn serve_asset(path: &str, request: Request<Body>) -> Response {
+    let Some((_, kind, content)) = ASSETS.into_iter().find(|serve_asset| serve_asset.0 == path)
+    else {
         return not_found(request).await;
     };
     if request.method() != Method::GET && request.method() != Method::HEAD {
-        skip_body(request).await;
-        return failure(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());
+        drain_body(request).await;
+        return text_response(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());
     }
     ([(header::CONTENT_TYPE, kind)], content).into_response()
 }

@@ -13,7 +13,7 @@ use services::Status;
 const CALL_HEADER: &str = "x-console";
 
 /// The headers of each answer.
-pub(crate) const HEADERS: [(HeaderName, HeaderValue); 7] = [
+pub(crate) const SECURITY_HEADERS: [(HeaderName, HeaderValue); 7] = [
     (
         header::CONTENT_SECURITY_POLICY,
         HeaderValue::from_static(
@@ -36,14 +36,14 @@ pub(crate) const HEADERS: [(HeaderName, HeaderValue); 7] = [
 ];
 
 /// Which requests a console answers.
-pub(crate) enum Guard {
+pub(crate) enum RequestGuard {
     /// Calls of its own pages. Without TLS, only requests for an address or for these hosts.
     Member { hosts: Vec<String> },
     /// Only requests for a loopback address, and only calls that also have the secret.
     Local { secret: String },
 }
 
-impl Guard {
+impl RequestGuard {
     /// The guard of a member with these URLs or host names. `*` names no host.
     pub(crate) fn member(names: &[String]) -> Self {
         let host = |name: &String| Some(name.parse::<Uri>().ok()?.host()?.to_owned());
@@ -58,11 +58,11 @@ impl Guard {
         is_secure: bool,
     ) -> Result<(), Status> {
         // Any port is accepted, because a tunnel can have another one than the console.
-        let given = authority(request).and_then(|text| text.parse::<Authority>().ok());
-        let host = given.as_ref().map_or("", Authority::host);
+        let value = authority(request).and_then(|message| message.parse::<Authority>().ok());
+        let host = value.as_ref().map_or("", Authority::host);
         let address = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
         let is_local = host == "localhost" || address.is_some_and(|one| one.is_loopback());
-        let (is_accepted, text) = match self {
+        let (is_accepted, message) = match self {
             Self::Local { .. } => {
                 (is_local, "console: the host must be localhost or a loopback address")
             }
@@ -75,21 +75,21 @@ impl Guard {
                 )
             }
         };
-        if is_accepted { Ok(()) } else { Err(Status::permission_denied(text)) }
+        if is_accepted { Ok(()) } else { Err(Status::permission_denied(message)) }
     }
 
     pub(crate) fn check_call<B>(&self, request: &Request<B>) -> Result<(), Status> {
-        let given = request.headers().get(CALL_HEADER);
-        let Some(given) = given.filter(|_| request.method() == Method::POST) else {
-            let text = "console: a call must be a POST with the header X-Console";
-            return Err(Status::permission_denied(text));
+        let value = request.headers().get(CALL_HEADER);
+        let Some(value) = value.filter(|_| request.method() == Method::POST) else {
+            let message = "console: a call must be a POST with the header X-Console";
+            return Err(Status::permission_denied(message));
         };
         if !is_same_origin(request) {
             return Err(Status::permission_denied("console: the call is from another origin"));
         }
         match self {
             Self::Member { .. } => Ok(()),
-            Self::Local { secret } => verify_slices_are_equal(given.as_bytes(), secret.as_bytes())
+            Self::Local { secret } => verify_slices_are_equal(value.as_bytes(), secret.as_bytes())
                 .map_err(|_| Status::permission_denied("console: wrong secret")),
         }
     }
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_local_console_accepts_only_loopback_hosts() {
-        let local = Guard::Local { secret: "s".to_owned() };
+        let local = RequestGuard::Local { secret: "s".to_owned() };
         for host in ["127.0.0.1:80", "127.1.2.3", "[::1]:80", "localhost:9"] {
             assert!(local.check_host(&post(host, &[]), false).is_ok(), "{host}");
         }
@@ -120,7 +120,8 @@ mod tests {
 
     #[test]
     fn without_tls_a_member_accepts_only_addresses_and_its_own_names() {
-        let member = Guard::member(&["http://a.example:1", "b.example", "*"].map(String::from));
+        let member =
+            RequestGuard::member(&["http://a.example:1", "b.example", "*"].map(String::from));
         for host in ["A.example:2", "b.example", "localhost:1", "192.0.2.1:1", "[2001:db8::1]:1"] {
             assert!(member.check_host(&post(host, &[]), false).is_ok(), "{host}");
         }
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_is_from_the_same_origin() {
+    fn a_cross_origin_call_is_rejected() {
         for (header, is_accepted) in [
             (("accept", "*/*"), true),
             (("origin", "http://a.example:1"), true),
@@ -142,19 +143,23 @@ mod tests {
             (("sec-fetch-site", "cross-site"), false),
         ] {
             let request = post("a.example:1", &[(CALL_HEADER, "1"), header]);
-            assert_eq!(Guard::member(&[]).check_call(&request).is_ok(), is_accepted, "{header:?}");
+            assert_eq!(
+                RequestGuard::member(&[]).check_call(&request).is_ok(),
+                is_accepted,
+                "{header:?}"
+            );
         }
     }
 
     #[test]
-    fn a_call_is_a_post_with_the_whole_secret() {
-        let local = Guard::Local { secret: "abc".to_owned() };
+    fn a_call_must_be_a_post_with_the_exact_secret() {
+        let local = RequestGuard::Local { secret: "abc".to_owned() };
         let with = |secret| post("localhost", &[(CALL_HEADER, secret)]);
         assert!(local.check_call(&with("abc")).is_ok());
         for secret in ["", "ab", "abd", "abcd"] {
             assert!(local.check_call(&with(secret)).is_err(), "{secret}");
         }
-        assert!(Guard::member(&[]).check_call(&post("localhost", &[])).is_err());
+        assert!(RequestGuard::member(&[]).check_call(&post("localhost", &[])).is_err());
         let mut get = with("abc");
         *get.method_mut() = Method::GET;
         assert!(local.check_call(&get).is_err());

@@ -8,30 +8,30 @@ use tools::doctor::{
     examine,
 };
 
-use crate::cluster::refuse_file;
-use crate::json::CallError;
-use crate::source::{Login, SourceKind};
+use crate::cluster::require_cluster;
+use crate::json::ConsoleError;
+use crate::source::{RequestLogin, SourceKind};
 
 /// How long a survey waits for a member. The pages ask every two seconds.
-const SURVEY_TIMEOUT: Duration = Duration::from_millis(1_500);
+const POLL_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 const MS_PER_SECOND: f64 = 1e3;
 
-pub(crate) async fn survey(login: &Login) -> Result<Value, CallError> {
-    let access = access(login)?.with_timeout(SURVEY_TIMEOUT);
-    let survey = doctor::survey(&access).await?;
-    let backup = BackupSchedule::of(&survey);
+pub(crate) async fn cluster_report(login: &RequestLogin) -> Result<Value, ConsoleError> {
+    let access = access(login)?.with_timeout(POLL_TIMEOUT);
+    let report = doctor::survey(&access).await?;
+    let backup = BackupSchedule::of(&report);
     Ok(json!({
         "backup": backup.map(|it| json!({"age_s": it.age_s, "is_overdue": it.is_overdue})),
-        "cluster_id": survey.cluster_id,
-        "answered_by": survey.answered_by,
-        "leader": survey.leader,
-        "has_journal": survey.has_journal,
-        "members": survey.members.iter().map(member).collect::<Value>(),
+        "cluster_id": report.cluster_id,
+        "answered_by": report.answered_by,
+        "leader": report.leader,
+        "has_journal": report.has_journal,
+        "members": report.members.iter().map(member).collect::<Value>(),
     }))
 }
 
-pub(crate) async fn doctor(login: &Login) -> Result<Value, CallError> {
+pub(crate) async fn doctor(login: &RequestLogin) -> Result<Value, ConsoleError> {
     let (access, options) = (access(login)?, DoctorOptions::default());
     let report = examine(&access, &options).await?;
     Ok(json!({
@@ -41,15 +41,15 @@ pub(crate) async fn doctor(login: &Login) -> Result<Value, CallError> {
     }))
 }
 
-fn access(login: &Login) -> Result<Access, CallError> {
-    refuse_file(login)?;
+fn access(login: &RequestLogin) -> Result<Access, ConsoleError> {
+    require_cluster(login)?;
     let tls = match &login.source.kind {
         SourceKind::Cluster(tls) => tls.as_deref().cloned(),
         SourceKind::File | SourceKind::Member(..) => None,
     };
     let mut access = Access::new(login.client.clone(), tls);
-    if let Some(page) = login.source.metrics.clone() {
-        access = access.with_own_metrics(move || page());
+    if let Some(render_metrics) = login.source.metrics.clone() {
+        access = access.with_own_metrics(move || render_metrics());
     }
     let login = login.clone();
     Ok(access.with_connect(move |url| login.client_at(url).map_err(tools::QueryError::other)))

@@ -7,12 +7,12 @@ use proto::authpb::permission::Type;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::json::CallError;
-use crate::ranges::{KeyRange, KeySet};
-use crate::source::{Login, SourceKind};
+use crate::json::ConsoleError;
+use crate::ranges::{KeyInterval, KeySet};
+use crate::source::{RequestLogin, SourceKind};
 
 /// The timeout of questions about users. They need a quorum, and the pages must open without one.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
+const AUTH_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Deserialize)]
 pub(crate) struct InfoRequest {
@@ -21,7 +21,7 @@ pub(crate) struct InfoRequest {
 
 /// What the cluster lets a user do. The pages use it only to omit calls that would fail.
 #[derive(Default)]
-struct Rights {
+struct UserRights {
     auth_enabled: bool,
     needs_login: bool,
     is_root: bool,
@@ -31,14 +31,17 @@ struct Rights {
     writable: KeySet,
 }
 
-pub(crate) async fn info(login: &Login, request: InfoRequest) -> Result<Value, CallError> {
+pub(crate) async fn info(
+    login: &RequestLogin,
+    request: InfoRequest,
+) -> Result<Value, ConsoleError> {
     let source = &login.source;
     let user = if login.token.is_some() { request.user } else { source.user.clone() };
     let (mode, rights) = match source.kind {
         SourceKind::Member(..) => ("member", rights(login, user.as_deref()).await?),
         SourceKind::Cluster(_) => ("cluster", rights(login, user.as_deref()).await?),
         SourceKind::File => {
-            ("snapshot", Rights { is_root: true, writable: no_keys(), ..Rights::default() })
+            ("snapshot", UserRights { is_root: true, writable: no_keys(), ..UserRights::default() })
         }
     };
     Ok(json!({
@@ -56,14 +59,14 @@ pub(crate) async fn info(login: &Login, request: InfoRequest) -> Result<Value, C
 }
 
 /// Unlike `info`, it appends nothing to the log of etcd, so the pages may repeat it.
-pub(crate) async fn ping(login: &Login) -> Result<Value, CallError> {
+pub(crate) async fn ping(login: &RequestLogin) -> Result<Value, ConsoleError> {
     Ok(json!({"needs_login": needs_login(login).await?}))
 }
 
 /// Whether a login is missing or has ended. The pages ask every few seconds, so this avoids calls
 /// that the audit log would record as denied.
-async fn needs_login(login: &Login) -> Result<bool, Error> {
-    let client = login.client.with_timeout(Some(QUESTION_TIMEOUT));
+async fn needs_login(login: &RequestLogin) -> Result<bool, Error> {
+    let client = login.client.with_timeout(Some(AUTH_QUERY_TIMEOUT));
     let is_anonymous = login.token.is_none() && login.source.user.is_none();
     if is_anonymous && matches!(login.source.kind, SourceKind::Member(..)) {
         if let Ok(status) = client.auth_status().await {
@@ -75,12 +78,12 @@ async fn needs_login(login: &Login) -> Result<bool, Error> {
             return Ok(false);
         }
     }
-    Ok(read_first_key(&login.client).await?.is_none())
+    Ok(can_read_first_key(&login.client).await?.is_none())
 }
 
 /// Whether the user may read the first key; `None` without a valid login. Each member answers this
 /// read alone, also a learner.
-async fn read_first_key(client: &Client) -> Result<Option<bool>, Error> {
+async fn can_read_first_key(client: &Client) -> Result<Option<bool>, Error> {
     match client.get(Get::new("\0").serializable().count_only()).await {
         Ok(_) => Ok(Some(true)),
         Err(error) => match error.reason() {
@@ -91,33 +94,33 @@ async fn read_first_key(client: &Client) -> Result<Option<bool>, Error> {
     }
 }
 
-async fn rights(login: &Login, user: Option<&str>) -> Result<Rights, Error> {
+async fn rights(login: &RequestLogin, user: Option<&str>) -> Result<UserRights, Error> {
     let client = &login.client;
     if needs_login(login).await? {
-        return Ok(Rights {
+        return Ok(UserRights {
             auth_enabled: true,
             needs_login: true,
             readable: no_keys(),
             writable: no_keys(),
-            ..Rights::default()
+            ..UserRights::default()
         });
     }
-    match asked_rights(&client.with_timeout(Some(QUESTION_TIMEOUT)), user).await {
+    match query_rights(&client.with_timeout(Some(AUTH_QUERY_TIMEOUT)), user).await {
         // Without an answer, the read decides: few users other than root may read that key.
-        Err(error) if is_unanswered(&error) => {
-            let reads_first_key = read_first_key(client).await? == Some(true);
-            Ok(Rights {
+        Err(error) if is_auth_query_unavailable(&error) => {
+            let reads_first_key = can_read_first_key(client).await? == Some(true);
+            Ok(UserRights {
                 auth_enabled: user.is_some() || !reads_first_key,
                 is_root: reads_first_key,
                 is_guess: true,
-                ..Rights::default()
+                ..UserRights::default()
             })
         }
         outcome => outcome,
     }
 }
 
-async fn asked_rights(client: &Client, user: Option<&str>) -> Result<Rights, Error> {
+async fn query_rights(client: &Client, user: Option<&str>) -> Result<UserRights, Error> {
     let auth_enabled = match client.auth_status().await {
         Ok(status) => status.enabled,
         // Some releases of etcd answer only root.
@@ -126,7 +129,7 @@ async fn asked_rights(client: &Client, user: Option<&str>) -> Result<Rights, Err
         Err(Error::Refused { code: Code::Unimplemented, .. }) if user.is_some() => true,
         Err(error) => return Err(error),
     };
-    let all = Rights { auth_enabled, is_root: true, ..Rights::default() };
+    let all = UserRights { auth_enabled, is_root: true, ..UserRights::default() };
     if !auth_enabled {
         return Ok(all);
     }
@@ -135,7 +138,7 @@ async fn asked_rights(client: &Client, user: Option<&str>) -> Result<Rights, Err
         return match client.roles().await {
             Ok(_) => Ok(all),
             Err(error) if error.reason() == Reason::PermissionDenied => {
-                Ok(Rights { is_root: false, ..all })
+                Ok(UserRights { is_root: false, ..all })
             }
             Err(error) => Err(error),
         };
@@ -148,7 +151,7 @@ async fn asked_rights(client: &Client, user: Option<&str>) -> Result<Rights, Err
     for role in roles {
         for permission in client.role(&role).await?.perm {
             let kind = permission.perm_type;
-            let range = KeyRange::of(permission.key, permission.range_end);
+            let range = KeyInterval::from_etcd_range(permission.key, permission.range_end);
             if kind != i32::from(Type::Write) {
                 readable.push(range.clone());
             }
@@ -157,7 +160,7 @@ async fn asked_rights(client: &Client, user: Option<&str>) -> Result<Rights, Err
             }
         }
     }
-    Ok(Rights { is_root: false, readable: readable.into(), writable: writable.into(), ..all })
+    Ok(UserRights { is_root: false, readable: readable.into(), writable: writable.into(), ..all })
 }
 
 fn no_keys() -> KeySet {
@@ -165,7 +168,7 @@ fn no_keys() -> KeySet {
 }
 
 /// Whether the cluster has no quorum, or the member does not answer such questions.
-fn is_unanswered(error: &Error) -> bool {
+fn is_auth_query_unavailable(error: &Error) -> bool {
     match error {
         Error::Refused { code, reason, .. } => {
             matches!(code, Code::Unavailable | Code::Unimplemented)

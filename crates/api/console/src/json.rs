@@ -10,15 +10,15 @@ use services::{Status, status};
 
 /// Why a call has failed.
 #[derive(Debug)]
-pub(crate) struct CallError(pub(crate) Status);
+pub(crate) struct ConsoleError(pub(crate) Status);
 
-impl From<Status> for CallError {
+impl From<Status> for ConsoleError {
     fn from(status: Status) -> Self {
         Self(status)
     }
 }
 
-impl From<Error> for CallError {
+impl From<Error> for ConsoleError {
     fn from(error: Error) -> Self {
         Self(match error {
             Error::Refused { code, message, .. } => Status::new(code, message),

@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use client::{Client, Code, Error, Get};
 use futures_util::future::try_join_all;
-use port::on_suitable_thread;
+use port::offload_if_large;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use services::Status;
 use tools::inspect::describe;
 
-use crate::json::{CallError, decode, decode_optional, encode};
-use crate::ranges::{KeyRange, KeySet};
+use crate::json::{ConsoleError, decode, decode_optional, encode};
+use crate::ranges::{KeyInterval, KeySet};
 
 /// The entries of a page, by default and at most. A screen shows fewer than a hundred.
 const ENTRIES_DEFAULT: usize = 200;
@@ -43,7 +43,7 @@ const READ_KEYS_MIN: usize = 16;
 const SIZES_MAX: usize = 100;
 
 /// The entries that are measured at the same time. More would delay other clients.
-const MEASURED_AT_ONCE: usize = 8;
+const MEASURE_CONCURRENCY: usize = 8;
 
 /// How many keys of a range are read from etcd to estimate its bytes. They have at most 24 MiB.
 const SAMPLE_KEYS: i64 = 16;
@@ -62,7 +62,7 @@ pub(crate) struct TreeRequest {
 
 #[derive(Deserialize)]
 pub(crate) struct SizesRequest {
-    entries: Vec<Entry>,
+    entries: Vec<TreeEntry>,
     #[serde(default)]
     within: KeySet,
 }
@@ -76,31 +76,32 @@ pub(crate) struct ObjectRequest {
 
 /// A key, or all keys with a prefix.
 #[derive(Debug, Deserialize, PartialEq)]
-struct Entry {
+struct TreeEntry {
     #[serde(deserialize_with = "decode")]
     name: Bytes,
     is_prefix: bool,
 }
 
 #[derive(Default)]
-struct Page {
+struct TreePage {
     revision: i64,
-    entries: Vec<Entry>,
+    entries: Vec<TreeEntry>,
     /// Where the next page begins.
     next: Option<Bytes>,
 }
 
 #[derive(Default, Serialize)]
-struct Size {
+struct EntrySize {
     keys: u64,
     bytes: u64,
     estimated: bool,
     object: Option<String>,
 }
 
-pub(crate) async fn tree(client: &Client, request: TreeRequest) -> Result<Value, CallError> {
+pub(crate) async fn tree(client: &Client, request: TreeRequest) -> Result<Value, ConsoleError> {
     let page = list(client, &request).await?;
-    let entries: Vec<Value> = page.entries.iter().map(|entry| entry.added_to(json!({}))).collect();
+    let entries: Vec<Value> =
+        page.entries.iter().map(|entry| entry.add_to_json(json!({}))).collect();
     Ok(json!({
         "revision": page.revision.to_string(),
         "entries": entries,
@@ -108,7 +109,7 @@ pub(crate) async fn tree(client: &Client, request: TreeRequest) -> Result<Value,
     }))
 }
 
-pub(crate) async fn sizes(client: &Client, request: SizesRequest) -> Result<Value, CallError> {
+pub(crate) async fn sizes(client: &Client, request: SizesRequest) -> Result<Value, ConsoleError> {
     if request.entries.len() > SIZES_MAX {
         let text = format!("console: a call measures at most {SIZES_MAX} entries");
         return Err(Status::invalid_argument(text).into());
@@ -117,35 +118,35 @@ pub(crate) async fn sizes(client: &Client, request: SizesRequest) -> Result<Valu
     Ok(json!({"sizes": sizes}))
 }
 
-pub(crate) async fn usage(client: &Client, request: TreeRequest) -> Result<Value, CallError> {
+pub(crate) async fn usage(client: &Client, request: TreeRequest) -> Result<Value, ConsoleError> {
     let page = list(client, &request).await?;
     let sizes = measure_all(client, &page.entries, &request.within).await?;
     let mut rest = None;
     if let Some(start) = page.next {
-        let range = KeyRange { start, ..KeyRange::prefix(request.prefix) };
+        let range = KeyInterval { start, ..KeyInterval::prefix(request.prefix) };
         let size = measure_ranges(client, request.within.clip(&range)).await?;
         rest = (size.keys > 0).then_some(size);
     }
-    let total = sizes.iter().chain(&rest).fold(Size::default(), Size::plus);
+    let total = sizes.iter().chain(&rest).fold(EntrySize::default(), EntrySize::plus);
     let entries = page.entries.iter().zip(&sizes);
-    let entries: Vec<Value> = entries.map(|(entry, size)| entry.added_to(json!(size))).collect();
+    let entries: Vec<Value> = entries.map(|(entry, size)| entry.add_to_json(json!(size))).collect();
     Ok(json!({"total": total, "entries": entries, "rest": rest}))
 }
 
-pub(crate) async fn object(client: &Client, request: ObjectRequest) -> Result<Value, CallError> {
+pub(crate) async fn object(client: &Client, request: ObjectRequest) -> Result<Value, ConsoleError> {
     let revision = request.revision.as_deref().unwrap_or("0").parse::<i64>();
     let revision = revision.map_err(|_| Status::invalid_argument("console: invalid revision"))?;
     let record = client.get(Get::new(request.key).revision(revision)).await?.kvs.pop();
     let value = record.ok_or_else(|| Status::not_found("console: the key does not exist"))?.value;
-    let answer = on_suitable_thread(value.len(), move || {
+    let result = offload_if_large(value.len(), move || {
         Ok(json!({"description": describe(&value), "yaml": objects::to_yaml(&value)}))
     });
-    Ok(answer.await?)
+    Ok(result.await?)
 }
 
-impl Entry {
+impl TreeEntry {
     /// The entry to which a key belongs, `prefix_bytes` below the root.
-    fn of(key: &[u8], prefix_bytes: usize, separator: u8) -> Self {
+    fn for_key(key: &[u8], prefix_bytes: usize, separator: u8) -> Self {
         // A leading separator ends no level, so the first level of `/a/b` is `/a/`.
         let end = (prefix_bytes + 1..key.len()).find(|at| key[*at] == separator);
         // A copy, because the key would keep its whole response in memory.
@@ -153,19 +154,19 @@ impl Entry {
         Self { name, is_prefix: end.is_some() }
     }
 
-    fn range(&self) -> KeyRange {
+    fn range(&self) -> KeyInterval {
         let name = self.name.clone();
-        if self.is_prefix { KeyRange::prefix(name) } else { KeyRange::one(name) }
+        if self.is_prefix { KeyInterval::prefix(name) } else { KeyInterval::single_key(name) }
     }
 
-    fn added_to(&self, mut object: Value) -> Value {
+    fn add_to_json(&self, mut object: Value) -> Value {
         object["name"] = encode(&self.name).into();
         object["is_prefix"] = self.is_prefix.into();
         object
     }
 }
 
-impl Size {
+impl EntrySize {
     fn plus(self, other: &Self) -> Self {
         Self {
             keys: self.keys + other.keys,
@@ -176,78 +177,80 @@ impl Size {
     }
 }
 
-async fn list(client: &Client, request: &TreeRequest) -> Result<Page, CallError> {
+async fn list(client: &Client, request: &TreeRequest) -> Result<TreePage, ConsoleError> {
     let separator = u8::try_from(request.separator.unwrap_or('/')).ok().filter(u8::is_ascii);
     let separator =
         separator.ok_or_else(|| Status::invalid_argument("console: the separator is not ASCII"))?;
     let limit = request.limit.unwrap_or(ENTRIES_DEFAULT).clamp(1, ENTRIES_MAX);
-    let mut unread = KeyRange::prefix(request.prefix.clone());
-    unread.start = request.from.clone().unwrap_or_default().max(request.prefix.clone());
-    let (mut page, mut keys, mut bytes, mut depth) = (Page::default(), limit + 1, 0, 0);
-    let mut first_answer: Option<Instant> = None;
+    let mut remaining = KeyInterval::prefix(request.prefix.clone());
+    remaining.start = request.from.clone().unwrap_or_default().max(request.prefix.clone());
+    let (mut page, mut read_limit, mut bytes, mut depth) = (TreePage::default(), limit + 1, 0, 0);
+    let mut first_response_at: Option<Instant> = None;
     loop {
-        let Some(range) = request.within.clip(&unread).into_iter().next() else { return Ok(page) };
-        if first_answer.is_some_and(|time| time.elapsed() > LISTING_TIME_MAX) {
-            return Ok(Page { next: Some(unread.start), ..page });
+        let Some(range) = request.within.clip(&remaining).into_iter().next() else {
+            return Ok(page);
+        };
+        if first_response_at.is_some_and(|time| time.elapsed() > LISTING_TIME_MAX) {
+            return Ok(TreePage { next: Some(remaining.start), ..page });
         }
         depth = range.start.len().saturating_sub(request.prefix.len()).min(depth);
-        let range = if depth > 0 { range.shortened(request.prefix.len() + depth) } else { range };
-        let get = Get::new(range.keys()).keys_only().limit(i64::try_from(keys).unwrap_or(1));
+        let range = if depth > 0 { range.narrowed(request.prefix.len() + depth) } else { range };
+        let get = Get::new(range.keys()).keys_only().limit(i64::try_from(read_limit).unwrap_or(1));
         let sent = Instant::now();
         let response = client.get(get).await?;
         let is_slow = response.count >= SLOW_READ_KEYS && sent.elapsed() >= SLOW_READ_TIME;
-        first_answer = first_answer.or_else(|| Some(Instant::now()));
+        first_response_at = first_response_at.or_else(|| Some(Instant::now()));
         page.revision = response.header.unwrap_or_default().revision;
-        let listed = page.entries.len();
+        let entries_before = page.entries.len();
         for record in &response.kvs {
-            if record.key < unread.start {
+            if record.key < remaining.start {
                 continue;
             }
             if page.entries.len() == limit || bytes > PAGE_BYTES_MAX {
-                return Ok(Page { next: Some(unread.start), ..page });
+                return Ok(TreePage { next: Some(remaining.start), ..page });
             }
-            let entry = Entry::of(&record.key, request.prefix.len(), separator);
-            unread.start = entry.range().end.expect("a key or an ASCII byte has a successor");
+            let entry = TreeEntry::for_key(&record.key, request.prefix.len(), separator);
+            remaining.start = entry.range().end.expect("a key or an ASCII byte has a successor");
             bytes += entry.name.len();
             page.entries.push(entry);
         }
         if !response.more {
             let Some(end) = range.end else { return Ok(page) };
-            unread.start = end.max(unread.start);
+            remaining.start = end.max(remaining.start);
         }
-        let found = page.entries.len() - listed;
+        let new_entries = page.entries.len() - entries_before;
         // An empty range is followed by a longer one.
-        depth = match (depth, found) {
+        depth = match (depth, new_entries) {
             _ if is_slow => DEPTH_MAX,
             (0, _) => 0,
             (_, 0) => depth - 1,
             _ => depth + 1,
         };
         // A read that was all in one prefix is followed by a short one.
-        keys = (2 * found).max(READ_KEYS_MIN).min(limit + 1);
+        read_limit = (2 * new_entries).max(READ_KEYS_MIN).min(limit + 1);
     }
 }
 
 async fn measure_all(
     client: &Client,
-    entries: &[Entry],
+    entries: &[TreeEntry],
     within: &KeySet,
-) -> Result<Vec<Size>, Error> {
+) -> Result<Vec<EntrySize>, Error> {
     let mut sizes = Vec::with_capacity(entries.len());
-    for group in entries.chunks(MEASURED_AT_ONCE) {
+    for group in entries.chunks(MEASURE_CONCURRENCY) {
         let group: Vec<_> = group.iter().map(|entry| measure(client, entry, within)).collect();
         sizes.extend(try_join_all(group).await?);
     }
     Ok(sizes)
 }
 
-async fn measure(client: &Client, entry: &Entry, within: &KeySet) -> Result<Size, Error> {
+async fn measure(client: &Client, entry: &TreeEntry, within: &KeySet) -> Result<EntrySize, Error> {
     let ranges = within.clip(&entry.range());
     if entry.is_prefix || ranges.is_empty() {
         return measure_ranges(client, ranges).await;
     }
     let record = client.get(Get::new(entry.name.clone())).await?.kvs.pop();
-    Ok(record.map_or_else(Size::default, |record| Size {
+    Ok(record.map_or_else(EntrySize::default, |record| EntrySize {
         keys: 1,
         bytes: (record.key.len() + record.value.len()) as u64,
         estimated: false,
@@ -255,17 +258,19 @@ async fn measure(client: &Client, entry: &Entry, within: &KeySet) -> Result<Size
     }))
 }
 
-async fn measure_ranges(client: &Client, ranges: Vec<KeyRange>) -> Result<Size, Error> {
-    let mut sum = Size::default();
+async fn measure_ranges(client: &Client, ranges: Vec<KeyInterval>) -> Result<EntrySize, Error> {
+    let mut sum = EntrySize::default();
     for range in ranges {
         let size = match client.usage(range.keys(), 0).await {
-            Ok(usage) => Size {
+            Ok(usage) => EntrySize {
                 keys: usage.keys,
                 bytes: usage.bytes,
                 estimated: usage.estimated,
                 object: None,
             },
-            Err(Error::Refused { code: Code::Unimplemented, .. }) => sample(client, &range).await?,
+            Err(Error::Refused { code: Code::Unimplemented, .. }) => {
+                estimate_size(client, &range).await?
+            }
             Err(error) => return Err(error),
         };
         sum = sum.plus(&size);
@@ -274,12 +279,12 @@ async fn measure_ranges(client: &Client, ranges: Vec<KeyRange>) -> Result<Size, 
 }
 
 /// The size of a range of etcd, from its count and its first keys.
-async fn sample(client: &Client, range: &KeyRange) -> Result<Size, Error> {
+async fn estimate_size(client: &Client, range: &KeyInterval) -> Result<EntrySize, Error> {
     let response = client.get(Get::new(range.keys()).limit(SAMPLE_KEYS)).await?;
     let read: usize = response.kvs.iter().map(|record| record.key.len() + record.value.len()).sum();
     let keys = response.count.unsigned_abs();
     let bytes = (read as u64).saturating_mul(keys) / response.kvs.len().max(1) as u64;
-    Ok(Size { keys, bytes, estimated: response.more, object: None })
+    Ok(EntrySize { keys, bytes, estimated: response.more, object: None })
 }
 
 #[cfg(test)]
@@ -295,8 +300,8 @@ mod tests {
             ("/a/b/", "/a/", "/a/b/", true),
             ("/abc/d/e", "/a", "/abc/", true),
         ] {
-            let entry = Entry::of(key.as_bytes(), prefix.len(), b'/');
-            assert_eq!(entry, Entry { name: name.into(), is_prefix }, "{key} below {prefix}");
+            let entry = TreeEntry::for_key(key.as_bytes(), prefix.len(), b'/');
+            assert_eq!(entry, TreeEntry { name: name.into(), is_prefix }, "{key} below {prefix}");
         }
     }
 }

@@ -38,4 +38,4 @@ mod times;
 
 pub use self::front_end::Console;
 pub use self::local::{ListenError, LocalConsole};
-pub use self::source::{ClientCertificates, Source};
+pub use self::source::{ClientCertificates, ConsoleSource};

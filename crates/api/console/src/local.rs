@@ -4,15 +4,15 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use grpc::Grpc;
-use listen::{BindError, Bound, Keepalive, Listening, Ports, Workers};
-use port::{Access, NoCalls, Port};
+use listen::{BindError, BoundSockets, ConnectionThreads, Keepalive, Listeners, PortSharing};
+use port::{HttpAccessPolicy, NoGrpc, Port};
 use services::Connection;
 use tokio::sync::watch;
 use urls::Urls;
 
 use crate::front_end::{Console, ROOT};
-use crate::guard::Guard;
-use crate::source::Source;
+use crate::guard::RequestGuard;
+use crate::source::ConsoleSource;
 
 /// The longest message of a call. It is above what etcd recommends, so the cluster's limit applies.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
@@ -25,7 +25,7 @@ const KEEPALIVE: Keepalive =
 /// A console that acts as the user of its source's client. Only a browser on this machine that
 /// knows its [URL](Self::url) can use it.
 pub struct LocalConsole {
-    listening: Listening,
+    listening: Listeners,
     address: SocketAddr,
     secret: String,
 }
@@ -57,7 +57,7 @@ impl LocalConsole {
         }
         let urls = Urls::parse(&[format!("http://{address}")]);
         let urls = urls.map_err(|_| ListenError::Address(address))?;
-        let listening = Bound::bind(&urls, Ports::Exclusive).await?.listen()?;
+        let listening = BoundSockets::bind(&urls, PortSharing::Exclusive).await?.listen()?;
         let address = listening.address().unwrap_or(address);
         Ok(Self { listening, address, secret: new_secret() })
     }
@@ -69,18 +69,24 @@ impl LocalConsole {
     }
 
     /// Serves the console until the returned future is dropped.
-    pub async fn serve(self, source: Source) {
+    pub async fn serve(self, source: ConsoleSource) {
         let Self { listening, secret, .. } = self;
         let stop = watch::Sender::new(false);
         let options = port::Options::new(MESSAGE_BYTES_MAX, stop.subscribe());
         let calls = Grpc::new(source.client.remote_as_user(), options);
-        let console = Console::guarded(calls, source, Guard::Local { secret });
+        let console = Console::with_guard(calls, source, RequestGuard::Local { secret });
         // The port offers no gRPC, because such calls would need no secret.
-        let port = Port::new(NoCalls, Access::default()).with(console);
-        let service = move |_: listen::Client| port.on(Connection::default());
+        let port = Port::new(NoGrpc, HttpAccessPolicy::default()).with_front_end(console);
+        let service = move |_: listen::ClientInfo| port.for_connection(Connection::default());
         let options = listen::Options::clients(STREAMS_MAX, KEEPALIVE, None);
         listening
-            .serve(service, Workers::threads(), options, stop.subscribe(), Duration::ZERO)
+            .serve(
+                service,
+                ConnectionThreads::per_core(),
+                options,
+                stop.subscribe(),
+                Duration::ZERO,
+            )
             .await;
     }
 }

@@ -9,16 +9,16 @@ use crate::json::{decode, decode_optional, encode};
 
 /// The keys from `start` up to, but without, `end`.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
-pub(crate) struct KeyRange {
+pub(crate) struct KeyInterval {
     #[serde(deserialize_with = "decode")]
     pub(crate) start: Bytes,
     #[serde(default, deserialize_with = "decode_optional")]
     pub(crate) end: Option<Bytes>,
 }
 
-impl KeyRange {
+impl KeyInterval {
     /// The range that these fields of a request or a permission describe.
-    pub(crate) fn of(key: Bytes, range_end: Bytes) -> Self {
+    pub(crate) fn from_etcd_range(key: Bytes, range_end: Bytes) -> Self {
         let end = match &range_end[..] {
             [] => Some(key.iter().copied().chain([0]).collect()),
             [0] => None,
@@ -27,22 +27,23 @@ impl KeyRange {
         Self { start: key, end }
     }
 
-    pub(crate) fn one(key: Bytes) -> Self {
-        Self::of(key, Bytes::new())
+    pub(crate) fn single_key(key: Bytes) -> Self {
+        Self::from_etcd_range(key, Bytes::new())
     }
 
     pub(crate) fn prefix(prefix: Bytes) -> Self {
         let end = prefix_end(&prefix);
-        Self::of(prefix, end)
+        Self::from_etcd_range(prefix, end)
     }
 
     /// The beginning of this range. Its keys share `bytes - 1` bytes with `start`, and their next
     /// byte is the same or one more. If there is no such end, it is the whole range.
-    pub(crate) fn shortened(self, bytes: usize) -> Self {
-        let near = self.start.get(..bytes).and_then(<[u8]>::split_last).and_then(|(last, rest)| {
-            Some(rest.iter().copied().chain([last.checked_add(2)?]).collect::<Bytes>())
-        });
-        Self { start: self.start, end: self.end.into_iter().chain(near).min() }
+    pub(crate) fn narrowed(self, bytes: usize) -> Self {
+        let near_end =
+            self.start.get(..bytes).and_then(<[u8]>::split_last).and_then(|(last, rest)| {
+                Some(rest.iter().copied().chain([last.checked_add(2)?]).collect::<Bytes>())
+            });
+        Self { start: self.start, end: self.end.into_iter().chain(near_end).min() }
     }
 
     pub(crate) fn keys(&self) -> Keys {
@@ -64,45 +65,45 @@ impl KeyRange {
 
 /// Sorted ranges that are not empty, and that neither overlap nor touch.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
-#[serde(from = "Vec<KeyRange>")]
-pub(crate) struct KeySet(Vec<KeyRange>);
+#[serde(from = "Vec<KeyInterval>")]
+pub(crate) struct KeySet(Vec<KeyInterval>);
 
 /// All keys.
 impl Default for KeySet {
     fn default() -> Self {
-        Self(vec![KeyRange::default()])
+        Self(vec![KeyInterval::default()])
     }
 }
 
-impl From<Vec<KeyRange>> for KeySet {
-    fn from(mut ranges: Vec<KeyRange>) -> Self {
+impl From<Vec<KeyInterval>> for KeySet {
+    fn from(mut ranges: Vec<KeyInterval>) -> Self {
         ranges.retain(|range| !range.is_empty());
         ranges.sort_by(|one, other| one.start.cmp(&other.start));
-        let mut joined: Vec<KeyRange> = Vec::new();
+        let mut merged: Vec<KeyInterval> = Vec::new();
         for range in ranges {
-            match joined.last_mut() {
+            match merged.last_mut() {
                 Some(last) if last.end.as_ref().is_none_or(|end| range.start <= *end) => {
                     last.end = last.end.take().zip(range.end).map(|(one, other)| one.max(other));
                 }
-                _ => joined.push(range),
+                _ => merged.push(range),
             }
         }
-        Self(joined)
+        Self(merged)
     }
 }
 
 impl KeySet {
     /// The parts of a range that are in this set, in the order of keys.
-    pub(crate) fn clip(&self, range: &KeyRange) -> Vec<KeyRange> {
-        let parts = self.0.iter().map(|own| KeyRange {
-            start: own.start.clone().max(range.start.clone()),
-            end: own.end.iter().chain(&range.end).min().cloned(),
+    pub(crate) fn clip(&self, range: &KeyInterval) -> Vec<KeyInterval> {
+        let intersections = self.0.iter().map(|allowed| KeyInterval {
+            start: allowed.start.clone().max(range.start.clone()),
+            end: allowed.end.iter().chain(&range.end).min().cloned(),
         });
-        parts.filter(|part| !part.is_empty()).collect()
+        intersections.filter(|intersection| !intersection.is_empty()).collect()
     }
 
     pub(crate) fn to_json(&self) -> Value {
-        let one = |range: &KeyRange| {
+        let one = |range: &KeyInterval| {
             let (start, end) = (encode(&range.start), range.end.as_deref().map(encode));
             json!({"start": start, "end": end})
         };
@@ -114,12 +115,12 @@ impl KeySet {
 mod tests {
     use super::*;
 
-    fn range(key: &'static str, range_end: &'static str) -> KeyRange {
-        KeyRange::of(key.into(), range_end.into())
+    fn range(key: &'static str, range_end: &'static str) -> KeyInterval {
+        KeyInterval::from_etcd_range(key.into(), range_end.into())
     }
 
     #[test]
-    fn ranges_that_overlap_or_touch_are_joined() {
+    fn overlapping_and_adjacent_ranges_are_merged() {
         let ranges = [("x", "\0"), ("c", "d"), ("a", "c"), ("b", ""), ("m", "k"), ("y", "z")];
         let set = KeySet::from(ranges.map(|(key, end)| range(key, end)).to_vec());
         assert_eq!(set.0, [range("a", "d"), range("x", "\0")]);
@@ -128,7 +129,7 @@ mod tests {
     #[test]
     fn a_range_is_clipped_to_the_set() {
         let set = KeySet::from(vec![range("/a/", "/a0"), range("/b", ""), range("x", "\0")]);
-        let below = |prefix: &'static str| set.clip(&KeyRange::prefix(prefix.into()));
+        let below = |prefix: &'static str| set.clip(&KeyInterval::prefix(prefix.into()));
         assert_eq!(below(""), set.0);
         assert_eq!(below("/"), set.0[..2]);
         assert_eq!(below("/a/b"), [range("/a/b", "/a/c")]);
@@ -137,17 +138,17 @@ mod tests {
     }
 
     #[test]
-    fn a_shortened_range_has_the_next_names() {
-        assert_eq!(range("/420", "0").shortened(3), range("/420", "/44"));
-        assert_eq!(range("/420", "\0").shortened(2), range("/420", "/6"));
-        assert_eq!(range("/420", "/43").shortened(2), range("/420", "/43"));
-        let last = KeyRange { start: Bytes::from_static(&[1, 0xfe]), end: None };
-        assert_eq!(last.clone().shortened(2), last);
+    fn a_narrowed_range_covers_only_nearby_keys() {
+        assert_eq!(range("/420", "0").narrowed(3), range("/420", "/44"));
+        assert_eq!(range("/420", "\0").narrowed(2), range("/420", "/6"));
+        assert_eq!(range("/420", "/43").narrowed(2), range("/420", "/43"));
+        let last = KeyInterval { start: Bytes::from_static(&[1, 0xfe]), end: None };
+        assert_eq!(last.clone().narrowed(2), last);
     }
 
     #[test]
     fn an_empty_start_becomes_the_first_key() {
-        assert_eq!(KeyRange::default().keys(), Keys::all());
+        assert_eq!(KeyInterval::default().keys(), Keys::all());
         assert_eq!(range("", "b").keys(), Keys::range("\0", "b"));
     }
 }

@@ -33,10 +33,10 @@ pub(crate) enum UnreachableMember {
     Status(services::Status),
 }
 
-type MetricsPage = dyn Fn() -> BoxFuture<'static, String> + Send + Sync;
+type RenderMetrics = dyn Fn() -> BoxFuture<'static, String> + Send + Sync;
 
 /// The member, the cluster or the file that a console shows. Create it on a Tokio runtime.
-pub struct Source {
+pub struct ConsoleSource {
     pub(crate) kind: SourceKind,
     pub(crate) name: String,
     pub(crate) etcdctl_flags: Vec<String>,
@@ -45,7 +45,7 @@ pub struct Source {
     /// For requests without a token.
     pub(crate) client: Client,
     /// The metrics of the member in this process.
-    pub(crate) metrics: Option<Arc<MetricsPage>>,
+    pub(crate) metrics: Option<Arc<RenderMetrics>>,
     /// The clients of single members, by their URLs. They never have the token of a request.
     members: Mutex<BTreeMap<String, Client>>,
     /// Runs the connections of these clients, which outlive the request that has opened them.
@@ -67,7 +67,7 @@ pub(crate) enum SourceKind {
     File,
 }
 
-impl Source {
+impl ConsoleSource {
     /// The member with this name, in this process.
     #[must_use]
     pub fn member(name: &str, services: Services, certificates: ClientCertificates) -> Self {
@@ -95,14 +95,14 @@ impl Source {
         Self { etcdctl_flags, ..self }
     }
 
-    /// Lets `page` supply the text of the member's `/metrics`. The plots then have this member even
+    /// Lets `render` supply the text of the member's `/metrics`. The plots then have this member even
     /// if its client URLs do not accept the console.
     #[must_use]
     pub fn with_metrics(
         self,
-        page: impl Fn() -> BoxFuture<'static, String> + Send + Sync + 'static,
+        render: impl Fn() -> BoxFuture<'static, String> + Send + Sync + 'static,
     ) -> Self {
-        Self { metrics: Some(Arc::new(page)), ..self }
+        Self { metrics: Some(Arc::new(render)), ..self }
     }
 
     fn new(kind: SourceKind, name: &str, client: Client) -> Self {
@@ -144,22 +144,24 @@ impl Source {
 
 /// A source as the user of one request sees it.
 #[derive(Clone)]
-pub(crate) struct Login {
-    pub(crate) source: Arc<Source>,
+pub(crate) struct RequestLogin {
+    pub(crate) source: Arc<ConsoleSource>,
     pub(crate) token: Option<Arc<str>>,
     pub(crate) client: Client,
     /// Whether the request has arrived with TLS.
     is_secure: bool,
 }
 
-impl Login {
+impl RequestLogin {
     pub(crate) fn new(
-        source: &Arc<Source>,
+        source: &Arc<ConsoleSource>,
         connection: &Arc<Connection>,
         token: Option<Arc<str>>,
     ) -> Result<Self, Error> {
         let client = match &source.kind {
-            SourceKind::Member(own, _) => Client::over_connection(Services::clone(own), connection),
+            SourceKind::Member(services, _) => {
+                Client::over_connection(Services::clone(services), connection)
+            }
             SourceKind::Cluster(_) | SourceKind::File => source.client.clone(),
         };
         let client = with_token(client, token.as_deref())?;

@@ -1,12 +1,12 @@
 //! The `times` call: when revisions were written.
 
 use client::Client;
-use port::on_suitable_thread;
+use port::offload_if_large;
 use recovery::times::{RevisionTimes, TimeMap};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::json::CallError;
+use crate::json::ConsoleError;
 
 #[derive(Deserialize)]
 pub(crate) struct TimesRequest {
@@ -14,11 +14,11 @@ pub(crate) struct TimesRequest {
 }
 
 /// Maps each revision whose time is known to its Unix time.
-pub(crate) async fn times(client: &Client, request: TimesRequest) -> Result<Value, CallError> {
+pub(crate) async fn times(client: &Client, request: TimesRequest) -> Result<Value, ConsoleError> {
     let encoded = client.revision_times().await?.unwrap_or_default().time_map;
     let bytes = encoded.len();
     let decode = move || Ok(RevisionTimes::new(&TimeMap::decode(&encoded)));
-    let times = on_suitable_thread(bytes, decode).await?;
+    let times = offload_if_large(bytes, decode).await?;
     let known = request.revisions.into_iter().filter_map(|revision| {
         let second = times.second_of(revision.parse().ok()?)?;
         Some((revision, second.into()))

@@ -54,16 +54,16 @@ impl Failover {
     /// The behaviour of the client that sends this metadata.
     #[must_use]
     pub fn of(headers: &HeaderMap) -> Self {
-        let mut found = Self::Unknown;
+        let mut failover = Self::Unknown;
         for name in headers.keys() {
             match name.as_str() {
                 // Go's client retries in its own way, also if the application has opted in.
                 proto::GO_CLIENT_HEADER => return Self::NextEndpoint,
-                proto::FAILOVER_HEADER => found = Self::OtherEndpoint,
+                proto::FAILOVER_HEADER => failover = Self::OtherEndpoint,
                 _ => {}
             }
         }
-        found
+        failover
     }
 }
 
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_are_where_etcd_looks_for_them() {
+    fn tokens_are_read_from_the_same_headers_as_in_etcd() {
         let token = |headers: &[(&'static str, &'static str)]| {
             let headers = headers.iter().map(|(name, value)| {
                 (name.parse().expect("a name"), value.parse().expect("a value"))
@@ -136,8 +136,9 @@ mod tests {
         assert_eq!(token(&[("token", "a"), ("authorization", "b")]).as_deref(), Some("a"));
         assert_eq!(token(&[("authorization", "b")]).as_deref(), Some("b"));
         assert_eq!(token(&[("authorization", "Bearer c")]).as_deref(), Some("c"));
-        let odd = HeaderValue::from_bytes("é".as_bytes()).expect("headers can contain such bytes");
-        let odd = HeaderMap::from_iter([(HeaderName::from_static("token"), odd)]);
-        assert_eq!(Caller::new(&Arc::default(), &odd).token.as_deref(), Some("é"));
+        let non_ascii =
+            HeaderValue::from_bytes("é".as_bytes()).expect("headers can contain such bytes");
+        let non_ascii = HeaderMap::from_iter([(HeaderName::from_static("token"), non_ascii)]);
+        assert_eq!(Caller::new(&Arc::default(), &non_ascii).token.as_deref(), Some("é"));
     }
 }

@@ -30,16 +30,16 @@ use crate::status::{exhausted, status};
 const UNSENT_BYTES_MAX: usize = 32 << 20;
 
 /// The same limit while the member's memory is tight. It still keeps a fast network busy.
-const UNSENT_BYTES_MAX_IF_TIGHT: usize = 512 << 10;
+const UNSENT_BYTES_MAX_UNDER_PRESSURE: usize = 512 << 10;
 
 /// How often a task that waits for that limit looks whether memory is still tight. Nothing
 /// announces the end of a shortage.
-const TIGHT_RECHECK: Duration = Duration::from_millis(100);
+const PRESSURE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Long reads of a connection that run, or whose answers are being made. This is twice the number
 /// of long reads that a member runs at once, so it delays no client that reads its answers. Without
 /// it, thousands of reads could begin before the first answer is counted.
-const READS_MAX: usize = 32;
+const LONG_READS_MAX: usize = 32;
 
 /// Shorter messages are not counted. The number of requests in progress limits them.
 pub(crate) const COUNTED_BYTES_MIN: usize = 1 << 10;
@@ -53,7 +53,7 @@ const UNFINISHED_KIB_MAX: u32 = 32 << 10;
 const WAITING_MAX: usize = 2_048;
 
 /// Why waiting for a permit cannot fail.
-const OPEN: &str = "the semaphore is never closed";
+const NEVER_CLOSED: &str = "the semaphore is never closed";
 
 /// Facts about a connection that are known before its first request. A server starts from the
 /// default, which has an unused budget, and sets the facts that it knows.
@@ -95,22 +95,22 @@ impl Connection {
 /// What the requests and answers of a connection take.
 #[derive(Debug)]
 pub struct ConnectionBudget {
-    answers: Sending,
-    changes: Sending,
-    ranges: Sending,
-    reads: Semaphore,
+    responses: SendBacklog,
+    events: SendBacklog,
+    ranges: SendBacklog,
+    long_reads: Semaphore,
     /// A permit for each KiB.
     unfinished: Semaphore,
     waiting: Semaphore,
     /// The connection's part in a member's memory budget, if it has one.
     pub(crate) holder: Option<Holder>,
     /// The bytes of that budget that the connection's requests have.
-    pub(crate) granted: AtomicUsize,
+    pub(crate) granted_bytes: AtomicUsize,
 }
 
 /// The bytes of one kind that the client has not received.
 #[derive(Debug, Default)]
-struct Sending {
+struct SendBacklog {
     bytes: AtomicUsize,
     /// Wakes a task that waits until bytes are sent.
     sent: Notify,
@@ -135,7 +135,7 @@ pub struct Unsent {
     kind: PayloadKind,
     bytes: usize,
     /// Whether the bytes wait for the client, and not for this member.
-    is_held: bool,
+    waits_for_client: bool,
     _grant: Grant,
 }
 
@@ -150,14 +150,14 @@ pub struct Taken {
 impl Default for ConnectionBudget {
     fn default() -> Self {
         Self {
-            answers: Sending::default(),
-            changes: Sending::default(),
-            ranges: Sending::default(),
-            reads: Semaphore::new(READS_MAX),
+            responses: SendBacklog::default(),
+            events: SendBacklog::default(),
+            ranges: SendBacklog::default(),
+            long_reads: Semaphore::new(LONG_READS_MAX),
             unfinished: Semaphore::new(UNFINISHED_KIB_MAX as usize),
             waiting: Semaphore::new(WAITING_MAX),
             holder: None,
-            granted: AtomicUsize::new(0),
+            granted_bytes: AtomicUsize::new(0),
         }
     }
 }
@@ -179,13 +179,13 @@ impl ConnectionBudget {
     pub async fn to_send(&self, kind: PayloadKind) {
         if self.is_full(kind) {
             // Boxed, because it happens seldom and would enlarge the future of every request.
-            Box::pin(self.until_sent(kind)).await;
+            Box::pin(self.wait_until_sent(kind)).await;
         }
     }
 
     /// The same for the answer of a long read. Keep the returned value until the answer is made.
     pub async fn for_a_long_answer(&self) -> SemaphorePermit<'_> {
-        let read = self.reads.acquire().await.expect(OPEN);
+        let read = self.long_reads.acquire().await.expect(NEVER_CLOSED);
         self.to_send(PayloadKind::Range).await;
         self.to_send(PayloadKind::Answer).await;
         read
@@ -198,35 +198,35 @@ impl ConnectionBudget {
     ///
     /// When too many messages wait already.
     pub async fn for_a_message(&self, bytes: usize) -> Result<SemaphorePermit<'_>, Status> {
-        let kib = kib(bytes);
+        let kib = permits_for(bytes);
         if let Ok(permit) = self.unfinished.try_acquire_many(kib) {
             return Ok(permit);
         }
-        let _place = self.waiting.try_acquire().map_err(|_| status(Reason::TooManyRequests))?;
+        let _slot = self.waiting.try_acquire().map_err(|_| status(Reason::TooManyRequests))?;
         let permit = Box::pin(self.unfinished.acquire_many(kib)).await;
-        Ok(permit.expect(OPEN))
+        Ok(permit.expect(NEVER_CLOSED))
     }
 
-    fn sending(&self, kind: PayloadKind) -> &Sending {
+    fn backlog(&self, kind: PayloadKind) -> &SendBacklog {
         match kind {
-            PayloadKind::Answer => &self.answers,
-            PayloadKind::Changes => &self.changes,
+            PayloadKind::Answer => &self.responses,
+            PayloadKind::Changes => &self.events,
             PayloadKind::Range => &self.ranges,
         }
     }
 
     fn is_full(&self, kind: PayloadKind) -> bool {
-        let bytes = self.sending(kind).bytes.load(Ordering::Relaxed);
+        let bytes = self.backlog(kind).bytes.load(Ordering::Relaxed);
         let is_tight = || self.holder().is_some_and(|holder| holder.memory().is_tight());
-        bytes >= UNSENT_BYTES_MAX || (bytes >= UNSENT_BYTES_MAX_IF_TIGHT && is_tight())
+        bytes >= UNSENT_BYTES_MAX || (bytes >= UNSENT_BYTES_MAX_UNDER_PRESSURE && is_tight())
     }
 
-    async fn until_sent(&self, kind: PayloadKind) {
-        let Sending { bytes, sent } = self.sending(kind);
+    async fn wait_until_sent(&self, kind: PayloadKind) {
+        let SendBacklog { bytes, sent } = self.backlog(kind);
         while self.is_full(kind) {
             // Below the usual limit, the end of a shortage also ends the wait.
             if self.holder.is_some() && bytes.load(Ordering::Relaxed) < UNSENT_BYTES_MAX {
-                _ = timeout(TIGHT_RECHECK, sent.notified()).await;
+                _ = timeout(PRESSURE_POLL_INTERVAL, sent.notified()).await;
             } else {
                 sent.notified().await;
             }
@@ -238,7 +238,7 @@ impl ConnectionBudget {
 }
 
 /// The permits for a message of this length. A message that is longer than the room takes all.
-fn kib(bytes: usize) -> u32 {
+fn permits_for(bytes: usize) -> u32 {
     u32::try_from(bytes >> 10).unwrap_or(u32::MAX).clamp(1, UNFINISHED_KIB_MAX)
 }
 
@@ -249,14 +249,14 @@ impl Taken {
     ///
     /// When there is none. The client's other streams must not wait for this one.
     pub fn new(connection: &Arc<Connection>, bytes: usize) -> Result<Self, Status> {
-        let kib = kib(bytes);
+        let kib = permits_for(bytes);
         let permit = connection.budget.unfinished.try_acquire_many(kib);
         let permit = permit.map_err(|_| status(Reason::TooManyRequests))?;
         let mut grant = Grant::default();
         if let Some(holder) = connection.budget.holder() {
             let (memory, bytes) = (holder.memory(), (kib as usize) << 10);
-            let taken = memory.try_take(Purpose::Request, bytes);
-            grant = taken.map_err(|_| exhausted(memory.refuse(Purpose::Request, bytes)))?;
+            let result = memory.try_take(Purpose::Request, bytes);
+            grant = result.map_err(|_| exhausted(memory.refuse(Purpose::Request, bytes)))?;
             holder.hold(bytes);
         }
         permit.forget();
@@ -279,7 +279,7 @@ impl Unsent {
         let mut unsent = Self::reserved(connection, kind, bytes)?;
         if let Some(holder) = connection.budget.holder() {
             holder.hold(bytes);
-            unsent.is_held = true;
+            unsent.waits_for_client = true;
         }
         Some(unsent)
     }
@@ -290,7 +290,7 @@ impl Unsent {
         if bytes < COUNTED_BYTES_MIN {
             return None;
         }
-        connection.budget.sending(kind).bytes.fetch_add(bytes, Ordering::Relaxed);
+        connection.budget.backlog(kind).bytes.fetch_add(bytes, Ordering::Relaxed);
         let purpose = match kind {
             PayloadKind::Answer | PayloadKind::Range => Purpose::Answer,
             PayloadKind::Changes => Purpose::Watch,
@@ -303,7 +303,7 @@ impl Unsent {
             connection: Arc::clone(connection),
             kind,
             bytes,
-            is_held: false,
+            waits_for_client: false,
             _grant: grant,
         })
     }
@@ -312,17 +312,17 @@ impl Unsent {
 impl Drop for Unsent {
     fn drop(&mut self) {
         let budget = &self.connection.budget;
-        if let Some(holder) = budget.holder().filter(|_| self.is_held) {
+        if let Some(holder) = budget.holder().filter(|_| self.waits_for_client) {
             holder.release(self.bytes);
         }
-        let sending = budget.sending(self.kind);
-        let before = sending.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-        if before >= UNSENT_BYTES_MAX_IF_TIGHT && !budget.is_full(self.kind) {
-            sending.sent.notify_one();
+        let backlog = budget.backlog(self.kind);
+        let before = backlog.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        if before >= UNSENT_BYTES_MAX_UNDER_PRESSURE && !budget.is_full(self.kind) {
+            backlog.sent.notify_one();
         } else if before >= UNSENT_BYTES_MAX && before - self.bytes < UNSENT_BYTES_MAX {
             // Only a shortage holds the requests now, so they must begin to check for its end.
-            sending.sent.notify_waiters();
-            sending.sent.notify_one();
+            backlog.sent.notify_waiters();
+            backlog.sent.notify_one();
         }
     }
 }
@@ -346,53 +346,54 @@ mod tests {
     }
 
     #[test]
-    fn requests_wait_until_answers_are_sent() {
+    fn requests_wait_until_responses_are_sent() {
         let connection = Arc::<Connection>::default();
-        let room = || connection.budget.to_send(PayloadKind::Answer);
-        let answer = || Unsent::new(&connection, PayloadKind::Answer, UNSENT_BYTES_MAX / 2);
-        let first = answer();
-        assert!(room().now_or_never().is_some());
-        let second = answer();
+        let capacity = || connection.budget.to_send(PayloadKind::Answer);
+        let response = || Unsent::new(&connection, PayloadKind::Answer, UNSENT_BYTES_MAX / 2);
+        let first = response();
+        assert!(capacity().now_or_never().is_some());
+        let second = response();
         assert!(connection.budget.to_send(PayloadKind::Changes).now_or_never().is_some());
-        let (mut one, mut other) = (Box::pin(room()), Box::pin(room()));
+        let (mut one, mut other) = (Box::pin(capacity()), Box::pin(capacity()));
         assert!((&mut one).now_or_never().is_none() && (&mut other).now_or_never().is_none());
         drop(first);
         assert!(one.now_or_never().is_some());
         assert!(other.now_or_never().is_some(), "the first one wakes the second one");
         drop(second);
-        assert_eq!(connection.budget.answers.bytes.load(Ordering::Relaxed), 0);
+        assert_eq!(connection.budget.responses.bytes.load(Ordering::Relaxed), 0);
         assert!(Unsent::new(&connection, PayloadKind::Answer, COUNTED_BYTES_MIN - 1).is_none());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn unsent_bytes_are_charged_and_fewer_are_allowed_while_memory_is_tight() {
+    async fn unsent_bytes_are_charged_and_limited_further_under_memory_pressure() {
         let memory = Memory::new(512 << 20);
         let budget = ConnectionBudget::within(Reclaimer::new(memory.clone()).holder());
         let connection = Arc::new(Connection { budget, ..Connection::default() });
-        let room = || connection.budget.to_send(PayloadKind::Answer);
-        let answer = Unsent::new(&connection, PayloadKind::Answer, UNSENT_BYTES_MAX_IF_TIGHT);
-        assert_eq!(memory.used(Purpose::Answer), UNSENT_BYTES_MAX_IF_TIGHT);
-        assert!(room().now_or_never().is_some());
+        let capacity = || connection.budget.to_send(PayloadKind::Answer);
+        let response =
+            Unsent::new(&connection, PayloadKind::Answer, UNSENT_BYTES_MAX_UNDER_PRESSURE);
+        assert_eq!(memory.used(Purpose::Answer), UNSENT_BYTES_MAX_UNDER_PRESSURE);
+        assert!(capacity().now_or_never().is_some());
         let others = memory.charge(Purpose::Sorting, memory.largest_grant());
-        let mut waiting = Box::pin(room());
+        let mut waiting = Box::pin(capacity());
         assert!((&mut waiting).now_or_never().is_none());
         drop(others);
-        timeout(2 * TIGHT_RECHECK, waiting).await.expect("the shortage has ended");
+        timeout(2 * PRESSURE_POLL_INTERVAL, waiting).await.expect("the shortage has ended");
         // A request that has waited at the usual limit also notices the end of a shortage.
         let more = Unsent::new(&connection, PayloadKind::Answer, UNSENT_BYTES_MAX);
         let others = memory.charge(Purpose::Sorting, memory.largest_grant());
-        let mut waiting = Box::pin(room());
+        let mut waiting = Box::pin(capacity());
         assert!((&mut waiting).now_or_never().is_none());
         drop(more);
         assert!((&mut waiting).now_or_never().is_none());
         drop(others);
-        timeout(2 * TIGHT_RECHECK, waiting).await.expect("the shortage has ended");
-        drop(answer);
+        timeout(2 * PRESSURE_POLL_INTERVAL, waiting).await.expect("the shortage has ended");
+        drop(response);
         assert_eq!(memory.used(Purpose::Answer), 0);
     }
 
     #[test]
-    fn only_some_large_messages_arrive_at_once() {
+    fn concurrent_large_messages_are_limited() {
         let budget = ConnectionBudget::default();
         let message = || budget.for_a_message(2 << 20).now_or_never();
         let arriving: Vec<_> = (0..16).map(|_| message().expect("there is room")).collect();

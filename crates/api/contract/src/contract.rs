@@ -10,7 +10,7 @@ use proto::{
 use tonic::Status;
 
 use crate::caller::Caller;
-use crate::own::{Autopilot, History, Limits, Migrate, Upgrade, traits};
+use crate::extensions::{Autopilot, History, Limits, Migrate, Upgrade, traits};
 use crate::spliced::{Messages, SplicedRange, WatchPiece, recoded};
 use crate::status::unsupported;
 

@@ -14,14 +14,14 @@ use crate::connection::Unsent;
 pub struct Data {
     first: Bytes,
     /// Boxed, because most answers have one piece, and are moved several times.
-    rest: Option<Box<Rest>>,
+    rest: Option<Box<RemainingChunks>>,
     /// Counts the bytes until this is dropped. Most answers are too short for that.
     unsent: Option<Box<Unsent>>,
 }
 
 #[derive(Debug)]
-struct Rest {
-    pieces: vec::IntoIter<Bytes>,
+struct RemainingChunks {
+    chunks: vec::IntoIter<Bytes>,
     bytes: usize,
 }
 
@@ -32,12 +32,12 @@ impl From<Bytes> for Data {
 }
 
 impl From<Vec<Bytes>> for Data {
-    fn from(mut pieces: Vec<Bytes>) -> Self {
-        pieces.retain(|piece| !piece.is_empty());
-        let mut pieces = pieces.into_iter();
-        let first = pieces.next().unwrap_or_default();
-        let bytes = pieces.as_slice().iter().map(Bytes::len).sum();
-        let rest = (bytes > 0).then(|| Box::new(Rest { pieces, bytes }));
+    fn from(mut chunks: Vec<Bytes>) -> Self {
+        chunks.retain(|chunk| !chunk.is_empty());
+        let mut chunks = chunks.into_iter();
+        let first = chunks.next().unwrap_or_default();
+        let bytes = chunks.as_slice().iter().map(Bytes::len).sum();
+        let rest = (bytes > 0).then(|| Box::new(RemainingChunks { chunks, bytes }));
         Self { first, rest, unsent: None }
     }
 }
@@ -54,14 +54,14 @@ impl Data {
         if self.remaining() <= bytes_max {
             return std::mem::take(self);
         }
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         while bytes_max > 0 {
-            let piece = self.first.slice(..bytes_max.min(self.first.len()));
-            bytes_max -= piece.len();
-            self.advance(piece.len());
-            pieces.push(piece);
+            let chunk = self.first.slice(..bytes_max.min(self.first.len()));
+            bytes_max -= chunk.len();
+            self.advance(chunk.len());
+            chunks.push(chunk);
         }
-        pieces.into()
+        chunks.into()
     }
 }
 
@@ -75,11 +75,12 @@ impl Buf for Data {
     }
 
     fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
-        let behind = self.rest.as_ref().map_or(&[][..], |rest| rest.pieces.as_slice());
-        let pieces = std::iter::once(&self.first).filter(|first| !first.is_empty()).chain(behind);
+        let rest_chunks = self.rest.as_ref().map_or(&[][..], |rest| rest.chunks.as_slice());
+        let chunks =
+            std::iter::once(&self.first).filter(|first| !first.is_empty()).chain(rest_chunks);
         let mut filled = 0;
-        for (slice, piece) in slices.iter_mut().zip(pieces) {
-            *slice = IoSlice::new(piece);
+        for (slice, chunk) in slices.iter_mut().zip(chunks) {
+            *slice = IoSlice::new(chunk);
             filled += 1;
         }
         filled
@@ -92,7 +93,7 @@ impl Buf for Data {
             && let Some(rest) = &mut self.rest
         {
             bytes -= self.first.len();
-            self.first = rest.pieces.next().expect("there is a piece if there are bytes");
+            self.first = rest.chunks.next().expect("there is a piece if there are bytes");
             rest.bytes -= self.first.len();
             if rest.bytes == 0 {
                 self.rest = None;
@@ -106,21 +107,21 @@ impl Buf for Data {
 mod tests {
     use super::*;
 
-    const PIECES: [&[u8]; 6] = [b"", b"one", b"", b"t", b"hree and four", b""];
+    const CHUNKS: [&[u8]; 6] = [b"", b"one", b"", b"t", b"hree and four", b""];
 
     fn data() -> Data {
-        PIECES.iter().map(|piece| Bytes::from_static(piece)).collect::<Vec<Bytes>>().into()
+        CHUNKS.iter().map(|chunk| Bytes::from_static(chunk)).collect::<Vec<Bytes>>().into()
     }
 
-    fn seen(data: &Data, slices_max: usize) -> Vec<u8> {
+    fn vectored_bytes(data: &Data, slices_max: usize) -> Vec<u8> {
         let mut slices = vec![IoSlice::new(&[]); slices_max];
         let filled = data.chunks_vectored(&mut slices);
         slices[..filled].iter().flat_map(|slice| slice.to_vec()).collect()
     }
 
     #[test]
-    fn pieces_are_one_text_however_it_is_read() {
-        let whole = PIECES.concat();
+    fn chunks_read_as_one_contiguous_buffer() {
+        let whole = CHUNKS.concat();
         for first in 0..=whole.len() {
             for second in 0..=whole.len() - first {
                 let mut data = data();
@@ -129,8 +130,8 @@ mod tests {
                     assert_eq!(data.has_remaining(), at < whole.len());
                     assert_eq!(data.chunk().is_empty(), !data.has_remaining());
                     assert!(whole[at..].starts_with(data.chunk()));
-                    assert_eq!(seen(&data, 8), whole[at..]);
-                    assert_eq!(seen(&data, 1), data.chunk());
+                    assert_eq!(vectored_bytes(&data, 8), whole[at..]);
+                    assert_eq!(vectored_bytes(&data, 1), data.chunk());
                     data.advance(next);
                 }
                 assert_eq!(data.copy_to_bytes(data.remaining()), whole[first + second..]);
@@ -139,11 +140,11 @@ mod tests {
     }
 
     #[test]
-    fn the_front_is_taken_in_any_size() {
+    fn take_front_works_with_any_size() {
         for size in 1..20 {
             let mut data = data();
-            for wanted in PIECES.concat().chunks(size) {
-                assert_eq!(seen(&data.take_front(size), 8), wanted);
+            for expected in CHUNKS.concat().chunks(size) {
+                assert_eq!(vectored_bytes(&data.take_front(size), 8), expected);
             }
             assert!(!data.has_remaining());
         }
@@ -152,16 +153,19 @@ mod tests {
     #[test]
     fn empty_data_has_no_bytes() {
         for data in [Data::default(), Bytes::new().into(), Vec::new().into()] {
-            assert_eq!((data.remaining(), data.chunk().len(), seen(&data, 8).len()), (0, 0, 0));
+            assert_eq!(
+                (data.remaining(), data.chunk().len(), vectored_bytes(&data, 8).len()),
+                (0, 0, 0)
+            );
         }
     }
 
     #[test]
-    fn pieces_are_freed_when_they_are_sent() {
-        let pieces = [Bytes::from(vec![1; 10]), Bytes::from(vec![2; 10])];
-        let mut data = Data::from(pieces.to_vec());
-        assert!(!pieces[0].is_unique());
+    fn chunks_are_freed_once_consumed() {
+        let chunks = [Bytes::from(vec![1; 10]), Bytes::from(vec![2; 10])];
+        let mut data = Data::from(chunks.to_vec());
+        assert!(!chunks[0].is_unique());
         data.advance(10);
-        assert!(pieces[0].is_unique() && !pieces[1].is_unique());
+        assert!(chunks[0].is_unique() && !chunks[1].is_unique());
     }
 }

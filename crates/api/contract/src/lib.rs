@@ -32,8 +32,8 @@ mod caller;
 mod connection;
 mod contract;
 mod data;
+mod extensions;
 mod forward;
-mod own;
 pub mod refusal;
 mod request;
 mod spliced;
@@ -54,7 +54,7 @@ pub use self::contract::{
     Unsupported, Watch,
 };
 pub use self::data::Data;
-pub use self::own::{Autopilot, History, Limits, Migrate, Upgrade};
+pub use self::extensions::{Autopilot, History, Limits, Migrate, Upgrade};
 pub use self::request::{RequestGrant, Unfinished};
 pub use self::spliced::{Messages, RestOfRange, SplicedRange, WatchPiece, joined, recoded};
 pub use self::status::{exhausted, status, unsupported};

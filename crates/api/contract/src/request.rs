@@ -48,12 +48,12 @@ impl<'a> RequestGrant<'a> {
         purpose: Purpose,
         bytes: usize,
     ) -> Result<Option<Self>, Status> {
-        let Some(memory) = memory_for(budget, bytes) else { return Ok(None) };
+        let Some(memory) = memory_for_request(budget, bytes) else { return Ok(None) };
         if let Some(grant) = Self::try_take(budget, memory, purpose, bytes) {
             return Ok(Some(grant));
         }
         // Boxed, because it happens seldom and would enlarge the future of every request.
-        Box::pin(queued(budget, purpose, bytes, Self::take(budget, purpose, bytes))).await
+        Box::pin(wait_queued(budget, purpose, bytes, Self::take(budget, purpose, bytes))).await
     }
 
     /// Waits until the connection and the member have room for a request of this length, of which
@@ -67,10 +67,11 @@ impl<'a> RequestGrant<'a> {
         purpose: Purpose,
         bytes: usize,
     ) -> Result<(Unfinished<'a>, Option<Self>), Status> {
-        let taking = async move {
+        let acquire = async move {
             let permit = budget.for_a_message(bytes).await?;
             let grant = Self::take(budget, purpose, bytes).await?;
-            let is_unreserved = grant.as_ref().is_some_and(|taken| taken.grant.is_unreserved());
+            let is_unreserved =
+                grant.as_ref().is_some_and(|acquired| acquired.grant.is_unreserved());
             let unreserved = if is_unreserved { bytes } else { 0 };
             if let Some(holder) = budget.holder() {
                 holder.hold(bytes);
@@ -78,7 +79,7 @@ impl<'a> RequestGrant<'a> {
             }
             Ok::<_, Status>((Unfinished { budget, bytes, unreserved, _permit: permit }, grant))
         };
-        Box::pin(queued(budget, purpose, bytes, taking)).await
+        Box::pin(wait_queued(budget, purpose, bytes, acquire)).await
     }
 
     fn try_take(
@@ -101,7 +102,7 @@ impl<'a> RequestGrant<'a> {
         purpose: Purpose,
         bytes: usize,
     ) -> Result<Option<Self>, Status> {
-        let Some(memory) = memory_for(budget, bytes) else { return Ok(None) };
+        let Some(memory) = memory_for_request(budget, bytes) else { return Ok(None) };
         let bytes = bytes.saturating_mul(COPIES);
         let grant = if may_use_reserve(budget) {
             memory.take(purpose, bytes).await
@@ -112,14 +113,14 @@ impl<'a> RequestGrant<'a> {
     }
 
     fn new(budget: &'a ConnectionBudget, grant: Grant) -> Self {
-        budget.granted.fetch_add(grant.bytes(), Ordering::Relaxed);
+        budget.granted_bytes.fetch_add(grant.bytes(), Ordering::Relaxed);
         Self { budget, grant }
     }
 }
 
 impl Drop for RequestGrant<'_> {
     fn drop(&mut self) {
-        self.budget.granted.fetch_sub(self.grant.bytes(), Ordering::Relaxed);
+        self.budget.granted_bytes.fetch_sub(self.grant.bytes(), Ordering::Relaxed);
     }
 }
 
@@ -133,29 +134,29 @@ impl Drop for Unfinished<'_> {
 }
 
 /// The budget from which a request of this length draws, if any.
-fn memory_for(budget: &ConnectionBudget, bytes: usize) -> Option<&Memory> {
+fn memory_for_request(budget: &ConnectionBudget, bytes: usize) -> Option<&Memory> {
     Some(budget.holder().filter(|_| bytes >= COUNTED_BYTES_MIN)?.memory())
 }
 
 fn may_use_reserve(budget: &ConnectionBudget) -> bool {
-    budget.granted.load(Ordering::Relaxed) < RESERVED_BYTES_MAX
+    budget.granted_bytes.load(Ordering::Relaxed) < RESERVED_BYTES_MAX
 }
 
-/// Runs `taking`. If it has to wait, counts the bytes that the client can send meanwhile.
-async fn queued<T>(
+/// Runs `acquire`. If it has to wait, counts the bytes that the client can send meanwhile.
+async fn wait_queued<T>(
     budget: &ConnectionBudget,
     purpose: Purpose,
     bytes: usize,
-    taking: impl Future<Output = Result<T, Status>>,
+    acquire: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
-    let mut taking = std::pin::pin!(taking);
-    if let Some(taken) = taking.as_mut().now_or_never() {
-        return taken;
+    let mut acquire = std::pin::pin!(acquire);
+    if let Some(acquired) = acquire.as_mut().now_or_never() {
+        return acquired;
     }
     let holder = budget.holder().filter(|_| bytes >= COUNTED_BYTES_MIN);
     let window = holder.map(|holder| holder.queue(purpose, bytes.min(WINDOW_BYTES)));
     let _window = window.transpose().map_err(exhausted)?;
-    taking.await
+    acquire.await
 }
 
 #[cfg(test)]

@@ -55,8 +55,8 @@ impl From<spliced::RangeResponse> for SplicedRange {
 impl SplicedRange {
     /// An answer whose rest has this many bytes.
     #[must_use]
-    pub fn begun(first: spliced::RangeResponse, bytes: usize, pieces: Messages<Data>) -> Self {
-        Self { first, rest: Some(Box::new(RestOfRange { bytes, pieces })) }
+    pub fn begun(first: spliced::RangeResponse, bytes: usize, chunks: Messages<Data>) -> Self {
+        Self { first, rest: Some(Box::new(RestOfRange { bytes, pieces: chunks })) }
     }
 
     /// Reads the rest, and decodes the records.
@@ -68,8 +68,8 @@ impl SplicedRange {
         let mut bytes = BytesMut::from(Bytes::from(self.first.encode_to_vec()));
         if let Some(mut rest) = self.rest {
             bytes.reserve(rest.bytes);
-            while let Some(piece) = rest.pieces.try_next().await? {
-                bytes.put(piece);
+            while let Some(chunk) = rest.pieces.try_next().await? {
+                bytes.put(chunk);
             }
         }
         decoded(bytes.freeze())
@@ -92,16 +92,16 @@ impl From<spliced::WatchResponse> for WatchPiece {
 
 /// The responses that these pieces form.
 #[must_use]
-pub fn joined(pieces: Messages<WatchPiece>) -> Messages<WatchResponse> {
-    let responses = stream::try_unfold(pieces, |mut pieces| async move {
-        let Some(first) = pieces.try_next().await? else { return Ok(None) };
+pub fn joined(chunks: Messages<WatchPiece>) -> Messages<WatchResponse> {
+    let responses = stream::try_unfold(chunks, |mut chunks| async move {
+        let Some(first) = chunks.try_next().await? else { return Ok(None) };
         let mut bytes = first.fields.encode_to_vec();
         while bytes.len() < first.begins.unwrap_or_default() {
-            let piece = pieces.try_next().await?;
-            let piece = piece.ok_or_else(|| Status::internal("a watch response is incomplete"))?;
-            piece.fields.encode(&mut bytes).expect("a vector has room for everything");
+            let chunk = chunks.try_next().await?;
+            let chunk = chunk.ok_or_else(|| Status::internal("a watch response is incomplete"))?;
+            chunk.fields.encode(&mut bytes).expect("a vector has room for everything");
         }
-        Ok(Some((decoded(bytes.into())?, pieces)))
+        Ok(Some((decoded(bytes.into())?, chunks)))
     });
     responses.boxed()
 }
@@ -111,10 +111,10 @@ pub fn joined(pieces: Messages<WatchPiece>) -> Messages<WatchResponse> {
 /// # Errors
 ///
 /// When a record in a spliced message is malformed.
-pub fn recoded<M: Message + Default>(twin: &impl Message) -> Result<M, Status> {
-    decoded(twin.encode_to_vec().into())
+pub fn recoded<M: Message + Default>(message: &impl Message) -> Result<M, Status> {
+    decoded(message.encode_to_vec().into())
 }
 
 fn decoded<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
-    M::decode(bytes).map_err(|why| Status::data_loss(format!("an answer is malformed: {why}")))
+    M::decode(bytes).map_err(|error| Status::data_loss(format!("an answer is malformed: {error}")))
 }

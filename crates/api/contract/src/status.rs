@@ -18,6 +18,6 @@ pub fn unsupported(method: Method) -> Status {
 
 /// The status of a call for which the member has no memory.
 #[must_use]
-pub fn exhausted(why: budget::Exhausted) -> Status {
-    Status::resource_exhausted(why.to_string())
+pub fn exhausted(error: budget::Exhausted) -> Status {
+    Status::resource_exhausted(error.to_string())
 }

@@ -13,7 +13,7 @@ use axum::http::HeaderMap;
 use axum::response::Html;
 use axum::routing::any;
 use parking_lot::{Mutex, MutexGuard};
-use port::CODES;
+use port::CODE_NAMES;
 use services::{Code, Connection, Step, Trace, Tracer};
 
 /// The finished calls that are kept for each method, as in etcd.
@@ -24,21 +24,21 @@ const ROWS_MAX: usize = 100;
 
 /// A [`Tracer`] that remembers calls for two pages. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct CallLog(Arc<Mutex<Calls>>);
+pub struct CallLog(Arc<Mutex<CallHistory>>);
 
 #[derive(Debug, Default)]
-struct Calls {
+struct CallHistory {
     /// The number of calls so far.
     count: u64,
     /// By their numbers. The limit of requests in progress also limits this map.
-    active: BTreeMap<u64, Call>,
+    active: BTreeMap<u64, CallRecord>,
     /// By their methods, the newest first.
-    recent: BTreeMap<&'static str, VecDeque<Call>>,
-    failed: VecDeque<Call>,
+    recent: BTreeMap<&'static str, VecDeque<CallRecord>>,
+    failed: VecDeque<CallRecord>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Call {
+struct CallRecord {
     method: &'static str,
     client: Option<SocketAddr>,
     began: Instant,
@@ -48,12 +48,12 @@ struct Call {
 
 impl CallLog {
     /// The pages `/debug/requests` and `/debug/events`.
-    pub fn pages(&self) -> Router {
-        let pages = Router::new().route("/debug/requests", any(requests));
-        pages.route("/debug/events", any(events)).with_state(self.clone())
+    pub fn router(&self) -> Router {
+        let router = Router::new().route("/debug/requests", any(requests));
+        router.route("/debug/events", any(events)).with_state(self.clone())
     }
 
-    fn calls(&self) -> MutexGuard<'_, Calls> {
+    fn calls(&self) -> MutexGuard<'_, CallHistory> {
         self.0.lock()
     }
 }
@@ -68,18 +68,18 @@ impl Tracer for CallLog {
         let (client, mut calls) = (connection.address, self.calls());
         calls.count += 1;
         let number = calls.count;
-        let call = Call { method, client, began: Instant::now(), steps: 0, end: None };
+        let call = CallRecord { method, client, began: Instant::now(), steps: 0, end: None };
         calls.active.insert(number, call);
-        Some(Box::new(Logged { log: self.clone(), number }))
+        Some(Box::new(CallLogTrace { log: self.clone(), number }))
     }
 }
 
-struct Logged {
+struct CallLogTrace {
     log: CallLog,
     number: u64,
 }
 
-impl Trace for Logged {
+impl Trace for CallLogTrace {
     fn step(&self, _: &Step) {
         self.log.calls().active.entry(self.number).and_modify(|call| call.steps += 1);
     }
@@ -111,13 +111,14 @@ async fn events(State(log): State<CallLog>) -> Html<String> {
     Html(format!("<!DOCTYPE html>\n<title>/debug/events</title>\n{failed}"))
 }
 
-fn table<'a>(title: &str, calls: impl Iterator<Item = &'a Call>) -> String {
-    let rows = calls.map(|Call { method, client, began, steps, end }| {
+fn table<'a>(title: &str, calls: impl Iterator<Item = &'a CallRecord>) -> String {
+    let rows = calls.map(|CallRecord { method, client, began, steps, end }| {
         let client = client.map_or("Unix socket".to_owned(), |address| address.to_string());
         let age = began.elapsed();
-        let (took, code) = end.map_or((age, "active"), |(took, code)| (took, CODES[code as usize]));
+        let (duration, code) =
+            end.map_or((age, "active"), |(duration, code)| (duration, CODE_NAMES[code as usize]));
         format!(
-            "<tr><td>{method}<td>{code}<td>{steps}<td>{client}<td>{age:.1?} ago<td>{took:.1?}\n"
+            "<tr><td>{method}<td>{code}<td>{steps}<td>{client}<td>{age:.1?} ago<td>{duration:.1?}\n"
         )
     });
     let head = "<tr><th>method<th>status<th>steps<th>client<th>began<th>duration";

@@ -13,7 +13,7 @@
 //!
 //! # Where to start
 //!
-//! [`vars_page`] and [`CallLog`].
+//! [`vars_router`] and [`CallLog`].
 
 mod calls;
 #[cfg(feature = "profile")]
@@ -22,5 +22,5 @@ mod vars;
 
 pub use self::calls::CallLog;
 #[cfg(feature = "profile")]
-pub use self::profiles::{profile_pages, show_allocations};
-pub use self::vars::vars_page;
+pub use self::profiles::{pprof_router, write_allocator_metrics};
+pub use self::vars::vars_router;

@@ -10,7 +10,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::any;
 use metrics::Page;
-use port::{Query, failure};
+use port::{QueryString, text_response};
 use profile::{
     Allocations, CpuRecording, Profile, WaitRecording, Waits, functions, heap_profile,
     thread_names, thread_stacks,
@@ -28,7 +28,7 @@ const WAIT_SECONDS_DEFAULT: u64 = 1;
 /// The most addresses in a request for names. The answer then has a few megabytes.
 const ADDRESSES_MAX: usize = 1 << 14;
 
-const TOP: &str = "/debug/pprof/";
+const PPROF_ROOT: &str = "/debug/pprof/";
 
 const INDEX: &str = "<!DOCTYPE html>\n<title>/debug/pprof/</title>\n<ul>\n\
     <li><a href=\"allocs?debug=1\">allocs</a>: all allocations since the start\n\
@@ -44,21 +44,21 @@ const INDEX: &str = "<!DOCTYPE html>\n<title>/debug/pprof/</title>\n<ul>\n\
 
 /// Profiles are written one after the other, because each needs the program's debug information
 /// in memory.
-static WRITING: Mutex<()> = Mutex::const_new(());
+static PROFILE_LOCK: Mutex<()> = Mutex::const_new(());
 
 /// The pages with the profiles of this process. One shows `command_line`, which must not contain
 /// passwords.
-pub fn profile_pages(command_line: &[String]) -> Router {
+pub fn pprof_router(command_line: &[String]) -> Router {
     Router::new()
-        .route("/debug/pprof", any(async || Redirect::temporary(TOP)))
-        .route(TOP, any(async || Html(INDEX)))
+        .route("/debug/pprof", any(async || Redirect::temporary(PPROF_ROOT)))
+        .route(PPROF_ROOT, any(async || Html(INDEX)))
         .route("/debug/pprof/symbol", any(symbol))
-        .route("/debug/pprof/{name}", any(named))
+        .route("/debug/pprof/{name}", any(serve_profile))
         .with_state(Arc::<str>::from(command_line.join("\0")))
 }
 
 /// Adds the metrics of the allocator, if the program has one that counts.
-pub fn show_allocations(page: &mut Page) {
+pub fn write_allocator_metrics(page: &mut Page) {
     let Some(totals) = profile::heap_totals() else { return };
     page.add("go_memstats_alloc_bytes", &[], totals.live_bytes);
     page.add("go_memstats_alloc_bytes_total", &[], totals.allocated_bytes);
@@ -69,65 +69,66 @@ pub fn show_allocations(page: &mut Page) {
     page.add("go_memstats_mallocs_total", &[], totals.allocations);
 }
 
-async fn named(
+async fn serve_profile(
     State(command_line): State<Arc<str>>,
     Path(name): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    let query = Query(query.unwrap_or_default());
+    let query = QueryString(query.unwrap_or_default());
     match name.as_str() {
-        "allocs" | "goroutine" | "heap" | "threadcreate" if query.has("seconds") => refusal(
+        "allocs" | "goroutine" | "heap" | "threadcreate" if query.has("seconds") => pprof_error(
             StatusCode::BAD_REQUEST,
             "\"seconds\" is not supported for this profile: compare two profiles with -base",
         ),
-        "allocs" => write(&query, || heap(Allocations::All)).await,
-        "heap" => write(&query, || heap(Allocations::Live)).await,
-        "cmdline" => failure(StatusCode::OK, command_line.to_string()),
-        "profile" => cpu(&query).await,
-        "goroutine" => write(&query, thread_stacks).await,
-        "threadcreate" => write(&query, thread_names).await,
-        "block" => waits(&query, Waits::All).await.unwrap_or_else(failed),
-        "mutex" => waits(&query, Waits::Locks).await.unwrap_or_else(failed),
-        "trace" => refusal(
+        "allocs" => profile_response(&query, || heap(Allocations::All)).await,
+        "heap" => profile_response(&query, || heap(Allocations::Live)).await,
+        "cmdline" => text_response(StatusCode::OK, command_line.to_string()),
+        "profile" => record_cpu(&query).await,
+        "goroutine" => profile_response(&query, thread_stacks).await,
+        "threadcreate" => profile_response(&query, thread_names).await,
+        "block" => record_waits(&query, Waits::All).await.unwrap_or_else(profile_failed),
+        "mutex" => record_waits(&query, Waits::Locks).await.unwrap_or_else(profile_failed),
+        "trace" => pprof_error(
             StatusCode::NOT_IMPLEMENTED,
             "etcdd has no Go scheduler to trace: use profile, block or distributed tracing",
         ),
-        _ => refusal(StatusCode::NOT_FOUND, "Unknown profile"),
+        _ => pprof_error(StatusCode::NOT_FOUND, "Unknown profile"),
     }
 }
 
 /// If the client disconnects, this future is dropped, and the recording with it.
-async fn cpu(query: &Query) -> Response {
-    let length = Duration::from_secs(positive(query, "seconds").unwrap_or(SECONDS_DEFAULT));
+async fn record_cpu(query: &QueryString) -> Response {
+    let duration = Duration::from_secs(positive_param(query, "seconds").unwrap_or(SECONDS_DEFAULT));
     let mut recording = match CpuRecording::start() {
         Ok(recording) => recording,
         Err(error) => {
             let text = format!("Could not enable CPU profiling: {error}");
-            return refusal(StatusCode::INTERNAL_SERVER_ERROR, &text);
+            return pprof_error(StatusCode::INTERNAL_SERVER_ERROR, &text);
         }
     };
-    let began = Instant::now();
-    while began.elapsed() < length {
+    let started = Instant::now();
+    while started.elapsed() < duration {
         sleep(CpuRecording::INTERVAL).await;
         recording.collect();
     }
     let profile = recording.finish();
-    write(query, || Ok(profile)).await
+    profile_response(query, || Ok(profile)).await
 }
 
-async fn waits(query: &Query, shown: Waits) -> io::Result<Response> {
-    let length = Duration::from_secs(positive(query, "seconds").unwrap_or(WAIT_SECONDS_DEFAULT));
-    let (mut recording, began) = (WaitRecording::start()?, Instant::now());
-    while began.elapsed() < length {
+async fn record_waits(query: &QueryString, kind: Waits) -> io::Result<Response> {
+    let duration =
+        Duration::from_secs(positive_param(query, "seconds").unwrap_or(WAIT_SECONDS_DEFAULT));
+    let (mut recording, started) = (WaitRecording::start()?, Instant::now());
+    while started.elapsed() < duration {
         sleep(WaitRecording::INTERVAL).await;
-        recording = in_turn(move || recording.collect().map(|()| recording)).await?;
+        recording = run_exclusively(move || recording.collect().map(|()| recording)).await?;
     }
-    Ok(write(query, move || Ok(recording.finish(shown))).await)
+    Ok(profile_response(query, move || Ok(recording.finish(kind))).await)
 }
 
-fn heap(shown: Allocations) -> io::Result<Profile> {
+fn heap(kind: Allocations) -> io::Result<Profile> {
     let text = "this program has no heap profiles: its allocator is not a ProfiledAllocator";
-    heap_profile(shown).ok_or_else(|| io::Error::new(io::ErrorKind::Unsupported, text))
+    heap_profile(kind).ok_or_else(|| io::Error::new(io::ErrorKind::Unsupported, text))
 }
 
 /// Names the functions at the addresses in the query or the body. Skips other words, as Go does.
@@ -140,25 +141,25 @@ async fn symbol(RawQuery(query): RawQuery, body: String) -> Response {
     let addresses: Vec<usize> = addresses.take(ADDRESSES_MAX + 1).collect();
     if addresses.len() > ADDRESSES_MAX {
         let text = format!("a request can have at most {ADDRESSES_MAX} addresses");
-        return refusal(StatusCode::BAD_REQUEST, &text);
+        return pprof_error(StatusCode::BAD_REQUEST, &text);
     }
-    let named = in_turn(move || {
+    let resolved = run_exclusively(move || {
         // pprof only checks that the number is not 0.
         let mut text = "num_symbols: 1\n".to_owned();
         for (address, name) in functions(&addresses) {
             text += &format!("{address:#x} {name}\n");
         }
-        Ok(failure(StatusCode::OK, text))
+        Ok(text_response(StatusCode::OK, text))
     });
-    named.await.unwrap_or_else(failed)
+    resolved.await.unwrap_or_else(profile_failed)
 }
 
-async fn write(
-    query: &Query,
+async fn profile_response(
+    query: &QueryString,
     take: impl FnOnce() -> io::Result<Profile> + Send + 'static,
 ) -> Response {
-    let is_text = positive(query, "debug").is_some();
-    let written = in_turn(move || {
+    let is_text = positive_param(query, "debug").is_some();
+    let written = run_exclusively(move || {
         let profile = take()?;
         Ok(if is_text {
             profile.text().into_response()
@@ -166,36 +167,36 @@ async fn write(
             ([(header::CONTENT_DISPOSITION, "attachment")], profile.encode()).into_response()
         })
     });
-    written.await.unwrap_or_else(failed)
+    written.await.unwrap_or_else(profile_failed)
 }
 
-/// Does blocking work while holding [`WRITING`].
-async fn in_turn<T: Send + 'static>(
+/// Does blocking work while holding [`PROFILE_LOCK`].
+async fn run_exclusively<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    let turn = WRITING.lock().await;
+    let guard = PROFILE_LOCK.lock().await;
     let done = spawn_blocking(move || {
-        let _turn = turn;
+        let _guard = guard;
         work()
     });
     done.await?
 }
 
-fn failed(error: io::Error) -> Response {
+fn profile_failed(error: io::Error) -> Response {
     let code = match error.kind() {
         io::ErrorKind::Unsupported => StatusCode::NOT_IMPLEMENTED,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
-    refusal(code, &format!("failed to take the profile: {error}"))
+    pprof_error(code, &format!("failed to take the profile: {error}"))
 }
 
-fn positive(query: &Query, name: &str) -> Option<u64> {
+fn positive_param(query: &QueryString, name: &str) -> Option<u64> {
     query.values(name).next()?.parse().ok().filter(|number| *number > 0)
 }
 
 /// `go tool pprof` prints the text of an error only if the answer has Go's header.
-fn refusal(code: StatusCode, text: &str) -> Response {
-    let mut response = failure(code, format!("{text}\n"));
+fn pprof_error(code: StatusCode, text: &str) -> Response {
+    let mut response = text_response(code, format!("{text}\n"));
     response.headers_mut().insert("x-go-pprof", HeaderValue::from_static("1"));
     response
 }

@@ -6,25 +6,25 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
 /// The page `/debug/vars`. It shows `command_line`, which must not contain passwords, figures of
-/// the process, and the names and values that `own` returns for each request.
-pub fn vars_page<F>(
+/// the process, and the names and values that `extra_vars` returns for each request.
+pub fn vars_router<F>(
     command_line: Vec<String>,
-    own: impl Fn() -> F + Clone + Send + Sync + 'static,
+    extra_vars: impl Fn() -> F + Clone + Send + Sync + 'static,
 ) -> Router
 where
     F: Future<Output = Vec<(&'static str, Value)>> + Send + 'static,
 {
-    let vars = move || async move { answer(&command_line, own().await) };
-    Router::new().route("/debug/vars", port::page(vars))
+    let vars = move || async move { vars_response(&command_line, extra_vars().await) };
+    Router::new().route("/debug/vars", port::get_only(vars))
 }
 
-fn answer(command_line: &[String], own: Vec<(&'static str, Value)>) -> Response {
+fn vars_response(command_line: &[String], extra_vars: Vec<(&'static str, Value)>) -> Response {
     let mut vars = json!({
         "cmdline": command_line,
         "file_descriptor_limit": metrics::descriptors_max(),
-        "memstats": memory(),
+        "memstats": memstats(),
     });
-    for (name, value) in own {
+    for (name, value) in extra_vars {
         vars[name] = value;
     }
     let content_type = [(header::CONTENT_TYPE, "application/json; charset=utf-8")];
@@ -32,7 +32,7 @@ fn answer(command_line: &[String], own: Vec<(&'static str, Value)>) -> Response 
 }
 
 #[cfg(feature = "profile")]
-fn memory() -> Value {
+fn memstats() -> Value {
     let totals = profile::heap_totals();
     json!({
         "Alloc": totals.map(|totals| totals.live_bytes),
@@ -46,6 +46,6 @@ fn memory() -> Value {
 }
 
 #[cfg(not(feature = "profile"))]
-fn memory() -> Value {
+fn memstats() -> Value {
     json!({ "HeapInuse": metrics::heap_bytes() })
 }

@@ -12,7 +12,7 @@ use services::{
 use state::read;
 use units::{LeaseId, Revision, Time};
 
-use crate::store::Store;
+use crate::store::ReadOnlyStore;
 
 /// The TTL that etcd reports for a lease that does not exist.
 const NO_TTL: i64 = -1;
@@ -21,7 +21,7 @@ const NO_TTL: i64 = -1;
 macro_rules! refusing {
     ($service:ident [$($function:ident($request:ty) -> $answer:ty;)*] $($others:tt)*) => {
         #[async_trait]
-        impl $service for Store {
+        impl $service for ReadOnlyStore {
             $(
                 async fn $function(&self, _: &Caller, _: $request) -> Result<$answer, Status> {
                     Err(self.read_only())
@@ -69,7 +69,7 @@ refusing! {
 }
 
 #[async_trait]
-impl History for Store {
+impl History for ReadOnlyStore {
     /// A file has a timeline, but no times.
     async fn revision_times(
         &self,
@@ -206,7 +206,7 @@ refusing! {
 }
 
 #[async_trait]
-impl Inspect for Store {
+impl Inspect for ReadOnlyStore {
     async fn usage(
         &self,
         _: &Caller,
@@ -220,6 +220,6 @@ impl Inspect for Store {
     }
 }
 
-impl Health for Store {}
+impl Health for ReadOnlyStore {}
 
-impl Watch for Store {}
+impl Watch for ReadOnlyStore {}

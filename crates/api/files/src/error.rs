@@ -23,14 +23,14 @@ pub enum Error {
     Unreadable(String),
 }
 
-pub(crate) fn of_datadir(error: datadir::Error) -> Error {
+pub(crate) fn from_datadir_error(error: datadir::Error) -> Error {
     match error {
         datadir::Error::InUse(path) => Error::InUse(path),
         error => Error::Unreadable(error.to_string()),
     }
 }
 
-pub(crate) fn of_invalid(invalid: InvalidRequest) -> Status {
+pub(crate) fn invalid_request_status(invalid: InvalidRequest) -> Status {
     status(match invalid {
         InvalidRequest::DuplicateKey => Reason::DuplicateKey,
         InvalidRequest::EmptyKey => Reason::EmptyKey,
@@ -43,7 +43,7 @@ pub(crate) fn of_invalid(invalid: InvalidRequest) -> Status {
 }
 
 /// A read is refused only for its revision.
-pub(crate) fn of_refusal(refusal: Refusal) -> Status {
+pub(crate) fn refusal_status(refusal: Refusal) -> Status {
     match refusal {
         Refusal::Compacted => status(Reason::Compacted),
         Refusal::Future => status(Reason::FutureRevision),
@@ -51,10 +51,10 @@ pub(crate) fn of_refusal(refusal: Refusal) -> Status {
     }
 }
 
-pub(crate) fn of_stream(refusal: StreamRefusal) -> Status {
-    let what = match refusal {
+pub(crate) fn stream_refusal_status(refusal: StreamRefusal) -> Status {
+    let feature = match refusal {
         StreamRefusal::Filters => "revision filters",
         StreamRefusal::Order => "custom sort orders",
     };
-    Status::unimplemented(format!("RangeStream does not support {what}"))
+    Status::unimplemented(format!("RangeStream does not support {feature}"))
 }

@@ -7,8 +7,8 @@ use proto::{etcdserverpb as pb, spliced};
 use services::{Caller, Data, Kv, Messages, SplicedRange, Status, async_trait, recoded};
 use state::{ChunkedRange, RangeRemainder, check, read};
 
-use crate::error::{of_invalid, of_stream};
-use crate::store::Store;
+use crate::error::{invalid_request_status, stream_refusal_status};
+use crate::store::ReadOnlyStore;
 use crate::txn;
 
 /// The size of a chunk of a stream, and of a piece of a long range. It is etcd's default limit for
@@ -16,13 +16,13 @@ use crate::txn;
 const CHUNK_BYTES: usize = 3 << 19;
 
 #[async_trait]
-impl Kv for Store {
+impl Kv for ReadOnlyStore {
     async fn range(
         &self,
         _: &Caller,
         request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, Status> {
-        check::range(&request).map_err(of_invalid)?;
+        check::range(&request).map_err(invalid_request_status)?;
         let mut response = self.read(move |state| read::range(state, &request)).await?;
         response.header = self.header();
         recoded(&response)
@@ -33,15 +33,16 @@ impl Kv for Store {
         _: &Caller,
         request: pb::RangeRequest,
     ) -> Result<SplicedRange, Status> {
-        check::range(&request).map_err(of_invalid)?;
-        let begun =
-            self.read(move |state| RangeRemainder::start(state, &request, CHUNK_BYTES, in_turn));
-        let (mut first, rest) = begun.await?;
+        check::range(&request).map_err(invalid_request_status)?;
+        let started = self.read(move |state| {
+            RangeRemainder::start(state, &request, CHUNK_BYTES, run_sequentially)
+        });
+        let (mut first, rest) = started.await?;
         first.header = self.header();
         let Some(rest) = rest else { return Ok(first.into()) };
         let bytes = rest.bytes();
-        let pieces = stream::try_unfold((Some(rest), self.clone()), next_piece);
-        Ok(SplicedRange::begun(first, bytes, pieces.boxed()))
+        let chunks = stream::try_unfold((Some(rest), self.clone()), read_remainder);
+        Ok(SplicedRange::begun(first, bytes, chunks.boxed()))
     }
 
     async fn range_stream(
@@ -58,13 +59,13 @@ impl Kv for Store {
         _: &Caller,
         request: pb::RangeRequest,
     ) -> Result<Messages<spliced::RangeStreamResponse>, Status> {
-        check::range(&request).map_err(of_invalid)?;
-        let range = ChunkedRange::new(request, CHUNK_BYTES).map_err(of_stream)?;
+        check::range(&request).map_err(invalid_request_status)?;
+        let range = ChunkedRange::new(request, CHUNK_BYTES).map_err(stream_refusal_status)?;
         Ok(stream::try_unfold((range, self.clone()), next_chunk).boxed())
     }
 
     async fn txn(&self, _: &Caller, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
-        txn::answer(self, request).await
+        txn::execute(self, request).await
     }
 
     async fn put(&self, _: &Caller, _: pb::PutRequest) -> Result<pb::PutResponse, Status> {
@@ -89,17 +90,17 @@ impl Kv for Store {
 }
 
 /// The unread part of a long range, and the store that keeps its engine open.
-type Unread = (Option<Box<RangeRemainder>>, Store);
+type UnreadRange = (Option<Box<RangeRemainder>>, ReadOnlyStore);
 
-async fn next_piece((rest, store): Unread) -> Result<Option<(Data, Unread)>, Status> {
+async fn read_remainder((rest, store): UnreadRange) -> Result<Option<(Data, UnreadRange)>, Status> {
     let Some(rest) = rest else { return Ok(None) };
-    let (piece, rest) = store.read(move |_| rest.read(CHUNK_BYTES).map(Ok)).await?;
-    Ok(Some((Bytes::from(piece.encode_to_vec()).into(), (rest, store))))
+    let (chunk, rest) = store.read(move |_| rest.read(CHUNK_BYTES).map(Ok)).await?;
+    Ok(Some((Bytes::from(chunk.encode_to_vec()).into(), (rest, store))))
 }
 
 async fn next_chunk(
-    (mut range, store): (ChunkedRange, Store),
-) -> Result<Option<(spliced::RangeStreamResponse, (ChunkedRange, Store))>, Status> {
+    (mut range, store): (ChunkedRange, ReadOnlyStore),
+) -> Result<Option<(spliced::RangeStreamResponse, (ChunkedRange, ReadOnlyStore))>, Status> {
     let read = store.read(move |state| Ok(range.next(state)?.map(|chunk| (chunk, range))));
     let (chunk, range) = read.await?;
     let Some(mut chunk) = chunk else { return Ok(None) };
@@ -109,7 +110,7 @@ async fn next_chunk(
 }
 
 /// Reads the halves of a range one after the other.
-fn in_turn(one: &mut (dyn FnMut() + Send), other: &mut dyn FnMut()) {
-    one();
-    other();
+fn run_sequentially(first: &mut (dyn FnMut() + Send), second: &mut dyn FnMut()) {
+    first();
+    second();
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use datadir::{Parts, StateCopy};
 use services::Services;
 
-use crate::error::{Error, of_datadir};
-use crate::scratch::Scratch;
-use crate::store::Store;
+use crate::error::{Error, from_datadir_error};
+use crate::scratch::ScratchDir;
+use crate::store::ReadOnlyStore;
 
 /// Opens a snapshot file, with or without its SHA-256, or etcd's `member/snap/db`. This blocks
 /// until all of its data is checked and loaded.
@@ -17,7 +17,7 @@ use crate::store::Store;
 ///
 /// The file is missing, damaged or in use, or the temporary directory has no room for its data.
 pub fn snapshot(file: &Path) -> Result<Services, Error> {
-    open(file, |parts, scratch| StateCopy::of_snapshot(parts, file, scratch))
+    open(file, |components, scratch| StateCopy::of_snapshot(components, file, scratch))
 }
 
 /// Opens the data directory of a stopped member. This blocks until it is copied.
@@ -30,7 +30,7 @@ pub fn snapshot(file: &Path) -> Result<Services, Error> {
 /// A member uses the directory, it has no data or is damaged, its log is missing or older than its
 /// engine, its parts are not compiled in, or the temporary directory has no room for a copy.
 pub fn directory(root: &Path) -> Result<Services, Error> {
-    open(root, |parts, scratch| StateCopy::of_directory(parts, root, None, scratch))
+    open(root, |components, scratch| StateCopy::of_directory(components, root, None, scratch))
 }
 
 /// Like [`directory`], for a member that ran with `--wal-dir`.
@@ -39,7 +39,9 @@ pub fn directory(root: &Path) -> Result<Services, Error> {
 ///
 /// As [`directory`].
 pub fn directory_with_log(root: &Path, wal_dir: &Path) -> Result<Services, Error> {
-    open(root, |parts, scratch| StateCopy::of_directory(parts, root, Some(wal_dir), scratch))
+    open(root, |components, scratch| {
+        StateCopy::of_directory(components, root, Some(wal_dir), scratch)
+    })
 }
 
 /// Checks that a member of an open cluster can use the snapshot of etcd that `save` writes to the
@@ -52,10 +54,10 @@ pub fn directory_with_log(root: &Path, wal_dir: &Path) -> Result<Services, Error
 pub fn check_beside_etcd<E>(
     save: impl FnOnce(&Path) -> Result<(), E>,
 ) -> Result<Result<(), Error>, E> {
-    with_saved(save, |file, scratch| {
-        StateCopy::for_mixed_cluster(&Parts::compiled_in(), file, &scratch.data())
+    with_temporary_snapshot(save, |file, scratch| {
+        StateCopy::for_mixed_cluster(&Parts::compiled_in(), file, &scratch.data_path())
             .map(drop)
-            .map_err(of_datadir)
+            .map_err(from_datadir_error)
     })
 }
 
@@ -68,7 +70,7 @@ pub fn check_beside_etcd<E>(
 pub fn temporary_snapshot<E>(
     save: impl FnOnce(&Path) -> Result<(), E>,
 ) -> Result<Result<Services, Error>, E> {
-    with_saved(save, |file, _| snapshot(file))
+    with_temporary_snapshot(save, |file, _| snapshot(file))
 }
 
 /// Whether a member that is restored from a snapshot file has this `HashKV`.
@@ -77,19 +79,20 @@ pub fn temporary_snapshot<E>(
 ///
 /// As [`snapshot`].
 pub fn has_hash(file: &Path, hash: u32) -> Result<bool, Error> {
-    let scratch = Scratch::create(&std::env::temp_dir()).map_err(Error::Scratch)?;
-    StateCopy::has_hash(&Parts::compiled_in(), file, &scratch.data(), hash).map_err(of_datadir)
+    let scratch = ScratchDir::create(&std::env::temp_dir()).map_err(Error::Scratch)?;
+    StateCopy::has_hash(&Parts::compiled_in(), file, &scratch.data_path(), hash)
+        .map_err(from_datadir_error)
 }
 
-fn with_saved<T, E>(
+fn with_temporary_snapshot<T, E>(
     save: impl FnOnce(&Path) -> Result<(), E>,
-    read: impl FnOnce(&Path, &Scratch) -> Result<T, Error>,
+    read: impl FnOnce(&Path, &ScratchDir) -> Result<T, Error>,
 ) -> Result<Result<T, Error>, E> {
-    let scratch = match Scratch::create(&std::env::temp_dir()) {
+    let scratch = match ScratchDir::create(&std::env::temp_dir()) {
         Ok(scratch) => scratch,
         Err(error) => return Ok(Err(Error::Scratch(error))),
     };
-    let file = scratch.data().with_file_name("snapshot.db");
+    let file = scratch.data_path().with_file_name("snapshot.db");
     save(&file)?;
     Ok(read(&file, &scratch))
 }
@@ -98,9 +101,9 @@ fn open(
     source: &Path,
     copy: impl FnOnce(&Parts, &Path) -> Result<StateCopy, datadir::Error>,
 ) -> Result<Services, Error> {
-    let scratch = Scratch::create(&std::env::temp_dir()).map_err(Error::Scratch)?;
-    let copy = copy(&Parts::compiled_in(), &scratch.data()).map_err(of_datadir)?;
-    let store = Arc::new(Store::new(source, copy, scratch));
+    let scratch = ScratchDir::create(&std::env::temp_dir()).map_err(Error::Scratch)?;
+    let copy = copy(&Parts::compiled_in(), &scratch.data_path()).map_err(from_datadir_error)?;
+    let store = Arc::new(ReadOnlyStore::new(source, copy, scratch));
     let mut services = Services::of(Arc::clone(&store));
     services.history = store;
     Ok(services)

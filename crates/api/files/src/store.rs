@@ -9,12 +9,12 @@ use proto::etcdserverpb::ResponseHeader;
 use services::Status;
 use state::{Fault, Machine, Published, Refusal};
 
-use crate::error::of_refusal;
-use crate::scratch::Scratch;
+use crate::error::refusal_status;
+use crate::scratch::ScratchDir;
 
 /// A state that never changes. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Store(Arc<OpenCopy>);
+pub(crate) struct ReadOnlyStore(Arc<OpenCopy>);
 
 /// The fields are dropped in this order: the view, the engine, and then its files.
 struct OpenCopy {
@@ -22,11 +22,11 @@ struct OpenCopy {
     header: ResponseHeader,
     published: Arc<Published>,
     machine: Mutex<Machine>,
-    _scratch: Scratch,
+    _scratch: ScratchDir,
 }
 
-impl Store {
-    pub(crate) fn new(source: &Path, copy: StateCopy, scratch: Scratch) -> Self {
+impl ReadOnlyStore {
+    pub(crate) fn new(source: &Path, copy: StateCopy, scratch: ScratchDir) -> Self {
         let published = Arc::clone(copy.machine.published());
         let header = ResponseHeader {
             cluster_id: copy.identity.map_or(0, |identity| identity.cluster.0),
@@ -58,12 +58,12 @@ impl Store {
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
     ) -> Result<T, Status> {
         let store = self.clone();
-        let answer = tokio::task::spawn_blocking(move || read(store.published())).await;
-        let failed = |why: String| format!("cannot read {}: {why}", self.0.source.display());
-        answer
+        let result = tokio::task::spawn_blocking(move || read(store.published())).await;
+        let failed = |cause: String| format!("cannot read {}: {cause}", self.0.source.display());
+        result
             .map_err(|error| Status::internal(failed(error.to_string())))?
             .map_err(|fault| Status::data_loss(failed(fault.to_string())))?
-            .map_err(of_refusal)
+            .map_err(refusal_status)
     }
 
     /// The status of a call that would change data. Clients do not retry after its code.

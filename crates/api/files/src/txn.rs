@@ -10,55 +10,58 @@ use proto::etcdserverpb::{RequestOp, ResponseHeader, ResponseOp, TxnRequest, Txn
 use services::{Status, recoded};
 use state::{Fault, Published, RESPONSE_BYTES_MAX, check, read};
 
-use crate::error::of_invalid;
-use crate::store::Store;
+use crate::error::invalid_request_status;
+use crate::store::ReadOnlyStore;
 
 /// The default of `--max-txn-ops`. It also limits the depth of nested transactions.
 const OPERATIONS_MAX: usize = 128;
 
-pub(crate) async fn answer(store: &Store, request: TxnRequest) -> Result<TxnResponse, Status> {
-    check::txn(&request, OPERATIONS_MAX).map_err(of_invalid)?;
-    if !only_reads(&request) {
+pub(crate) async fn execute(
+    store: &ReadOnlyStore,
+    request: TxnRequest,
+) -> Result<TxnResponse, Status> {
+    check::txn(&request, OPERATIONS_MAX).map_err(invalid_request_status)?;
+    if !is_read_only(&request) {
         return Err(store.read_only());
     }
     let reading = store.read(move |state| {
         let mut flat = TxnRequest::default();
-        let outline = choose(state, request, &mut flat.success)?;
-        Ok(read::txn(state, &flat)?.map(|ranges| (outline, ranges)))
+        let skeleton = select_branches(state, request, &mut flat.success)?;
+        Ok(read::txn(state, &flat)?.map(|ranges| (skeleton, ranges)))
     });
     let (mut response, ranges) = reading.await?;
     let ranges = ranges.ok_or_else(|| {
         let limit = RESPONSE_BYTES_MAX >> 20;
         Status::resource_exhausted(format!("the answer would be larger than {limit} MiB"))
     })?;
-    fill(&mut response, &mut recoded::<TxnResponse>(&ranges)?.responses.into_iter());
+    fill_in_ranges(&mut response, &mut recoded::<TxnResponse>(&ranges)?.responses.into_iter());
     response.header = store.header();
     Ok(response)
 }
 
 /// Whether no branch of the transaction writes.
-fn only_reads(txn: &TxnRequest) -> bool {
+fn is_read_only(txn: &TxnRequest) -> bool {
     txn.success.iter().chain(&txn.failure).all(|operation| match &operation.request {
         Some(Request::RequestRange(_)) => true,
-        Some(Request::RequestTxn(nested)) => only_reads(nested),
+        Some(Request::RequestTxn(nested)) => is_read_only(nested),
         Some(Request::RequestDeleteRange(_) | Request::RequestPut(_)) | None => false,
     })
 }
 
 /// Appends the ranges of the chosen branches to `ranges`. The answer has an empty place for each.
-fn choose(
+fn select_branches(
     state: &Published,
     txn: TxnRequest,
     ranges: &mut Vec<RequestOp>,
 ) -> Result<TxnResponse, Fault> {
     // Only operations can be refused or have too large an answer.
     let comparisons = TxnRequest { compare: txn.compare, ..TxnRequest::default() };
-    let succeeded = matches!(read::txn(state, &comparisons)?, Ok(Some(answer)) if answer.succeeded);
+    let succeeded = matches!(read::txn(state, &comparisons)?, Ok(Some(result)) if result.succeeded);
     let mut responses = Vec::new();
     for operation in if succeeded { txn.success } else { txn.failure } {
         let response = match operation.request {
             Some(Request::RequestTxn(nested)) => {
-                Some(Response::ResponseTxn(choose(state, nested, ranges)?))
+                Some(Response::ResponseTxn(select_branches(state, nested, ranges)?))
             }
             request => {
                 ranges.push(RequestOp { request });
@@ -71,13 +74,13 @@ fn choose(
     Ok(TxnResponse { header: Some(ResponseHeader::default()), succeeded, responses })
 }
 
-/// Puts the answers to the ranges into the places that [`choose`] has left.
-fn fill(txn: &mut TxnResponse, ranges: &mut impl Iterator<Item = ResponseOp>) {
-    for place in &mut txn.responses {
-        if let Some(Response::ResponseTxn(nested)) = &mut place.response {
-            fill(nested, ranges);
+/// Puts the answers to the ranges into the places that [`select_branches`] has left.
+fn fill_in_ranges(txn: &mut TxnResponse, ranges: &mut impl Iterator<Item = ResponseOp>) {
+    for slot in &mut txn.responses {
+        if let Some(Response::ResponseTxn(nested)) = &mut slot.response {
+            fill_in_ranges(nested, ranges);
         } else {
-            *place = ranges.next().expect("a transaction answers each of its operations");
+            *slot = ranges.next().expect("a transaction answers each of its operations");
         }
     }
 }

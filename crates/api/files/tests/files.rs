@@ -22,15 +22,15 @@ async fn start(setup: &MemberSetup) -> Member {
     within("the start", Member::start(config)).await.expect("the member starts")
 }
 
-async fn save(member: &Member) -> Vec<u8> {
+async fn save_snapshot(member: &Member) -> Vec<u8> {
     let (services, caller) = (member.services(), Caller::default());
-    let pieces = services.maintenance.snapshot(&caller, pb::SnapshotRequest::default()).await;
-    let pieces = pieces.expect("a snapshot begins").map_ok(|piece| piece.blob.to_vec());
-    pieces.try_concat().await.expect("the snapshot is complete")
+    let chunks = services.maintenance.snapshot(&caller, pb::SnapshotRequest::default()).await;
+    let chunks = chunks.expect("a snapshot begins").map_ok(|chunk| chunk.blob.to_vec());
+    chunks.try_concat().await.expect("the snapshot is complete")
 }
 
 /// Writes a file that has no permission to write.
-fn write(setup: &MemberSetup, name: &str, bytes: &[u8]) -> PathBuf {
+fn write_read_only(setup: &MemberSetup, name: &str, bytes: &[u8]) -> PathBuf {
     let path = setup.folder.path().join(name);
     fs::write(&path, bytes).expect("there is room");
     fs::set_permissions(&path, Permissions::from_mode(0o400)).expect("the file exists");
@@ -49,32 +49,33 @@ fn copy_log(log: &Path, copy: &Path) {
 }
 
 /// The time of the last change and a checksum, for a path and for everything below it.
-fn contents(path: &Path) -> BTreeMap<PathBuf, (SystemTime, u32)> {
-    let modified = path.metadata().and_then(|about| about.modified()).expect("the path exists");
+fn fingerprints(path: &Path) -> BTreeMap<PathBuf, (SystemTime, u32)> {
+    let modified =
+        path.metadata().and_then(|metadata| metadata.modified()).expect("the path exists");
     let bytes = if path.is_dir() { Vec::new() } else { fs::read(path).expect("it is readable") };
     let mut all = BTreeMap::from([(path.to_owned(), (modified, crc32c::crc32c(&bytes)))]);
     if path.is_dir() {
         for entry in fs::read_dir(path).expect("it is readable") {
-            all.extend(contents(&entry.expect("it is readable").path()));
+            all.extend(fingerprints(&entry.expect("it is readable").path()));
         }
     }
     all
 }
 
 /// Runs the suite on a source, and checks that the source is unchanged afterwards.
-async fn check(source: &Path, open: fn(&Path) -> Result<Services, files::Error>) {
-    let (before, caller) = (contents(source), Caller::default());
+async fn check_source(source: &Path, open: fn(&Path) -> Result<Services, files::Error>) {
+    let (before, caller) = (fingerprints(source), Caller::default());
     let services = open(source).expect("the source is valid");
     suite::read_only(services.clone()).await;
-    let refusal = services.kv.put(&caller, pb::PutRequest::default()).await.expect_err("a write");
-    assert_eq!(refusal.code(), Code::FailedPrecondition);
-    assert_eq!(refusal.message(), format!("{} is read-only", source.display()));
+    let error = services.kv.put(&caller, pb::PutRequest::default()).await.expect_err("a write");
+    assert_eq!(error.code(), Code::FailedPrecondition);
+    assert_eq!(error.message(), format!("{} is read-only", source.display()));
     let listed = services.cluster.member_list(&caller, pb::MemberListRequest::default()).await;
     assert_eq!(listed.expect("there are members").members[0].name, "one");
     let status = services.maintenance.status(&caller, pb::StatusRequest::default()).await;
     assert!(status.expect("there is a status").raft_applied_index > 1);
     drop(services);
-    assert_eq!(contents(source), before);
+    assert_eq!(fingerprints(source), before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -82,14 +83,18 @@ async fn snapshots_and_directories_pass_the_suite_and_stay_unchanged() {
     let setup = MemberSetup::new("one");
     let (member, root) = (start(&setup).await, setup.data_dir());
     suite::fill(&member.services()).await;
-    let bytes = save(&member).await;
+    let bytes = save_snapshot(&member).await;
     assert!(matches!(files::directory(&root), Err(files::Error::InUse(_))));
     within("the stop", member.stop()).await.expect("the member stops");
 
-    check(&write(&setup, "whole", &bytes), files::snapshot).await;
-    check(&write(&setup, "bare", &bytes[..bytes.len() - DIGEST_BYTES]), files::snapshot).await;
+    check_source(&write_read_only(&setup, "whole", &bytes), files::snapshot).await;
+    check_source(
+        &write_read_only(&setup, "bare", &bytes[..bytes.len() - DIGEST_BYTES]),
+        files::snapshot,
+    )
+    .await;
     eventually(PATIENCE, "the files are closed", || files::directory(&root).map(drop));
-    check(&root, files::directory).await;
+    check_source(&root, files::directory).await;
 
     let output_dir = setup.folder.path().join("etcd");
     let conversion = Conversion {
@@ -100,7 +105,7 @@ async fn snapshots_and_directories_pass_the_suite_and_stay_unchanged() {
         raft_log: None,
     };
     conversion.to_etcd(&Parts::compiled_in(), &mut |_| {}).expect("the directory is valid");
-    check(&output_dir, files::directory).await;
+    check_source(&output_dir, files::directory).await;
     let db = output_dir.join("member/snap/db");
     files::snapshot(&db).expect("the database is valid");
     // A running etcd has this lock.
@@ -121,11 +126,11 @@ async fn entries_that_are_only_in_the_log_are_visible() {
     fs::copy(root.join("member/parts"), crashed.join("member/parts")).expect("there is room");
     copy_log(&root.join("member/wal"), &crashed.join("member/wal"));
     within("the stop", member.stop()).await.expect("the member stops");
-    check(&crashed, files::directory).await;
+    check_source(&crashed, files::directory).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_separate_log_is_read_and_a_missing_or_old_one_is_refused() {
+async fn a_separate_wal_dir_is_read_and_a_missing_or_stale_one_is_rejected() {
     let (setup, caller) = (MemberSetup::new("one"), Caller::default());
     let (root, log) = (setup.data_dir(), setup.folder.path().join("log"));
     let member = start(&setup).await;
@@ -138,28 +143,28 @@ async fn a_separate_log_is_read_and_a_missing_or_old_one_is_refused() {
     within("the stop", member.stop()).await.expect("the member stops");
     eventually(PATIENCE, "the files are closed", || files::directory(&root).map(drop));
 
-    let assert_refused = |why: &str| {
+    let assert_rejected = |expected: &str| {
         let error = files::directory(&root).expect_err("the log is elsewhere").to_string();
-        assert!(error.contains(why) && error.contains("--wal-dir"), "{error}");
+        assert!(error.contains(expected) && error.contains("--wal-dir"), "{error}");
     };
     fs::rename(root.join("member/wal"), &log).expect("the log exists");
-    assert_refused("is missing");
+    assert_rejected("is missing");
     fs::rename(&old, root.join("member/wal")).expect("the copy exists");
-    assert_refused("does not contain entry");
+    assert_rejected("does not contain entry");
     suite::read_only(files::directory_with_log(&root, &log).expect("the log fits")).await;
 
     // A snapshot is saved with either log, and the old one is reported.
     let save_with = |wal_dir| {
         let file = setup.folder.path().join("saved.db");
-        let save = datadir::etcd::Save { data_dir: root.clone(), wal_dir, file };
-        save.run(&Parts::compiled_in(), &mut |_| {}).expect("there is room")
+        let save_snapshot = datadir::etcd::Save { data_dir: root.clone(), wal_dir, file };
+        save_snapshot.run(&Parts::compiled_in(), &mut |_| {}).expect("there is room")
     };
     assert_eq!(save_with(None).outdated_log, Some(root.join("member/wal")));
     assert_eq!(save_with(Some(log)).outdated_log, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn long_ranges_are_read_in_pieces() {
+async fn large_ranges_are_read_in_chunks() {
     let (setup, caller) = (MemberSetup::new("one"), Caller::default());
     let member = start(&setup).await;
     for nth in 0..16_u8 {
@@ -167,7 +172,7 @@ async fn long_ranges_are_read_in_pieces() {
         let put = pb::PutRequest { key, value, ..pb::PutRequest::default() };
         member.services().kv.put(&caller, put).await.expect("the put succeeds");
     }
-    let file = write(&setup, "snapshot", &save(&member).await);
+    let file = write_read_only(&setup, "snapshot", &save_snapshot(&member).await);
     within("the stop", member.stop()).await.expect("the member stops");
 
     let services = files::snapshot(&file).expect("the file is valid");
@@ -176,12 +181,12 @@ async fn long_ranges_are_read_in_pieces() {
     assert_eq!(whole.kvs.len(), 16);
     let usage = inspectpb::UsageRequest { key: "k".into(), range_end: "l".into(), revision: 3 };
     assert_eq!(services.inspect.usage(&caller, usage).await.expect("a size").keys, 2);
-    let begun = services.kv.range_spliced(&caller, all.clone()).await.expect("a range");
+    let partial = services.kv.range_spliced(&caller, all.clone()).await.expect("a range");
     let chunks = services.kv.range_stream(&caller, all).await.expect("a stream");
     // The streams keep the copy.
     drop(services);
-    assert!(begun.rest.is_some());
-    assert!(begun.decoded().await.expect("the rest is readable") == whole);
+    assert!(partial.rest.is_some());
+    assert!(partial.decoded().await.expect("the rest is readable") == whole);
     let chunks: Vec<_> = chunks.try_collect().await.expect("the chunks are readable");
     assert!(chunks.len() > 1);
     let chunks = chunks.into_iter().filter_map(|chunk| chunk.range_response);
@@ -189,35 +194,35 @@ async fn long_ranges_are_read_in_pieces() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_sources_get_an_error_that_names_them() {
+async fn errors_for_invalid_sources_include_the_path() {
     let setup = MemberSetup::new("one");
     let member = start(&setup).await;
-    let bytes = save(&member).await;
+    let bytes = save_snapshot(&member).await;
     within("the stop", member.stop()).await.expect("the member stops");
     let mut damaged = bytes.clone();
     *damaged.last_mut().expect("a snapshot has bytes") ^= 1;
 
-    let assert_refused = |opened: Result<Services, files::Error>, path: &Path, why: &str| {
+    let assert_rejected = |opened: Result<Services, files::Error>, path: &Path, expected: &str| {
         let error = opened.expect_err("the source is bad").to_string();
-        assert!(error.contains(&*path.to_string_lossy()) && error.contains(why), "{error}");
+        assert!(error.contains(&*path.to_string_lossy()) && error.contains(expected), "{error}");
     };
-    let folder = setup.folder.path();
-    for (path, why) in [
-        (write(&setup, "a", b""), "the file is empty"),
-        (write(&setup, "b", &[b'x'; 1 << 16]), "not a bbolt database"),
-        (write(&setup, "c", &bytes[..bytes.len() / 2]), "truncated"),
-        (write(&setup, "d", &bytes[..bytes.len() - 1]), "truncated"),
-        (write(&setup, "e", &damaged), "expected sha256"),
-        (folder.join("missing"), "no such file"),
-        (folder.to_owned(), "not a regular file"),
+    let dir = setup.folder.path();
+    for (path, expected) in [
+        (write_read_only(&setup, "a", b""), "the file is empty"),
+        (write_read_only(&setup, "b", &[b'x'; 1 << 16]), "not a bbolt database"),
+        (write_read_only(&setup, "c", &bytes[..bytes.len() / 2]), "truncated"),
+        (write_read_only(&setup, "d", &bytes[..bytes.len() - 1]), "truncated"),
+        (write_read_only(&setup, "e", &damaged), "expected sha256"),
+        (dir.join("missing"), "no such file"),
+        (dir.to_owned(), "not a regular file"),
     ] {
-        assert_refused(files::snapshot(&path), &path, why);
+        assert_rejected(files::snapshot(&path), &path, expected);
     }
-    for (path, why) in [
-        (folder.join("a"), "not a directory"),
-        (folder.join("missing"), "no such file"),
-        (folder.to_owned(), "holds no data"),
+    for (path, expected) in [
+        (dir.join("a"), "not a directory"),
+        (dir.join("missing"), "no such file"),
+        (dir.to_owned(), "holds no data"),
     ] {
-        assert_refused(files::directory(&path), &path, why);
+        assert_rejected(files::directory(&path), &path, expected);
     }
 }

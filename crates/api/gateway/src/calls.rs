@@ -9,7 +9,7 @@ use budget::{Grant, Purpose};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use grpc::Grpc;
-use port::{Calls, on_suitable_thread};
+use port::{GrpcFrontEnd, offload_if_large};
 use prost_reflect::MessageDescriptor;
 use proto::Method;
 use services::{Connection, PayloadKind, Unsent};
@@ -17,7 +17,7 @@ use tonic::Status;
 
 use crate::deadline::Deadline;
 use crate::json;
-use crate::messages::{Messages, Objects, framed};
+use crate::messages::{GrpcMessageReader, JsonObjectReader, frame_message};
 
 /// The paths of the gateway begin with the first one. The second one is its name in an early
 /// release, and still works.
@@ -47,11 +47,11 @@ pub(crate) async fn call(
     method: Method,
     metadata: HeaderMap,
     body: Body,
-) -> Response<grpc::Body> {
+) -> Response<grpc::GrpcBody> {
     let mut call = Request::new(body);
     *call.headers_mut() = metadata;
-    let Ok(answer) = calls.answer(method, connection, call).await;
-    answer
+    let Ok(response) = calls.serve(method, connection, call).await;
+    response
 }
 
 /// The longest text of a request.
@@ -59,9 +59,9 @@ pub(crate) fn text_bytes_max(calls: &Grpc) -> usize {
     calls.options().message_bytes_max.saturating_mul(TEXT_RATIO)
 }
 
-pub(crate) fn method_of(path: &str) -> Result<Method, Status> {
-    let [prefix, earlier] = PREFIXES;
-    let method = Method::of_gateway(&path.replacen(earlier, prefix, 1));
+pub(crate) fn method_for_path(path: &str) -> Result<Method, Status> {
+    let [prefix, beta_prefix] = PREFIXES;
+    let method = Method::of_gateway(&path.replacen(beta_prefix, prefix, 1));
     method.ok_or_else(|| Status::not_found("Not Found"))
 }
 
@@ -87,17 +87,17 @@ pub(crate) fn metadata(headers: &HeaderMap, certificate: CertificateUse) -> Head
 
 /// The body of a gRPC request with a stream of messages. Waits for the first one, so that a
 /// malformed request is refused. As in etcd, a malformed object after it ends the stream.
-pub(crate) async fn stream_of(
-    kind: MessageDescriptor,
-    mut objects: Objects,
+pub(crate) async fn request_stream(
+    descriptor: MessageDescriptor,
+    mut objects: JsonObjectReader,
 ) -> Result<Body, Status> {
     let Some(first) = objects.next().await? else { return Ok(Body::empty()) };
-    let first = framed(&json::read(kind.clone(), &first)?);
+    let first = frame_message(&json::read(descriptor.clone(), &first)?);
     let rest = stream::unfold(objects, move |mut objects| {
-        let kind = kind.clone();
+        let descriptor = descriptor.clone();
         async move {
             let text = objects.next().await.ok()??;
-            Some((framed(&json::read(kind, &text).ok()?), objects))
+            Some((frame_message(&json::read(descriptor, &text).ok()?), objects))
         }
     });
     let messages = stream::iter([first]).chain(rest);
@@ -105,19 +105,19 @@ pub(crate) async fn stream_of(
 }
 
 /// The answers to a call.
-pub(crate) struct Answers {
-    pub(crate) messages: Messages,
+pub(crate) struct JsonResponses {
+    pub(crate) messages: GrpcMessageReader,
     /// Counts a single message while its pieces are collected.
-    collected: Option<Unsent>,
+    reservation: Option<Unsent>,
     /// The memory for the conversion of a single message.
     grant: Grant,
-    kind: MessageDescriptor,
+    descriptor: MessageDescriptor,
     connection: Arc<Connection>,
     pub(crate) deadline: Deadline,
 }
 
 /// An answer as JSON.
-pub(crate) struct Text {
+pub(crate) struct JsonResponse {
     pub(crate) text: String,
     /// Counts the bytes of the message until this is dropped.
     _unsent: Option<Unsent>,
@@ -125,61 +125,64 @@ pub(crate) struct Text {
     _grant: Grant,
 }
 
-impl AsRef<[u8]> for Text {
+impl AsRef<[u8]> for JsonResponse {
     fn as_ref(&self) -> &[u8] {
         self.text.as_bytes()
     }
 }
 
-impl Answers {
+impl JsonResponses {
     /// Charges the memory to convert whole messages. An answer may report a write, which a refusal
     /// would deny.
-    pub(crate) fn of(
+    pub(crate) fn new(
         connection: &Arc<Connection>,
         method: Method,
-        answer: Response<grpc::Body>,
+        response: Response<grpc::GrpcBody>,
     ) -> Self {
-        let bytes = answer.body().message_bytes();
-        let collected = Unsent::reserved(connection, PayloadKind::Answer, bytes);
-        let (messages, kind) = (Messages::of(method, answer), json::described(method).output());
-        let holder = connection.budget.holder().filter(|_| collected.is_some());
+        let bytes = response.body().message_bytes();
+        let reservation = Unsent::reserved(connection, PayloadKind::Answer, bytes);
+        let (messages, descriptor) = (
+            GrpcMessageReader::for_method(method, response),
+            json::method_descriptor(method).output(),
+        );
+        let holder = connection.budget.holder().filter(|_| reservation.is_some());
         let grant = holder.map_or_else(Grant::default, |holder| {
             holder.memory().charge(Purpose::Gateway, bytes.saturating_mul(CONVERSION_RATIO))
         });
         let (connection, deadline) = (Arc::clone(connection), Deadline::default());
-        Self { messages, collected, grant, kind, connection, deadline }
+        Self { messages, reservation, grant, descriptor, connection, deadline }
     }
 
     /// The next answer as JSON, or the error that ends the call; `None` after the last one.
-    pub(crate) async fn next(&mut self) -> Option<Result<Text, Status>> {
-        let message = match self.deadline.limit(self.messages.next()).await {
+    pub(crate) async fn next(&mut self) -> Option<Result<JsonResponse, Status>> {
+        let message = match self.deadline.run(self.messages.next()).await {
             Ok(Some(Ok(message))) => message,
             Ok(Some(Err(status))) => return Some(Err(status)),
             Ok(None) => return None,
             Err(exceeded) => {
                 // This drops the call, so the error is the last answer.
-                self.messages = Messages::new(Response::new(grpc::Body::default()));
+                self.messages = GrpcMessageReader::new(Response::new(grpc::GrpcBody::default()));
                 self.deadline = Deadline::default();
                 return Some(Err(exceeded));
             }
         };
-        let (kind, bytes) = (self.kind.clone(), message.len());
+        let (descriptor, bytes) = (self.descriptor.clone(), message.len());
         let count = || Unsent::reserved(&self.connection, PayloadKind::Answer, bytes);
-        let collected = self.collected.take().or_else(count);
-        let text = on_suitable_thread(bytes, move || json::write(&kind, &message)).await;
-        drop(collected);
+        let reservation = self.reservation.take().or_else(count);
+        let text = offload_if_large(bytes, move || json::write(&descriptor, &message)).await;
+        drop(reservation);
         let _unsent = Unsent::new(&self.connection, PayloadKind::Answer, bytes);
         let mut grant = std::mem::take(&mut self.grant);
         grant.resize(text.as_ref().map_or(0, |text| text.len().saturating_sub(bytes)));
-        Some(text.map(|text| Text { text, _unsent, _grant: grant }))
+        Some(text.map(|text| JsonResponse { text, _unsent, _grant: grant }))
     }
 }
 
 /// An answer or the error of a stream, in an object that says which it is.
-pub(crate) fn enveloped(answer: Result<Text, Status>) -> String {
-    match answer {
+pub(crate) fn wrap_in_envelope(response: Result<JsonResponse, Status>) -> String {
+    match response {
         // The call counts what its client has not received.
-        Ok(Text { text, .. }) => format!("{{\"result\":{text}}}"),
+        Ok(JsonResponse { text, .. }) => format!("{{\"result\":{text}}}"),
         Err(status) => format!("{{\"error\":{}}}", json::write_status(&status)),
     }
 }

@@ -1,7 +1,7 @@
 //! Ends a call when the time in its header `Grpc-Timeout` has passed.
 
 use axum::http::HeaderMap;
-use port::timeout_of;
+use port::parse_timeout;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
@@ -15,18 +15,18 @@ impl Deadline {
     /// # Errors
     ///
     /// When the header is not an integer with a unit.
-    pub(crate) fn of(headers: &HeaderMap) -> Result<Self, Status> {
-        Ok(Self(timeout_of(headers)?.and_then(|timeout| Instant::now().checked_add(timeout))))
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Self, Status> {
+        Ok(Self(parse_timeout(headers)?.and_then(|timeout| Instant::now().checked_add(timeout))))
     }
 
     /// Does a step of the call, or drops it when the deadline has passed.
-    pub(crate) async fn limit<T>(self, step: impl Future<Output = T>) -> Result<T, Status> {
+    pub(crate) async fn run<T>(self, future: impl Future<Output = T>) -> Result<T, Status> {
         let exceeded = || Status::deadline_exceeded("context deadline exceeded");
         match self.0 {
-            None => Ok(step.await),
+            None => Ok(future.await),
             // A timer does not interrupt a step that is ready at once.
             Some(deadline) if deadline <= Instant::now() => Err(exceeded()),
-            Some(deadline) => timeout_at(deadline, step).await.map_err(|_| exceeded()),
+            Some(deadline) => timeout_at(deadline, future).await.map_err(|_| exceeded()),
         }
     }
 }

@@ -11,28 +11,28 @@ use prost_reflect::MessageDescriptor;
 use proto::Method;
 
 use crate::json;
-use crate::messages::Objects;
+use crate::messages::JsonObjectReader;
 
 /// The type of a method's request.
 pub fn request_type(method: Method) -> MessageDescriptor {
-    json::described(method).input()
+    json::method_descriptor(method).input()
 }
 
 /// Converts JSON to protobuf.
-pub fn read(kind: &MessageDescriptor, text: &[u8]) -> Option<Vec<u8>> {
-    json::read(kind.clone(), text).ok()
+pub fn read(descriptor: &MessageDescriptor, text: &[u8]) -> Option<Vec<u8>> {
+    json::read(descriptor.clone(), text).ok()
 }
 
 /// Converts protobuf to JSON.
-pub fn write(kind: &MessageDescriptor, message: &[u8]) -> Option<String> {
-    json::write(kind, message).ok()
+pub fn write(descriptor: &MessageDescriptor, message: &[u8]) -> Option<String> {
+    json::write(descriptor, message).ok()
 }
 
 /// The texts of the requests in a streamed body, before its first error.
 pub fn objects(chunks: &[&[u8]], bytes_max: usize) -> Vec<Bytes> {
     let chunks = chunks.iter().map(|chunk| Ok::<_, Infallible>(Bytes::copy_from_slice(chunk)));
     let body = Body::from_stream(stream::iter(chunks.collect::<Vec<_>>()));
-    let mut objects = Objects::new(body, bytes_max, &Arc::default());
+    let mut objects = JsonObjectReader::new(body, bytes_max, &Arc::default());
     iter::from_fn(|| objects.next().now_or_never().expect("all chunks have arrived").ok()?)
         .collect()
 }

@@ -10,20 +10,20 @@ use budget::Purpose;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use grpc::Grpc;
-use port::{FrontEnd, JSON, failure, redirect, skip_body};
+use port::{FrontEnd, JSON, drain_body, redirect, text_response};
 use services::{Connection, ConnectionBudget, RequestGrant, async_trait};
 use tonic::{Code, Status};
 
 use crate::calls::{
-    Answers, CertificateUse, PREFIXES, call, enveloped, metadata, method_of, stream_of,
-    text_bytes_max,
+    CertificateUse, JsonResponses, PREFIXES, call, metadata, method_for_path, request_stream,
+    text_bytes_max, wrap_in_envelope,
 };
 use crate::deadline::Deadline;
-use crate::messages::{Objects, framed, too_long};
-use crate::{json, pieces, websocket};
+use crate::messages::{JsonObjectReader, frame_message, request_too_large};
+use crate::{json, large_range, websocket};
 
 /// The headers of an answer. etcd's gateway forwards the content type of the gRPC answer, too.
-const HEADERS: [(HeaderName, HeaderValue); 2] = [
+const RESPONSE_HEADERS: [(HeaderName, HeaderValue); 2] = [
     (header::CONTENT_TYPE, JSON),
     (
         HeaderName::from_static("grpc-metadata-content-type"),
@@ -32,7 +32,7 @@ const HEADERS: [(HeaderName, HeaderValue); 2] = [
 ];
 
 /// The path above those of the gateway. Go's router redirects it.
-const TOP: &str = "/v3";
+const BARE_PREFIX: &str = "/v3";
 
 /// The front end for the paths below `/v3/`.
 pub struct Gateway {
@@ -42,12 +42,12 @@ pub struct Gateway {
 
 #[async_trait]
 impl FrontEnd for Gateway {
-    fn has(&self, path: &str) -> bool {
-        path == TOP || PREFIXES.iter().any(|prefix| path.starts_with(prefix))
+    fn serves_path(&self, path: &str) -> bool {
+        path == BARE_PREFIX || PREFIXES.iter().any(|prefix| path.starts_with(prefix))
     }
 
-    async fn answer(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
-        if request.uri().path() == TOP {
+    async fn serve(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
+        if request.uri().path() == BARE_PREFIX {
             return redirect(request, PREFIXES[0]).await;
         }
         // The answer to a client that expects to act as the user in its certificate.
@@ -57,10 +57,10 @@ impl FrontEnd for Gateway {
         {
             let text = "CommonName of client sending a request against gateway will be ignored and \
                         not used as expected\n";
-            return failure(StatusCode::BAD_REQUEST, text.to_owned());
+            return text_response(StatusCode::BAD_REQUEST, text.to_owned());
         }
         if websocket::is_requested(request.headers()) {
-            return websocket::answer(&self.calls, connection, request, self.certificate);
+            return websocket::accept(&self.calls, connection, request, self.certificate);
         }
         self.call(connection, request).await
     }
@@ -68,7 +68,7 @@ impl FrontEnd for Gateway {
 
 /// The response for an error: the HTTP code of etcd's gateway, and the status as JSON.
 #[must_use]
-pub fn refusal(status: &Status) -> Response {
+pub fn error_response(status: &Status) -> Response {
     let headers = [(header::CONTENT_TYPE, JSON)];
     (http_code(status.code()), headers, json::write_status(status)).into_response()
 }
@@ -81,7 +81,7 @@ impl Gateway {
     }
 
     /// The same gateway, whose clients log in by their certificates. Its port must
-    /// [refuse other origins](port::Access::refuses_other_origins).
+    /// [refuse other origins](port::HttpAccessPolicy::refuses_other_origins).
     #[must_use]
     pub fn with_certificate_logins(self) -> Self {
         Self { certificate: CertificateUse::Login, ..self }
@@ -90,7 +90,7 @@ impl Gateway {
     /// Answers a plain request for a path below `/v3/`, for another front end. By default, only a
     /// token identifies the user.
     pub async fn call(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
-        self.forward(connection, request).await.unwrap_or_else(|status| refusal(&status))
+        self.forward(connection, request).await.unwrap_or_else(|status| error_response(&status))
     }
 
     async fn forward(
@@ -98,44 +98,50 @@ impl Gateway {
         connection: &Arc<Connection>,
         request: Request<Body>,
     ) -> Result<Response, Status> {
-        let read = method_of(request.uri().path()).and_then(|method| match *request.method() {
-            Verb::POST => Ok((method, Deadline::of(request.headers())?)),
-            _ => Err(Status::unimplemented("Method Not Allowed")),
-        });
-        let (method, deadline) = match read {
-            Ok(read) => read,
+        let parsed =
+            method_for_path(request.uri().path()).and_then(|method| match *request.method() {
+                Verb::POST => Ok((method, Deadline::from_headers(request.headers())?)),
+                _ => Err(Status::unimplemented("Method Not Allowed")),
+            });
+        let (method, deadline) = match parsed {
+            Ok(parsed) => parsed,
             Err(status) => {
-                skip_body(request).await;
+                drain_body(request).await;
                 return Err(status);
             }
         };
-        let described = json::described(method);
+        let descriptor = json::method_descriptor(method);
         let bytes_max = text_bytes_max(&self.calls);
         let (head, body) = request.into_parts();
-        let body = if described.is_client_streaming() {
-            stream_of(described.input(), Objects::new(body, bytes_max, connection)).await?
+        let body = if descriptor.is_client_streaming() {
+            request_stream(descriptor.input(), JsonObjectReader::new(body, bytes_max, connection))
+                .await?
         } else {
             // The call takes the memory for the message, so that of the text is returned here.
-            let (text, _grant) = text_of(body, bytes_max, &connection.budget).await?;
-            framed(&json::read(described.input(), &text)?).into()
+            let (text, _grant) = read_body(body, bytes_max, &connection.budget).await?;
+            frame_message(&json::read(descriptor.input(), &text)?).into()
         };
-        let answer =
+        let response =
             call(&self.calls, connection, method, metadata(&head.headers, self.certificate), body);
-        let answer = deadline.limit(answer).await?;
-        if pieces::is_long_range(method, &answer) {
-            let text = Body::from_stream(pieces::text_of(&described.output(), answer));
-            return Ok((HEADERS, text).into_response());
+        let response = deadline.run(response).await?;
+        if large_range::is_large_range(method, &response) {
+            let text = Body::from_stream(large_range::json_chunks(&descriptor.output(), response));
+            return Ok((RESPONSE_HEADERS, text).into_response());
         }
-        let mut answers = Answers::of(connection, method, answer);
-        answers.deadline = deadline;
-        if described.is_server_streaming() { Ok(lines(answers).await) } else { one(answers).await }
+        let mut responses = JsonResponses::new(connection, method, response);
+        responses.deadline = deadline;
+        if descriptor.is_server_streaming() {
+            Ok(streaming_response(responses).await)
+        } else {
+            unary_response(responses).await
+        }
     }
 }
 
 /// The text of a request, and its memory. Reads all of it even if it is too long, because a client
 /// that is still sending would not get the answer. If it arrives in several pieces, this function
 /// waits for room for the longest text that it can be.
-async fn text_of(
+async fn read_body(
     body: Body,
     bytes_max: usize,
     budget: &ConnectionBudget,
@@ -143,39 +149,41 @@ async fn text_of(
     let expected = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
     let expected = expected.map_or(bytes_max, |bytes| bytes.min(bytes_max));
     let mut body = body.into_data_stream();
-    let (mut text, mut bytes, mut taken) = (BytesMut::new(), 0, None);
+    let (mut text, mut bytes, mut reserved) = (BytesMut::new(), 0, None);
     while let Some(Ok(data)) = body.next().await {
         bytes += data.len();
         if bytes <= bytes_max {
             text.put(data);
         }
-        if taken.is_none() && bytes < expected {
-            taken = Some(RequestGrant::for_unfinished(budget, Purpose::Gateway, expected).await?);
+        if reserved.is_none() && bytes < expected {
+            reserved =
+                Some(RequestGrant::for_unfinished(budget, Purpose::Gateway, expected).await?);
         }
     }
-    let grant = taken.and_then(|(_, grant)| grant);
-    if bytes > bytes_max { Err(too_long(bytes_max)) } else { Ok((text, grant)) }
+    let grant = reserved.and_then(|(_, grant)| grant);
+    if bytes > bytes_max { Err(request_too_large(bytes_max)) } else { Ok((text, grant)) }
 }
 
 /// The response of a call with one answer.
-async fn one(mut answers: Answers) -> Result<Response, Status> {
-    let answer = answers.next().await;
-    let text = answer.unwrap_or_else(|| Err(Status::internal("the call has no answer")))?;
+async fn unary_response(mut responses: JsonResponses) -> Result<Response, Status> {
+    let response = responses.next().await;
+    let text = response.unwrap_or_else(|| Err(Status::internal("the call has no answer")))?;
     // Read the status too, because a long range that is dropped before it counts as canceled.
-    answers.messages.next().await.transpose()?;
-    Ok((HEADERS, Bytes::from_owner(text)).into_response())
+    responses.messages.next().await.transpose()?;
+    Ok((RESPONSE_HEADERS, Bytes::from_owner(text)).into_response())
 }
 
 /// The response of a call with a stream of answers. The HTTP code tells whether it has begun.
-async fn lines(mut answers: Answers) -> Response {
-    let first = answers.next().await;
+async fn streaming_response(mut responses: JsonResponses) -> Response {
+    let first = responses.next().await;
     let code = match &first {
         Some(Err(status)) => http_code(status.code()),
         Some(Ok(_)) | None => StatusCode::OK,
     };
-    let rest = stream::unfold(answers, async |mut answers| Some((answers.next().await?, answers)));
-    let lines = stream::iter(first).chain(rest).map(|answer| enveloped(answer) + "\n");
-    (code, HEADERS, Body::from_stream(lines.map(Ok::<String, Infallible>))).into_response()
+    let rest =
+        stream::unfold(responses, async |mut responses| Some((responses.next().await?, responses)));
+    let lines = stream::iter(first).chain(rest).map(|response| wrap_in_envelope(response) + "\n");
+    (code, RESPONSE_HEADERS, Body::from_stream(lines.map(Ok::<String, Infallible>))).into_response()
 }
 
 /// The HTTP code for an error, by the table of etcd's gateway.

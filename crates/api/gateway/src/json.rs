@@ -22,7 +22,7 @@ static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
 });
 
 /// The types of a method's messages, and whether they are streams.
-pub(crate) fn described(method: Method) -> MethodDescriptor {
+pub(crate) fn method_descriptor(method: Method) -> MethodDescriptor {
     let name = method.path()[1..].split_once('/');
     let (service, name) = name.expect("a path consists of a service and a method");
     let service = POOL.get_service_by_name(service).expect("the descriptors have the service");
@@ -36,11 +36,11 @@ pub(crate) fn described(method: Method) -> MethodDescriptor {
 /// # Errors
 ///
 /// When the value is not valid JSON, or a field has the wrong type or is given twice.
-pub(crate) fn read(kind: MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, Status> {
+pub(crate) fn read(descriptor: MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, Status> {
     if text.trim_ascii().is_empty() {
         return Ok(Vec::new());
     }
-    request::encode(&kind, text).map_err(|error| Status::invalid_argument(error.to_string()))
+    request::encode(&descriptor, text).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 /// Converts an answer to JSON.
@@ -48,10 +48,10 @@ pub(crate) fn read(kind: MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, Stat
 /// # Errors
 ///
 /// When the message is malformed.
-pub(crate) fn write(kind: &MessageDescriptor, message: &[u8]) -> Result<String, Status> {
+pub(crate) fn write(descriptor: &MessageDescriptor, message: &[u8]) -> Result<String, Status> {
     // Most of a long answer are keys and values, and base64 adds a third to them.
     let mut json = String::with_capacity(message.len() / 3 * 4);
-    write_message(kind, message, &mut json).ok_or_else(malformed)?;
+    write_message(descriptor, message, &mut json).ok_or_else(malformed_response)?;
     Ok(json)
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn write_status(status: &Status) -> String {
 }
 
 /// A value as protobuf encodes it.
-enum Encoded<'a> {
+enum EncodedField<'a> {
     Number(u64),
     Bytes(&'a [u8]),
 }
@@ -70,14 +70,14 @@ enum Encoded<'a> {
 /// Writes the fields of one message. This member has encoded it, so the elements of a list are
 /// adjacent, and fields with default values are omitted.
 pub(crate) struct ObjectWriter {
-    kind: MessageDescriptor,
+    descriptor: MessageDescriptor,
     previous: Option<FieldDescriptor>,
 }
 
 impl ObjectWriter {
-    pub(crate) fn begin(kind: &MessageDescriptor, json: &mut String) -> Self {
+    pub(crate) fn begin(descriptor: &MessageDescriptor, json: &mut String) -> Self {
         json.push('{');
-        Self { kind: kind.clone(), previous: None }
+        Self { descriptor: descriptor.clone(), previous: None }
     }
 
     /// Writes the complete fields at the beginning of `message`, and returns the bytes after them.
@@ -88,7 +88,7 @@ impl ObjectWriter {
         json: &mut String,
     ) -> Option<&'a [u8]> {
         while let Some((number, value, rest)) = first_field(message) {
-            let field = self.kind.get_field(number)?;
+            let field = self.descriptor.get_field(number)?;
             if field.is_list() && self.previous.as_ref() == Some(&field) {
                 json.push(',');
             } else {
@@ -111,24 +111,24 @@ impl ObjectWriter {
 }
 
 /// The error for a message that is malformed.
-pub(crate) fn malformed() -> Status {
+pub(crate) fn malformed_response() -> Status {
     Status::internal("the answer cannot be converted to JSON")
 }
 
-fn write_message(kind: &MessageDescriptor, message: &[u8], json: &mut String) -> Option<()> {
-    let mut object = ObjectWriter::begin(kind, json);
+fn write_message(descriptor: &MessageDescriptor, message: &[u8], json: &mut String) -> Option<()> {
+    let mut object = ObjectWriter::begin(descriptor, json);
     object.write(message, json)?.is_empty().then(|| object.end(json))
 }
 
 /// The number and the value of the first field, and the bytes after it.
-fn first_field(mut message: &[u8]) -> Option<(u32, Encoded<'_>, &[u8])> {
+fn first_field(mut message: &[u8]) -> Option<(u32, EncodedField<'_>, &[u8])> {
     if message.is_empty() {
         return None;
     }
     let (number, wire_type) = decode_key(&mut message).ok()?;
     let value = match wire_type {
-        WireType::Varint => Encoded::Number(decode_varint(&mut message).ok()?),
-        WireType::LengthDelimited => Encoded::Bytes(take_bytes(&mut message)?),
+        WireType::Varint => EncodedField::Number(decode_varint(&mut message).ok()?),
+        WireType::LengthDelimited => EncodedField::Bytes(take_bytes(&mut message)?),
         _ => return None,
     };
     Some((number, value, message))
@@ -142,26 +142,26 @@ fn take_bytes<'a>(message: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(bytes)
 }
 
-fn write_value(kind: &Kind, value: Encoded<'_>, json: &mut String) -> Option<()> {
+fn write_value(kind: &Kind, value: EncodedField<'_>, json: &mut String) -> Option<()> {
     let written = match (kind, value) {
-        (Kind::Message(kind), Encoded::Bytes(message)) => {
+        (Kind::Message(kind), EncodedField::Bytes(message)) => {
             return write_message(kind, message, json);
         }
-        (Kind::Bytes, Encoded::Bytes(bytes)) => {
+        (Kind::Bytes, EncodedField::Bytes(bytes)) => {
             json.push('"');
             STANDARD.encode_string(bytes, json);
             json.push('"');
             Ok(())
         }
-        (Kind::String, Encoded::Bytes(text)) => {
+        (Kind::String, EncodedField::Bytes(text)) => {
             write!(json, "{}", Value::from(str::from_utf8(text).ok()?))
         }
-        (Kind::Bool, Encoded::Number(number)) => write!(json, "{}", number != 0),
+        (Kind::Bool, EncodedField::Number(number)) => write!(json, "{}", number != 0),
         // A number in JavaScript has only 53 bits, so longer ones are strings.
-        (Kind::Int64, Encoded::Number(number)) => write!(json, "\"{}\"", number.cast_signed()),
-        (Kind::Uint64, Encoded::Number(number)) => write!(json, "\"{number}\""),
-        (Kind::Uint32, Encoded::Number(number)) => write!(json, "{number}"),
-        (Kind::Enum(names), Encoded::Number(number)) => {
+        (Kind::Int64, EncodedField::Number(number)) => write!(json, "\"{}\"", number.cast_signed()),
+        (Kind::Uint64, EncodedField::Number(number)) => write!(json, "\"{number}\""),
+        (Kind::Uint32, EncodedField::Number(number)) => write!(json, "{number}"),
+        (Kind::Enum(names), EncodedField::Number(number)) => {
             let number = i32::try_from(number.cast_signed()).ok()?;
             match names.get_value(number) {
                 Some(value) => write!(json, "\"{}\"", value.name()),

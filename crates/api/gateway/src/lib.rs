@@ -28,9 +28,9 @@ mod deadline;
 pub mod fuzzing;
 mod http;
 mod json;
+mod large_range;
 mod messages;
-mod pieces;
 mod request;
 mod websocket;
 
-pub use self::http::{Gateway, refusal};
+pub use self::http::{Gateway, error_response};

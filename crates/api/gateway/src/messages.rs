@@ -9,7 +9,7 @@ use axum::body::{BodyDataStream, HttpBody};
 use axum::http::Response;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::StreamExt;
-use grpc::{Body, COUNTED_BYTES_MIN, PREFIX_BYTES};
+use grpc::{COUNTED_BYTES_MIN, GrpcBody, PREFIX_BYTES};
 use proto::Method;
 use services::{Connection, Taken};
 use tonic::{Code, Status};
@@ -19,10 +19,10 @@ use tonic::{Code, Status};
 const WATCH_MESSAGE_BYTES_MAX: usize = 128 << 20;
 
 /// Bytes of an answer. The connection counts them until they are dropped.
-pub(crate) type Data = <Body as HttpBody>::Data;
+pub(crate) type ResponseData = <GrpcBody as HttpBody>::Data;
 
 /// A message as gRPC sends it: after a byte that says that it is not compressed, and its length.
-pub(crate) fn framed(message: &[u8]) -> Bytes {
+pub(crate) fn frame_message(message: &[u8]) -> Bytes {
     let length = u32::try_from(message.len()).expect("the text of a request is limited");
     let mut framed = BytesMut::with_capacity(PREFIX_BYTES + message.len());
     framed.put_u8(0);
@@ -32,7 +32,7 @@ pub(crate) fn framed(message: &[u8]) -> Bytes {
 }
 
 /// The JSON objects in the body of a request that is a stream.
-pub(crate) struct Objects {
+pub(crate) struct JsonObjectReader {
     body: BodyDataStream,
     connection: Arc<Connection>,
     bytes_max: usize,
@@ -46,7 +46,7 @@ pub(crate) struct Objects {
     is_escaped: bool,
 }
 
-impl Objects {
+impl JsonObjectReader {
     pub(crate) fn new(
         body: axum::body::Body,
         bytes_max: usize,
@@ -70,17 +70,17 @@ impl Objects {
     ///
     /// When the object is too long, or if the connection has no room for it.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        let mut taken = None;
+        let mut reservation = None;
         loop {
-            if let Some(length) = self.object() {
+            if let Some(length) = self.scan_object() {
                 return Ok(Some(self.text.split_to(length).freeze()));
             }
             if self.text.len() > self.bytes_max {
-                return Err(too_long(self.bytes_max));
+                return Err(request_too_large(self.bytes_max));
             }
-            if taken.is_none() && self.text.len() >= COUNTED_BYTES_MIN {
+            if reservation.is_none() && self.text.len() >= COUNTED_BYTES_MIN {
                 // How long the object will be is unknown.
-                taken = Some(Taken::new(&self.connection, self.bytes_max)?);
+                reservation = Some(Taken::new(&self.connection, self.bytes_max)?);
             }
             match self.body.next().await {
                 Some(Ok(data)) => self.text.put(data),
@@ -94,7 +94,7 @@ impl Objects {
     }
 
     /// The length of the first object, if its end has arrived.
-    fn object(&mut self) -> Option<usize> {
+    fn scan_object(&mut self) -> Option<usize> {
         while let Some(byte) = self.text.get(self.scanned) {
             self.scanned += 1;
             match byte {
@@ -122,39 +122,44 @@ impl Objects {
 }
 
 /// The status for a request whose text is longer than a message can be.
-pub(crate) fn too_long(bytes_max: usize) -> Status {
+pub(crate) fn request_too_large(bytes_max: usize) -> Status {
     Status::resource_exhausted(format!(
         "grpc: received message larger than max (its JSON text has more than {bytes_max} bytes)"
     ))
 }
 
 /// The messages of an answer.
-pub(crate) struct Messages {
-    body: Body,
+pub(crate) struct GrpcMessageReader {
+    body: GrpcBody,
     /// A status in the headers. There are no messages then.
-    refused: Option<Status>,
+    early_error: Option<Status>,
     /// What has arrived of the next messages.
-    bytes: BytesMut,
+    buffer: BytesMut,
     /// The longest message.
     bytes_max: usize,
 }
 
-impl Messages {
-    pub(crate) fn new(answer: Response<Body>) -> Self {
-        let refused = failure(answer.headers());
-        Self { body: answer.into_body(), refused, bytes: BytesMut::new(), bytes_max: usize::MAX }
+impl GrpcMessageReader {
+    pub(crate) fn new(response: Response<GrpcBody>) -> Self {
+        let early_error = error_status(response.headers());
+        Self {
+            body: response.into_body(),
+            early_error,
+            buffer: BytesMut::new(),
+            bytes_max: usize::MAX,
+        }
     }
 
     /// Like [`new`](Self::new), with the method's limit for a message.
-    pub(crate) fn of(method: Method, answer: Response<Body>) -> Self {
+    pub(crate) fn for_method(method: Method, response: Response<GrpcBody>) -> Self {
         let bytes_max =
             if method == Method::WatchWatch { WATCH_MESSAGE_BYTES_MAX } else { usize::MAX };
-        Self { bytes_max, ..Self::new(answer) }
+        Self { bytes_max, ..Self::new(response) }
     }
 
     /// The next message, or the error that ends the call; `None` after the last one.
     pub(crate) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
-        if let Some(status) = self.refused.take() {
+        if let Some(status) = self.early_error.take() {
             return Some(Err(status));
         }
         loop {
@@ -165,53 +170,53 @@ impl Messages {
                     self.bytes_max
                 ));
                 // This drops the call, so the error is the last answer.
-                *self = Self::new(Response::new(Body::default()));
+                *self = Self::new(Response::new(GrpcBody::default()));
                 return Some(Err(status));
             }
-            if let Some(message) = self.message() {
+            if let Some(message) = self.take_message() {
                 return Some(Ok(message));
             }
             match self.next_data().await? {
-                Ok(data) => self.bytes.put(data),
+                Ok(data) => self.buffer.put(data),
                 Err(status) => return Some(Err(status)),
             }
         }
     }
 
     /// The next bytes of the body, or the error that ends the call; `None` at the end.
-    pub(crate) async fn next_data(&mut self) -> Option<Result<Data, Status>> {
+    pub(crate) async fn next_data(&mut self) -> Option<Result<ResponseData, Status>> {
         let frame = match poll_fn(|context| Pin::new(&mut self.body).poll_frame(context)).await? {
             Ok(frame) => frame,
             Err(error) => return Some(Err(Status::internal(error.to_string()))),
         };
         match frame.into_data() {
             Ok(data) => Some(Ok(data)),
-            Err(frame) => frame.into_trailers().ok().as_ref().and_then(failure).map(Err),
+            Err(frame) => frame.into_trailers().ok().as_ref().and_then(error_status).map(Err),
         }
     }
 
     /// The length of the first message, if its prefix has arrived.
     fn length(&self) -> Option<usize> {
-        let length = self.bytes.get(1..PREFIX_BYTES)?;
+        let length = self.buffer.get(1..PREFIX_BYTES)?;
         Some(u32::from_be_bytes(length.try_into().expect("four bytes were taken")) as usize)
     }
 
     /// The first message, if all of it has arrived.
-    fn message(&mut self) -> Option<Bytes> {
+    fn take_message(&mut self) -> Option<Bytes> {
         let length = self.length()?;
-        let missing = (PREFIX_BYTES + length).saturating_sub(self.bytes.len());
+        let missing = (PREFIX_BYTES + length).saturating_sub(self.buffer.len());
         if missing > 0 {
             // A long message arrives in many pieces. They are copied once.
-            self.bytes.reserve(missing);
+            self.buffer.reserve(missing);
             return None;
         }
-        self.bytes.advance(PREFIX_BYTES);
-        Some(self.bytes.split_to(length).freeze())
+        self.buffer.advance(PREFIX_BYTES);
+        Some(self.buffer.split_to(length).freeze())
     }
 }
 
 /// The status in headers or trailers, if it is an error.
-fn failure(headers: &axum::http::HeaderMap) -> Option<Status> {
+fn error_status(headers: &axum::http::HeaderMap) -> Option<Status> {
     Status::from_header_map(headers).filter(|status| status.code() != Code::Ok)
 }
 

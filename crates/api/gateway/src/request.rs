@@ -23,7 +23,7 @@ const BASE64: GeneralPurposeConfig = GeneralPurposeConfig::new()
     .with_decode_padding_mode(DecodePaddingMode::Indifferent)
     .with_decode_allow_trailing_bits(true);
 const BASE64_STANDARD: GeneralPurpose = GeneralPurpose::new(&STANDARD, BASE64);
-const BASE64_FOR_URLS: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, BASE64);
+const BASE64_URL_SAFE: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, BASE64);
 
 /// Why a JSON request cannot be converted to protobuf, and where.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -58,15 +58,15 @@ enum JsonProblem {
 ///
 /// When the object is not valid JSON, or a field has the wrong type or is given twice.
 pub(crate) fn encode(kind: &MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, InvalidJson> {
-    let mut encoder = Encoder { rest: text, ..Encoder::default() };
-    match encoder.message(kind, 1) {
+    let mut encoder = RequestEncoder { rest: text, ..RequestEncoder::default() };
+    match encoder.encode_message(kind, 1) {
         Ok(()) => Ok(encoder.finish()),
         Err(problem) => Err(InvalidJson { problem, offset: text.len() - encoder.rest.len() }),
     }
 }
 
 #[derive(Default)]
-struct Encoder<'a> {
+struct RequestEncoder<'a> {
     /// The text that has not been read.
     rest: &'a [u8],
     /// The encoding without the lengths of embedded messages. A length is known only after its
@@ -78,31 +78,35 @@ struct Encoder<'a> {
     lengths_bytes: usize,
 }
 
-impl<'a> Encoder<'a> {
-    fn message(&mut self, kind: &MessageDescriptor, depth: usize) -> Result<(), JsonProblem> {
+impl<'a> RequestEncoder<'a> {
+    fn encode_message(
+        &mut self,
+        kind: &MessageDescriptor,
+        depth: usize,
+    ) -> Result<(), JsonProblem> {
         if depth > DEPTH_MAX {
             return Err(JsonProblem::TooDeep);
         }
-        let (mut given, mut chosen) = (Vec::new(), Vec::new());
+        let (mut seen_fields, mut seen_oneofs) = (Vec::new(), Vec::new());
         let mut has_more = self.open("{", "}")?;
         while has_more {
-            let name = string(self.value()?).ok_or(JsonProblem::ExpectedFieldName)?;
+            let name = parse_string(self.next_value()?).ok_or(JsonProblem::ExpectedFieldName)?;
             self.expect(":")?;
             match kind.get_field_by_json_name(&name).or_else(|| kind.get_field_by_name(&name)) {
-                None => drop(self.value()?),
-                Some(field) if given.contains(&field.number()) => {
+                None => drop(self.next_value()?),
+                Some(field) if seen_fields.contains(&field.number()) => {
                     return Err(JsonProblem::DuplicateField(name));
                 }
                 Some(field) => {
-                    given.push(field.number());
-                    if !self.take("null") {
+                    seen_fields.push(field.number());
+                    if !self.consume("null") {
                         match field.containing_oneof() {
-                            Some(choice) if chosen.contains(&choice) => {
-                                return Err(JsonProblem::DuplicateOneof(choice.name().into()));
+                            Some(oneof) if seen_oneofs.contains(&oneof) => {
+                                return Err(JsonProblem::DuplicateOneof(oneof.name().into()));
                             }
-                            choice => chosen.extend(choice),
+                            oneof => seen_oneofs.extend(oneof),
                         }
-                        self.field(&field, depth)?;
+                        self.encode_field(&field, depth)?;
                     }
                 }
             }
@@ -111,28 +115,28 @@ impl<'a> Encoder<'a> {
         Ok(())
     }
 
-    fn field(&mut self, field: &FieldDescriptor, depth: usize) -> Result<(), JsonProblem> {
+    fn encode_field(&mut self, field: &FieldDescriptor, depth: usize) -> Result<(), JsonProblem> {
         let mut has_more = !field.is_list() || self.open("[", "]")?;
         while has_more {
             if let Kind::Message(kind) = field.kind() {
                 encode_key(field.number(), WireType::LengthDelimited, &mut self.bytes);
                 let (index, start) = (self.lengths.len(), self.bytes.len() + self.lengths_bytes);
                 self.lengths.push((self.bytes.len(), 0));
-                self.message(&kind, depth + 1)?;
+                self.encode_message(&kind, depth + 1)?;
                 let length = (self.bytes.len() + self.lengths_bytes - start) as u64;
                 self.lengths[index].1 = length;
                 self.lengths_bytes += encoded_len_varint(length);
             } else {
-                let value = scalar(&field.kind(), self.value()?);
+                let value = parse_scalar(&field.kind(), self.next_value()?);
                 let invalid = || JsonProblem::InvalidValue { field: field.name().into() };
-                self.write(field, value.ok_or_else(invalid)?);
+                self.write_scalar(field, value.ok_or_else(invalid)?);
             }
             has_more = field.is_list() && self.separator("]")?;
         }
         Ok(())
     }
 
-    fn write(&mut self, field: &FieldDescriptor, value: Scalar) {
+    fn write_scalar(&mut self, field: &FieldDescriptor, value: Scalar) {
         let keeps_default = field.is_list() || field.supports_presence();
         match value {
             Scalar::Number(number) if keeps_default || number != 0 => {
@@ -163,26 +167,26 @@ impl<'a> Encoder<'a> {
     /// Reads the beginning of an object or a list. Returns whether an element follows.
     fn open(&mut self, beginning: &'static str, end: &'static str) -> Result<bool, JsonProblem> {
         self.expect(beginning)?;
-        Ok(!self.take(end))
+        Ok(!self.consume(end))
     }
 
     /// Reads what follows an element. Returns whether there is another one.
     fn separator(&mut self, end: &'static str) -> Result<bool, JsonProblem> {
-        if self.take(",") { Ok(true) } else { self.expect(end).map(|()| false) }
+        if self.consume(",") { Ok(true) } else { self.expect(end).map(|()| false) }
     }
 
     fn expect(&mut self, token: &'static str) -> Result<(), JsonProblem> {
-        if self.take(token) { Ok(()) } else { Err(JsonProblem::Expected(token)) }
+        if self.consume(token) { Ok(()) } else { Err(JsonProblem::Expected(token)) }
     }
 
     /// Skips white space, and this token if it is the next one.
-    fn take(&mut self, token: &str) -> bool {
+    fn consume(&mut self, token: &str) -> bool {
         self.rest = self.rest.trim_ascii_start();
         self.rest.strip_prefix(token.as_bytes()).inspect(|rest| self.rest = rest).is_some()
     }
 
     /// The text of the next value. The library skips a value of any depth without recursion.
-    fn value(&mut self) -> Result<&'a [u8], JsonProblem> {
+    fn next_value(&mut self) -> Result<&'a [u8], JsonProblem> {
         let mut values = Deserializer::from_slice(self.rest).into_iter::<IgnoredAny>();
         let Some(Ok(IgnoredAny)) = values.next() else { return Err(JsonProblem::ExpectedValue) };
         let (value, rest) = self.rest.split_at(values.byte_offset());
@@ -200,44 +204,44 @@ enum Scalar {
 }
 
 /// Reads a valid JSON value. Returns `None` if it does not fit the field.
-fn scalar(kind: &Kind, value: &[u8]) -> Option<Scalar> {
+fn parse_scalar(kind: &Kind, value: &[u8]) -> Option<Scalar> {
     let signed = |number: i64| Scalar::Number(number.cast_unsigned());
-    let number = || match string(value) {
-        Some(quoted) => quoted.parse().ok().or_else(|| integer(&quoted)),
-        None => integer(str::from_utf8(value).ok()?),
+    let number = || match parse_string(value) {
+        Some(quoted) => quoted.parse().ok().or_else(|| parse_integer(&quoted)),
+        None => parse_integer(str::from_utf8(value).ok()?),
     };
     Some(match kind {
         Kind::Bool => Scalar::Number(serde_json::from_slice::<bool>(value).ok()?.into()),
-        Kind::Bytes => Scalar::Bytes(base64(string(value)?)?),
-        Kind::Enum(names) => match string(value).map(|name| names.get_value_by_name(&name)) {
+        Kind::Bytes => Scalar::Bytes(decode_base64(parse_string(value)?)?),
+        Kind::Enum(names) => match parse_string(value).map(|name| names.get_value_by_name(&name)) {
             Some(Some(named)) => signed(named.number().into()),
             Some(None) => Scalar::UnknownName,
             None => signed(i32::try_from(number()?).ok()?.into()),
         },
         Kind::Int64 => signed(number()?.try_into().ok()?),
-        Kind::String => Scalar::Bytes(string(value)?.into_bytes()),
+        Kind::String => Scalar::Bytes(parse_string(value)?.into_bytes()),
         Kind::Uint64 => Scalar::Number(number()?.try_into().ok()?),
         // No request of etcd has a field of another type.
         _ => return None,
     })
 }
 
-fn string(value: &[u8]) -> Option<String> {
+fn parse_string(value: &[u8]) -> Option<String> {
     value.starts_with(b"\"").then(|| serde_json::from_slice(value).ok())?
 }
 
-/// Decodes either alphabet. Line breaks are skipped, because tools such as `base64` insert them.
-fn base64(text: String) -> Option<Vec<u8>> {
+/// Decodes either alphabet. Line breaks are skipped, because tools such as `decode_base64` insert them.
+fn decode_base64(text: String) -> Option<Vec<u8>> {
     let mut text = text.into_bytes();
     if text.contains(&b'\n') || text.contains(&b'\r') {
         text.retain(|byte| !b"\r\n".contains(byte));
     }
-    let is_for_urls = text.contains(&b'-') || text.contains(&b'_');
-    if is_for_urls { BASE64_FOR_URLS } else { BASE64_STANDARD }.decode(text).ok()
+    let is_url_safe = text.contains(&b'-') || text.contains(&b'_');
+    if is_url_safe { BASE64_URL_SAFE } else { BASE64_STANDARD }.decode(text).ok()
 }
 
 /// The exact value of a JSON number, if it is an integer.
-fn integer(text: &str) -> Option<i128> {
+fn parse_integer(text: &str) -> Option<i128> {
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
     serde_json::from_str::<IgnoredAny>(text).ok().filter(|_| is_number)?;
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));

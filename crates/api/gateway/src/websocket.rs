@@ -19,7 +19,7 @@ use futures_util::{Sink, SinkExt, Stream, StreamExt, stream};
 use grpc::Grpc;
 use hyper::upgrade::{self, OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
-use port::failure;
+use port::text_response;
 use proto::{Method, Reason};
 use services::{Connection, PayloadKind, Unsent, status};
 use sha1::{Digest, Sha1};
@@ -33,14 +33,15 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tonic::Status;
 
-use self::arriving::Arriving;
+use self::metered::MeteredSocket;
 use crate::calls::{
-    Answers, CertificateUse, call, enveloped, metadata, method_of, stream_of, text_bytes_max,
+    CertificateUse, JsonResponses, call, metadata, method_for_path, request_stream, text_bytes_max,
+    wrap_in_envelope,
 };
-use crate::messages::{Objects, framed};
-use crate::{json, pieces};
+use crate::messages::{JsonObjectReader, frame_message};
+use crate::{json, large_range};
 
-mod arriving;
+mod metered;
 
 /// The version of the protocol, the length of a client's key, and the text that is hashed with the
 /// key. RFC 6455 defines them in section 4.2.
@@ -52,24 +53,25 @@ const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const BEARER: &str = "Bearer";
 
 /// The buffer for reads, which every idle websocket keeps. The library's default is 128 KiB.
-const READ_BYTES: usize = 4 << 10;
+const READ_BUFFER_BYTES: usize = 4 << 10;
 
 /// How long a client has to close its side. A member that stops waits for this, too.
-const CLOSING_MAX: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The head of a client's ping or pong, with its mask.
-const CONTROL_HEAD_BYTES: usize = 6;
+const CONTROL_HEADER_BYTES: usize = 6;
 
-type Socket = WebSocketStream<Arriving<TokioIo<Upgraded>>>;
+type GatewayWebSocket = WebSocketStream<MeteredSocket<TokioIo<Upgraded>>>;
 
 /// Whether a request asks for a websocket.
 pub(crate) fn is_requested(headers: &HeaderMap) -> bool {
-    lists(headers, header::UPGRADE, "websocket") && lists(headers, header::CONNECTION, "upgrade")
+    header_contains(headers, header::UPGRADE, "websocket")
+        && header_contains(headers, header::CONNECTION, "upgrade")
 }
 
 /// Answers the handshake, and starts a task for the call. As in etcd, an unknown path or a
 /// wrong token is reported in a message.
-pub(crate) fn answer(
+pub(crate) fn accept(
     calls: &Grpc,
     connection: &Arc<Connection>,
     mut request: Request<Body>,
@@ -80,11 +82,11 @@ pub(crate) fn answer(
         Err(code) => {
             let text = format!("{}\n", code.canonical_reason().unwrap_or_default());
             let version = [(header::SEC_WEBSOCKET_VERSION, VERSION)];
-            return (version, failure(code, text)).into_response();
+            return (version, text_response(code, text)).into_response();
         }
     };
     let token = token(request.headers()).map(|token| (header::AUTHORIZATION, token));
-    let call = Call {
+    let call = WebSocketCall {
         calls: calls.clone(),
         connection: Arc::clone(connection),
         path: request.uri().path().to_owned(),
@@ -107,7 +109,7 @@ fn handshake(request: &Request<Body>) -> Result<HeaderMap, StatusCode> {
     }
     let key = headers.get(header::SEC_WEBSOCKET_KEY).ok_or(StatusCode::BAD_REQUEST)?;
     let is_valid = STANDARD.decode(key).is_ok_and(|key| key.len() == KEY_BYTES)
-        && lists(headers, header::SEC_WEBSOCKET_VERSION, VERSION)
+        && header_contains(headers, header::SEC_WEBSOCKET_VERSION, VERSION)
         // HTTP/1.0 has no upgrades.
         && request.extensions().get::<OnUpgrade>().is_some();
     if !is_valid {
@@ -119,7 +121,8 @@ fn handshake(request: &Request<Body>) -> Result<HeaderMap, StatusCode> {
         (header::CONNECTION, HeaderValue::from_static("Upgrade")),
         (header::SEC_WEBSOCKET_ACCEPT, hash.parse().expect("base64 is valid in a header")),
     ]);
-    if items(headers, header::SEC_WEBSOCKET_PROTOCOL, b',').next() == Some(BEARER.as_bytes()) {
+    if header_items(headers, header::SEC_WEBSOCKET_PROTOCOL, b',').next() == Some(BEARER.as_bytes())
+    {
         accepted.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
     }
     Ok(accepted)
@@ -127,8 +130,9 @@ fn handshake(request: &Request<Body>) -> Result<HeaderMap, StatusCode> {
 
 /// The token, from the places where etcd expects it: a cookie, or else the list of protocols.
 fn token(headers: &HeaderMap) -> Option<HeaderValue> {
-    let cookie = items(headers, header::COOKIE, b';').find_map(|item| item.strip_prefix(b"token="));
-    let protocols = items(headers, header::SEC_WEBSOCKET_PROTOCOL, b',');
+    let cookie =
+        header_items(headers, header::COOKIE, b';').find_map(|item| item.strip_prefix(b"token="));
+    let protocols = header_items(headers, header::SEC_WEBSOCKET_PROTOCOL, b',');
     let token =
         cookie.or_else(|| protocols.skip_while(|item| *item != BEARER.as_bytes()).nth(1))?;
     let unquoted = token.strip_prefix(b"\"").and_then(|token| token.strip_suffix(b"\""));
@@ -136,35 +140,40 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 /// The items in all headers of a name.
-fn items(headers: &HeaderMap, name: HeaderName, separator: u8) -> impl Iterator<Item = &[u8]> {
+fn header_items(
+    headers: &HeaderMap,
+    name: HeaderName,
+    separator: u8,
+) -> impl Iterator<Item = &[u8]> {
     let values = headers.get_all(name).into_iter().map(HeaderValue::as_bytes);
     values.flat_map(move |list| list.split(move |byte| *byte == separator)).map(<[u8]>::trim_ascii)
 }
 
-fn lists(headers: &HeaderMap, name: HeaderName, word: &str) -> bool {
-    items(headers, name, b',').any(|item| item.eq_ignore_ascii_case(word.as_bytes()))
+fn header_contains(headers: &HeaderMap, name: HeaderName, word: &str) -> bool {
+    header_items(headers, name, b',').any(|item| item.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 /// The call of a websocket.
-struct Call {
+struct WebSocketCall {
     calls: Grpc,
     connection: Arc<Connection>,
     path: String,
     metadata: HeaderMap,
 }
 
-impl Call {
+impl WebSocketCall {
     async fn serve(self, upgrade: OnUpgrade) -> Result<(), Error> {
         let upgraded = TokioIo::new(upgrade.await.map_err(io::Error::other)?);
-        let arrived = Arc::new(AtomicUsize::new(0));
+        let pending_bytes = Arc::new(AtomicUsize::new(0));
         let holder = self.connection.budget.holder().cloned();
-        let upgraded = Arriving::new(upgraded, Arc::clone(&arrived), holder);
+        let upgraded = MeteredSocket::new(upgraded, Arc::clone(&pending_bytes), holder);
         let bytes_max = text_bytes_max(&self.calls);
         let config = WebSocketConfig::default()
-            .read_buffer_size(READ_BYTES)
+            .read_buffer_size(READ_BUFFER_BYTES)
             .max_frame_size(Some(bytes_max))
             .max_message_size(Some(bytes_max));
-        let mut socket = Socket::from_raw_socket(upgraded, Role::Server, Some(config)).await;
+        let mut socket =
+            GatewayWebSocket::from_raw_socket(upgraded, Role::Server, Some(config)).await;
         // The answer to the handshake may still be in a buffer.
         socket.flush().await?;
         // The socket is read only as fast as the call takes its messages.
@@ -172,12 +181,12 @@ impl Call {
         let body = stream::poll_fn(move |context| received.poll_recv(context));
         let body = Body::from_stream(body.map(Ok::<Bytes, Infallible>));
         let (outgoing, incoming) = (&mut socket).split();
-        let ended = tokio::select! {
-            ended = receive(incoming, &requests, &arrived) => ended,
-            ended = self.answer(Objects::new(body, bytes_max, &self.connection), outgoing) => ended,
+        let result = tokio::select! {
+            result = receive(incoming, &requests, &pending_bytes) => result,
+            result = self.send_responses(JsonObjectReader::new(body, bytes_max, &self.connection), outgoing) => result,
             () = self.evicted() => return Ok(()),
         };
-        let code = match ended {
+        let code = match result {
             Ok(()) => CloseCode::Normal,
             Err(Error::Capacity(_)) => CloseCode::Size,
             Err(Error::Io(ref error)) if error.kind() == io::ErrorKind::OutOfMemory => {
@@ -185,8 +194,8 @@ impl Call {
             }
             Err(_) => CloseCode::Protocol,
         };
-        let closed = timeout(CLOSING_MAX, close(socket, code)).await;
-        ended?;
+        let closed = timeout(CLOSE_TIMEOUT, close(socket, code)).await;
+        result?;
         closed.map_err(io::Error::from)?
     }
 
@@ -199,14 +208,14 @@ impl Call {
     }
 
     /// Makes the call and sends its answers. Takes the next answer only when the last one is sent.
-    async fn answer(
+    async fn send_responses(
         &self,
-        objects: Objects,
+        objects: JsonObjectReader,
         mut outgoing: impl Sink<Message, Error = Error> + Unpin,
     ) -> Result<(), Error> {
         let mut stopping = self.calls.options().stopping.clone();
         let request = tokio::select! {
-            request = self.request(objects) => request,
+            request = self.read_request(objects) => request,
             true = async { stopping.wait_for(|stopping| *stopping).await.is_ok() } => {
                 Err(status(Reason::Stopped))
             }
@@ -215,17 +224,19 @@ impl Call {
             Ok(request) => request,
             Err(status) => return outgoing.send(Message::text(json::write_status(&status))).await,
         };
-        let is_stream = json::described(method).is_server_streaming();
-        let answer = call(&self.calls, &self.connection, method, self.metadata.clone(), body).await;
-        if pieces::is_long_range(method, &answer) {
-            let text = pieces::text_of(&json::described(method).output(), answer);
+        let is_stream = json::method_descriptor(method).is_server_streaming();
+        let response =
+            call(&self.calls, &self.connection, method, self.metadata.clone(), body).await;
+        if large_range::is_large_range(method, &response) {
+            let text =
+                large_range::json_chunks(&json::method_descriptor(method).output(), response);
             return send_in_fragments(text, outgoing).await;
         }
-        let mut answers = Answers::of(&self.connection, method, answer);
-        while let Some(answer) = answers.next().await {
-            let text = match answer {
-                answer if is_stream => enveloped(answer),
-                Ok(answer) => answer.text,
+        let mut responses = JsonResponses::new(&self.connection, method, response);
+        while let Some(response) = responses.next().await {
+            let text = match response {
+                response if is_stream => wrap_in_envelope(response),
+                Ok(response) => response.text,
                 Err(status) => json::write_status(&status),
             };
             let _unsent = Unsent::new(&self.connection, PayloadKind::Answer, text.len());
@@ -235,14 +246,14 @@ impl Call {
     }
 
     /// Waits for the first object. It is the whole request, unless the call takes a stream.
-    async fn request(&self, mut objects: Objects) -> Result<(Method, Body), Status> {
-        let method = method_of(&self.path)?;
-        let described = json::described(method);
-        if described.is_client_streaming() {
-            return Ok((method, stream_of(described.input(), objects).await?));
+    async fn read_request(&self, mut objects: JsonObjectReader) -> Result<(Method, Body), Status> {
+        let method = method_for_path(&self.path)?;
+        let descriptor = json::method_descriptor(method);
+        if descriptor.is_client_streaming() {
+            return Ok((method, request_stream(descriptor.input(), objects).await?));
         }
         let text = objects.next().await?.unwrap_or_default();
-        Ok((method, framed(&json::read(described.input(), &text)?).into()))
+        Ok((method, frame_message(&json::read(descriptor.input(), &text)?).into()))
     }
 }
 
@@ -253,9 +264,9 @@ async fn send_in_fragments(
 ) -> Result<(), Error> {
     let fragment = |text, kind, is_last| Frame::message(text, OpCode::Data(kind), is_last);
     let (mut text, mut kind) = (pin!(text), Data::Text);
-    while let Some(piece) = text.next().await {
-        let piece = piece.map_err(io::Error::other)?;
-        outgoing.send(Message::Frame(fragment(piece, kind, false))).await?;
+    while let Some(chunk) = text.next().await {
+        let chunk = chunk.map_err(io::Error::other)?;
+        outgoing.send(Message::Frame(fragment(chunk, kind, false))).await?;
         kind = Data::Continue;
     }
     outgoing.send(Message::Frame(fragment(String::new(), kind, true))).await
@@ -265,21 +276,23 @@ async fn send_in_fragments(
 async fn receive(
     mut incoming: impl Stream<Item = Result<Message, Error>> + Unpin,
     requests: &mpsc::Sender<Bytes>,
-    arrived: &AtomicUsize,
+    pending_bytes: &AtomicUsize,
 ) -> Result<(), Error> {
     while let Some(message) = incoming.next().await {
         let message = message?;
         if !message.is_text() && !message.is_binary() {
             // A ping may arrive between the fragments of a message, whose bytes still count.
-            let bytes = arrived.load(Ordering::Relaxed);
-            arrived
-                .store(bytes.saturating_sub(CONTROL_HEAD_BYTES + message.len()), Ordering::Relaxed);
+            let bytes = pending_bytes.load(Ordering::Relaxed);
+            pending_bytes.store(
+                bytes.saturating_sub(CONTROL_HEADER_BYTES + message.len()),
+                Ordering::Relaxed,
+            );
             continue;
         }
-        arrived.store(0, Ordering::Relaxed);
+        pending_bytes.store(0, Ordering::Relaxed);
         // A call that takes no further messages still needs to notice the end.
-        if let Ok(place) = requests.reserve().await {
-            place.send(message.into_data());
+        if let Ok(permit) = requests.reserve().await {
+            permit.send(message.into_data());
         }
     }
     Ok(())
@@ -287,7 +300,7 @@ async fn receive(
 
 /// Reads until the client has closed its side, too. Unread bytes would make the kernel reset the
 /// connection, and the client could lose the last answers.
-async fn close(mut socket: Socket, code: CloseCode) -> Result<(), Error> {
+async fn close(mut socket: GatewayWebSocket, code: CloseCode) -> Result<(), Error> {
     socket.close(Some(CloseFrame { code, reason: "".into() })).await?;
     socket.get_mut().shutdown().await?;
     io::copy(&mut socket.get_mut().socket, &mut io::sink()).await?;

@@ -9,68 +9,68 @@ use services::Connection;
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-use crate::monitor::Monitor;
+use crate::monitor::CallMetrics;
 
 /// Where the messages of one stream are counted.
 #[derive(Clone)]
-pub(crate) struct StreamCounts {
-    pub(crate) monitor: Arc<Monitor>,
+pub(crate) struct StreamCounters {
+    pub(crate) monitor: Arc<CallMetrics>,
     pub(crate) hooks: Arc<dyn Hooks>,
     pub(crate) connection: Arc<Connection>,
     pub(crate) method: Method,
 }
 
-impl StreamCounts {
-    pub(crate) fn sent(&self, bytes: usize) {
-        self.monitor.streamed_out(self.method, bytes);
+impl StreamCounters {
+    pub(crate) fn record_sent(&self, bytes: usize) {
+        self.monitor.record_stream_sent(self.method, bytes);
         self.hooks.sent(&self.connection, bytes);
     }
 
-    fn received(&self, bytes: usize) {
-        self.monitor.streamed_in(self.method, bytes);
+    fn record_received(&self, bytes: usize) {
+        self.monitor.record_stream_received(self.method, bytes);
         self.hooks.received(&self.connection, bytes);
     }
 }
 
 /// A codec, or one half of it, whose messages are counted.
-pub(crate) struct Counted<C> {
+pub(crate) struct CountingCodec<C> {
     codec: C,
-    counts: StreamCounts,
+    counts: StreamCounters,
 }
 
-impl<C> Counted<C> {
-    pub(crate) fn new(codec: C, counts: StreamCounts) -> Self {
+impl<C> CountingCodec<C> {
+    pub(crate) fn new(codec: C, counts: StreamCounters) -> Self {
         Self { codec, counts }
     }
 
-    fn half<H>(&mut self, of: impl FnOnce(&mut C) -> H) -> Counted<H> {
-        Counted { codec: of(&mut self.codec), counts: self.counts.clone() }
+    fn wrap_half<H>(&mut self, make: impl FnOnce(&mut C) -> H) -> CountingCodec<H> {
+        CountingCodec { codec: make(&mut self.codec), counts: self.counts.clone() }
     }
 }
 
-impl<C: Codec> Codec for Counted<C> {
+impl<C: Codec> Codec for CountingCodec<C> {
     type Encode = C::Encode;
     type Decode = C::Decode;
-    type Encoder = Counted<C::Encoder>;
-    type Decoder = Counted<C::Decoder>;
+    type Encoder = CountingCodec<C::Encoder>;
+    type Decoder = CountingCodec<C::Decoder>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        self.half(C::encoder)
+        self.wrap_half(C::encoder)
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        self.half(C::decoder)
+        self.wrap_half(C::decoder)
     }
 }
 
-impl<E: Encoder<Error = Status>> Encoder for Counted<E> {
+impl<E: Encoder<Error = Status>> Encoder for CountingCodec<E> {
     type Item = E::Item;
     type Error = Status;
 
     fn encode(&mut self, item: E::Item, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        let room = buffer.remaining_mut();
+        let capacity = buffer.remaining_mut();
         self.codec.encode(item, buffer)?;
-        self.counts.sent(room - buffer.remaining_mut());
+        self.counts.record_sent(capacity - buffer.remaining_mut());
         Ok(())
     }
 
@@ -79,12 +79,12 @@ impl<E: Encoder<Error = Status>> Encoder for Counted<E> {
     }
 }
 
-impl<D: Decoder<Error = Status>> Decoder for Counted<D> {
+impl<D: Decoder<Error = Status>> Decoder for CountingCodec<D> {
     type Item = D::Item;
     type Error = Status;
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<D::Item>, Status> {
-        self.counts.received(buffer.remaining());
+        self.counts.record_received(buffer.remaining());
         self.codec.decode(buffer)
     }
 

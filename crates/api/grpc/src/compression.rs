@@ -17,44 +17,52 @@ use http_body::Frame;
 use services::{Connection, Data, PayloadKind, Unsent};
 
 use crate::gzip::ENCODING;
-use crate::unary::{Body, PREFIX_BYTES, prefix};
+use crate::unary::{GrpcBody, PREFIX_BYTES, prefix};
 
 /// After this much input, the thread's other tasks get a turn. It takes about a millisecond.
-const TURN_BYTES: usize = 32 << 10;
+const TIME_SLICE_BYTES: usize = 32 << 10;
 
 /// Longer messages stay uncompressed, which gRPC allows for each message. They are read while they
 /// are sent, and this is the most memory that an uncompressed range takes.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 /// The same response with compressed messages. A response that is only a status stays as it is.
-pub(crate) fn packed(mut response: Response<Body>, connection: Arc<Connection>) -> Response<Body> {
+pub(crate) fn compress_response(
+    mut response: Response<GrpcBody>,
+    connection: Arc<Connection>,
+) -> Response<GrpcBody> {
     if response.headers().contains_key("grpc-status") {
         return response;
     }
     response.headers_mut().insert(ENCODING, HeaderValue::from_static("gzip"));
     response.map(|plain| {
         let input = Bytes::new().into();
-        Body::wrapping(Packed { plain, input, message: Message::Prefix(Vec::new()), connection })
+        GrpcBody::wrapping(GzipBody {
+            plain,
+            input,
+            message: CompressionState::Prefix(Vec::new()),
+            connection,
+        })
     })
 }
 
 /// A body whose messages are compressed.
-struct Packed {
-    plain: Body,
+struct GzipBody {
+    plain: GrpcBody,
     /// The rest of the last frame of `plain`. Frames and messages have different boundaries.
     input: Data,
-    message: Message,
+    message: CompressionState,
     connection: Arc<Connection>,
 }
 
 /// The state of the current message.
-enum Message {
+enum CompressionState {
     Prefix(Vec<u8>),
     Compressing { missing: usize, encoder: GzEncoder<Vec<u8>> },
     Copying { missing: usize },
 }
 
-impl HttpBody for Packed {
+impl HttpBody for GzipBody {
     type Data = Data;
     type Error = axum::Error;
 
@@ -62,8 +70,8 @@ impl HttpBody for Packed {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Data>, axum::Error>>> {
-        let mut turn_bytes = 0;
-        while turn_bytes < TURN_BYTES {
+        let mut consumed_bytes = 0;
+        while consumed_bytes < TIME_SLICE_BYTES {
             if !self.input.has_remaining() {
                 // The next frame may need the memory that the last one holds.
                 self.input = Bytes::new().into();
@@ -81,20 +89,20 @@ impl HttpBody for Packed {
                 output.count(unsent);
                 return Poll::Ready(Some(Ok(Frame::data(output))));
             }
-            turn_bytes += before - self.input.remaining();
+            consumed_bytes += before - self.input.remaining();
         }
         context.waker().wake_by_ref();
         Poll::Pending
     }
 }
 
-impl Packed {
+impl GzipBody {
     /// Consumes some input, and returns the bytes that can be sent.
     fn step(&mut self) -> io::Result<Option<Bytes>> {
-        let (input, next) = (&mut self.input, Message::Prefix(Vec::new()));
-        let available = input.chunk().len().min(TURN_BYTES);
+        let (input, next) = (&mut self.input, CompressionState::Prefix(Vec::new()));
+        let available = input.chunk().len().min(TIME_SLICE_BYTES);
         match &mut self.message {
-            Message::Prefix(bytes) => {
+            CompressionState::Prefix(bytes) => {
                 bytes.put(input.take(PREFIX_BYTES - bytes.len()));
                 let Some(mut length) = bytes.get(1..PREFIX_BYTES) else { return Ok(None) };
                 let (missing, bytes) = (length.get_u32() as usize, std::mem::take(bytes));
@@ -103,14 +111,14 @@ impl Packed {
                     0 => {}
                     1..=MESSAGE_BYTES_MAX => {
                         let encoder = GzEncoder::new(bytes, Compression::default());
-                        self.message = Message::Compressing { missing, encoder };
+                        self.message = CompressionState::Compressing { missing, encoder };
                         return Ok(None);
                     }
-                    _ => self.message = Message::Copying { missing },
+                    _ => self.message = CompressionState::Copying { missing },
                 }
                 Ok(Some(bytes.into()))
             }
-            Message::Copying { missing } => {
+            CompressionState::Copying { missing } => {
                 let output = input.copy_to_bytes(available.min(*missing));
                 *missing -= output.len();
                 if *missing == 0 {
@@ -118,7 +126,7 @@ impl Packed {
                 }
                 Ok(Some(output))
             }
-            Message::Compressing { missing, encoder } => {
+            CompressionState::Compressing { missing, encoder } => {
                 let count = available.min(*missing);
                 encoder.write_all(&input.chunk()[..count])?;
                 input.advance(count);
@@ -155,15 +163,15 @@ mod tests {
         let frames: Vec<io::Result<_>> =
             plain.chunks(frame_bytes).map(|it| Ok(it.to_vec())).collect();
         let body = axum::body::Body::from_stream(stream::iter(frames));
-        let response = packed(Response::new(body.into()), Arc::default());
+        let response = compress_response(Response::new(body.into()), Arc::default());
         let mut sent = response.into_body().collect().await.unwrap().to_bytes();
         let mut compressed = Vec::new();
         for length in lengths {
             let (is_compressed, sent_length) = (sent.get_u8() == 1, sent.get_u32() as usize);
             let mut message = sent.split_to(sent_length).to_vec();
             if is_compressed {
-                let packed = std::mem::take(&mut message);
-                GzDecoder::new(&packed[..]).read_to_end(&mut message).unwrap();
+                let gzipped = std::mem::take(&mut message);
+                GzDecoder::new(&gzipped[..]).read_to_end(&mut message).unwrap();
             }
             assert!(message == vec![7; *length], "the message of {length} bytes has changed");
             compressed.push(is_compressed);
@@ -173,11 +181,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn messages_are_compressed_wherever_frames_end() {
+    async fn messages_are_compressed_across_any_frame_boundaries() {
         for frame_bytes in [1, 7, 1 << 20] {
             assert_eq!(round_trip(&[3, 0, 100], frame_bytes).await, [true, false, true]);
         }
-        let lengths = [3 * TURN_BYTES, MESSAGE_BYTES_MAX + 1, 1];
+        let lengths = [3 * TIME_SLICE_BYTES, MESSAGE_BYTES_MAX + 1, 1];
         assert_eq!(round_trip(&lengths, 1 << 20).await, [true, false, true]);
     }
 }

@@ -12,20 +12,21 @@ use proto::{Method, OwnMethod};
 use services::{Caller, PayloadKind};
 use tonic::Status;
 
-use crate::calls::{Routes, encoded};
-use crate::messages::Incoming;
-use crate::slow::{Counted, Notes};
+use crate::calls::{Dispatcher, encode_response};
+use crate::messages::IncomingRequest;
+use crate::slow::{RequestStats, ResponseCount};
 use crate::table::with_methods;
-use crate::unary::{self, Body};
+use crate::unary::{self, GrpcBody};
 
 /// The length of an answer of any type, and the function that encodes it.
-type Unencoded = (usize, Box<dyn FnOnce() -> Result<Response<Body>, Status> + Send>);
+type UnencodedResponse = (usize, Box<dyn FnOnce() -> Result<Response<GrpcBody>, Status> + Send>);
 
 /// A call of the contract that has not been polled.
-type Called<'a> = BoxFuture<'a, Result<Unencoded, Status>>;
+type ServiceFuture<'a> = BoxFuture<'a, Result<UnencodedResponse, Status>>;
 
 /// Decodes a request, and makes its call.
-type Call = for<'a> fn(&'a Routes, Method, &'a Caller, Bytes) -> Result<Called<'a>, Status>;
+type StartCallFn =
+    for<'a> fn(&'a Dispatcher, Method, &'a Caller, Bytes) -> Result<ServiceFuture<'a>, Status>;
 
 /// Reads and decodes one message, waits until the connection has room for an answer, and calls the
 /// contract. The memory of the message is kept until `$frame` has ended.
@@ -34,11 +35,11 @@ macro_rules! unary {
         $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
         $service:ident, $call:ident, $is_range:expr, $answer:ident => $frame:expr
     ) => {{
-        let (message, _grant) = $routes.read($caller, $request).await?;
+        let (message, _grant) = $routes.read_request($caller, $request).await?;
         $notes.request = message.clone();
         let request = $routes.decode($method, $caller, message)?;
         $notes.is_range = $is_range(&request);
-        $caller.connection.budget.to_send($notes.payload()).await;
+        $caller.connection.budget.to_send($notes.payload_kind()).await;
         let $answer = $routes.services.$service.$call($caller, request).await?;
         $notes.count = $answer.count();
         $frame
@@ -53,7 +54,7 @@ macro_rules! often {
     ) => {
         unary!($routes, $method, $caller, $request, $notes, $service, $call, never, answer => {
             let bytes = answer.encoded_len();
-            encoded(bytes, move || unary::response(&answer), &$caller.connection).await
+            encode_response(bytes, move || unary::response(&answer), &$caller.connection).await
         })
     };
 }
@@ -94,7 +95,7 @@ macro_rules! stream {
     ) => {{
         let (service, caller) = (Arc::clone(&$routes.services.$service), $caller.clone());
         let answer = move |request| async move { service.$call(&caller, request).await };
-        $routes.stream($method, $caller, $request, answer).await
+        $routes.serve_server_stream($method, $caller, $request, answer).await
     }};
 }
 
@@ -106,7 +107,7 @@ macro_rules! talk {
     ) => {{
         let (service, caller) = (Arc::clone(&$routes.services.$service), $caller.clone());
         let answer = move |requests| async move { service.$call(&caller, requests).await };
-        $routes.talk($method, $caller, $request, answer).await
+        $routes.serve_bidi_stream($method, $caller, $request, answer).await
     }};
 }
 
@@ -124,15 +125,15 @@ macro_rules! framed {
 
 macro_rules! define_serve {
     ($($method:ident $how:ident $service:ident $call:ident;)*) => {
-        impl Routes {
+        impl Dispatcher {
             /// Answers a call, in the way that the table names.
             pub(crate) async fn serve(
                 &self,
                 method: Method,
                 caller: &Caller,
-                request: Incoming,
-                notes: &mut Notes,
-            ) -> Result<Response<Body>, Status> {
+                request: IncomingRequest,
+                notes: &mut RequestStats,
+            ) -> Result<Response<GrpcBody>, Status> {
                 match method {
                     $(Method::$method => {
                         $how!(self, method, caller, request, notes, $service, $call)
@@ -145,15 +146,15 @@ macro_rules! define_serve {
 
 with_methods!(define_serve);
 
-impl Routes {
+impl Dispatcher {
     /// Answers a call of one of etcdd's later services. Its answer has at most about 1 MiB.
     pub(crate) async fn serve_own(
         &self,
         method: OwnMethod,
         caller: &Caller,
-        request: Incoming,
-    ) -> Result<Response<Body>, Status> {
-        let (message, _grant) = self.read(caller, request).await?;
+        request: IncomingRequest,
+    ) -> Result<Response<GrpcBody>, Status> {
+        let (message, _grant) = self.read_request(caller, request).await?;
         macro_rules! call {
             ($service:ident.$function:ident) => {{
                 let called = self.services.$service.$function(caller, unary::decode(message)?);
@@ -196,15 +197,15 @@ impl Routes {
         &'a self,
         method: Method,
         caller: &'a Caller,
-        request: Incoming,
-        call: Call,
-    ) -> BoxFuture<'a, Result<Response<Body>, Status>> {
+        request: IncomingRequest,
+        call: StartCallFn,
+    ) -> BoxFuture<'a, Result<Response<GrpcBody>, Status>> {
         Box::pin(async move {
-            let (message, _grant) = self.read(caller, request).await?;
-            let called = call(self, method, caller, message)?;
+            let (message, _grant) = self.read_request(caller, request).await?;
+            let future = call(self, method, caller, message)?;
             caller.connection.budget.to_send(PayloadKind::Answer).await;
-            let (bytes, encode) = called.await?;
-            encoded(bytes, encode, &caller.connection).await
+            let (bytes, encode) = future.await?;
+            encode_response(bytes, encode, &caller.connection).await
         })
     }
 }
@@ -217,6 +218,6 @@ fn never<T>(_: &T) -> bool {
     false
 }
 
-fn unencoded(answer: impl Message + 'static) -> Unencoded {
-    (answer.encoded_len(), Box::new(move || unary::response(&answer)))
+fn unencoded(response: impl Message + 'static) -> UnencodedResponse {
+    (response.encoded_len(), Box::new(move || unary::response(&response)))
 }

@@ -18,26 +18,26 @@ use tonic::Status;
 use crate::unary::{PREFIX_BYTES, prefix};
 
 /// Messages that are ready are joined up to this size, because each frame has a cost of its own.
-const JOINED_BYTES_MAX: usize = 32 << 10;
+const COALESCED_BYTES_MAX: usize = 32 << 10;
 
 /// A message of this size ends its frame, because a growing buffer would copy it again.
 const LARGE_BYTES: usize = 8 << 10;
 
 /// The body of a watch stream.
-pub(crate) struct Frames {
+pub(crate) struct WatchBody {
     /// `None` once the stream has ended.
-    pieces: Option<Messages<WatchPiece>>,
+    chunks: Option<Messages<WatchPiece>>,
     /// The status that ends the stream, until it is sent.
     status: Option<Status>,
 }
 
-impl Frames {
-    pub(crate) fn new(pieces: Messages<WatchPiece>) -> Self {
-        Self { pieces: Some(pieces), status: None }
+impl WatchBody {
+    pub(crate) fn new(chunks: Messages<WatchPiece>) -> Self {
+        Self { chunks: Some(chunks), status: None }
     }
 }
 
-impl HttpBody for Frames {
+impl HttpBody for WatchBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -46,14 +46,14 @@ impl HttpBody for Frames {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let mut buffer = Vec::new();
-        while buffer.len() < JOINED_BYTES_MAX
-            && let Some(pieces) = &mut self.pieces
-            && let Poll::Ready(piece) = pieces.poll_next_unpin(context)
+        while buffer.len() < COALESCED_BYTES_MAX
+            && let Some(chunks) = &mut self.chunks
+            && let Poll::Ready(chunk) = chunks.poll_next_unpin(context)
         {
-            let piece = piece.unwrap_or_else(|| Err(Status::ok("")));
+            let chunk = chunk.unwrap_or_else(|| Err(Status::ok("")));
             let start = buffer.len();
-            if let Err(status) = piece.and_then(|piece| append(&piece, &mut buffer)) {
-                (self.pieces, self.status) = (None, Some(status));
+            if let Err(status) = chunk.and_then(|chunk| encode_chunk(&chunk, &mut buffer)) {
+                (self.chunks, self.status) = (None, Some(status));
             }
             if buffer.len() - start >= LARGE_BYTES {
                 break;
@@ -62,7 +62,7 @@ impl HttpBody for Frames {
         if !buffer.is_empty() {
             return Poll::Ready(Some(Ok(Frame::data(buffer.into()))));
         }
-        if self.pieces.is_some() {
+        if self.chunks.is_some() {
             return Poll::Pending;
         }
         Poll::Ready(self.status.take().map(|status| {
@@ -72,11 +72,11 @@ impl HttpBody for Frames {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.pieces.is_none() && self.status.is_none()
+        self.chunks.is_none() && self.status.is_none()
     }
 }
 
-fn append(
+fn encode_chunk(
     WatchPiece { fields, begins, .. }: &WatchPiece,
     buffer: &mut Vec<u8>,
 ) -> Result<(), Status> {

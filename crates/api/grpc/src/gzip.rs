@@ -14,7 +14,7 @@ use futures_util::{StreamExt, stream};
 use services::{Connection, Taken, metadata};
 use tonic::Status;
 
-use crate::messages::{COUNTED_BYTES_MIN, Incoming, RequestBody};
+use crate::messages::{COUNTED_BYTES_MIN, IncomingRequest, MeteredRequestBody};
 use crate::unary::{self, PREFIX_BYTES};
 
 pub(crate) const ENCODING: &str = "grpc-encoding";
@@ -24,63 +24,64 @@ pub(crate) fn is_gzip(headers: &HeaderMap) -> bool {
 }
 
 /// The same request without its compression.
-pub(crate) fn unpacked(
-    mut request: Incoming,
+pub(crate) fn decompress_request(
+    mut request: IncomingRequest,
     connection: &Arc<Connection>,
     bytes_max: usize,
-) -> Incoming {
+) -> IncomingRequest {
     request.headers_mut().remove(ENCODING);
-    let packed = RequestBody::new(std::mem::take(request.body_mut()), connection);
-    let unpacker = Unpacker {
-        packed: Body::new(packed).into_data_stream(),
-        arrived: BytesMut::new(),
+    let compressed = MeteredRequestBody::new(std::mem::take(request.body_mut()), connection);
+    let decompressor = RequestDecompressor {
+        compressed: Body::new(compressed).into_data_stream(),
+        buffer: BytesMut::new(),
         connection: Arc::clone(connection),
         bytes_max,
-        taken: None,
+        reservation: None,
     };
-    *request.body_mut() = Body::from_stream(stream::try_unfold(unpacker, |mut unpacker| async {
-        Ok::<_, Status>(unpacker.next().await?.map(|message| (message, unpacker)))
-    }));
+    *request.body_mut() =
+        Body::from_stream(stream::try_unfold(decompressor, |mut decompressor| async {
+            Ok::<_, Status>(decompressor.next().await?.map(|message| (message, decompressor)))
+        }));
     request
 }
 
-struct Unpacker {
-    packed: BodyDataStream,
-    arrived: BytesMut,
+struct RequestDecompressor {
+    compressed: BodyDataStream,
+    buffer: BytesMut,
     connection: Arc<Connection>,
     bytes_max: usize,
     /// The room of the last message, until the next one is read.
-    taken: Option<Taken>,
+    reservation: Option<Taken>,
 }
 
-impl Unpacker {
+impl RequestDecompressor {
     /// The next message, with its prefix. An incomplete one at the end is passed on as it is.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
-            if let Some(mut length) = self.arrived.get(1..PREFIX_BYTES) {
+            if let Some(mut length) = self.buffer.get(1..PREFIX_BYTES) {
                 let length = length.get_u32() as usize;
                 unary::check_length(length, self.bytes_max)?;
-                if self.arrived.len() >= PREFIX_BYTES + length {
-                    let message = self.arrived.split_to(PREFIX_BYTES + length).freeze();
+                if self.buffer.len() >= PREFIX_BYTES + length {
+                    let message = self.buffer.split_to(PREFIX_BYTES + length).freeze();
                     return if message[0] == 1 {
-                        self.unpack(&message).map(Some)
+                        self.decompress(&message).map(Some)
                     } else {
                         Ok(Some(message))
                     };
                 }
             }
-            let next = self.packed.next().await;
-            self.taken = None;
+            let next = self.compressed.next().await;
+            self.reservation = None;
             match next {
-                Some(data) => self.arrived.put(data.map_err(unary::unreadable)?),
+                Some(data) => self.buffer.put(data.map_err(unary::body_error_status)?),
                 None => {
-                    return Ok(Some(self.arrived.split().freeze()).filter(|rest| !rest.is_empty()));
+                    return Ok(Some(self.buffer.split().freeze()).filter(|rest| !rest.is_empty()));
                 }
             }
         }
     }
 
-    fn unpack(&mut self, message: &[u8]) -> Result<Bytes, Status> {
+    fn decompress(&mut self, message: &[u8]) -> Result<Bytes, Status> {
         let (mut plain, bytes_max) = (vec![0; PREFIX_BYTES], self.bytes_max);
         let mut reader = MultiGzDecoder::new(&message[PREFIX_BYTES..]).take(bytes_max as u64 + 1);
         let length = reader.read_to_end(&mut plain).map_err(|error| {
@@ -91,11 +92,11 @@ impl Unpacker {
                 "grpc: received message after decompression larger than max {bytes_max}"
             )));
         }
-        self.taken = None;
-        self.taken = (length >= COUNTED_BYTES_MIN)
+        self.reservation = None;
+        self.reservation = (length >= COUNTED_BYTES_MIN)
             .then(|| Taken::new(&self.connection, length))
             .transpose()?;
-        plain[..PREFIX_BYTES].copy_from_slice(&unary::prefixed(length, 0)?);
+        plain[..PREFIX_BYTES].copy_from_slice(&unary::buffer_with_prefix(length, 0)?);
         Ok(plain.into())
     }
 }

@@ -27,6 +27,7 @@ mod calls;
 mod codec;
 mod compression;
 mod dispatch;
+mod errors;
 mod frames;
 mod gzip;
 mod messages;
@@ -34,8 +35,7 @@ mod monitor;
 mod slow;
 mod table;
 mod unary;
-mod words;
 
 pub use self::calls::Grpc;
 pub use self::messages::COUNTED_BYTES_MIN;
-pub use self::unary::{Body, PREFIX_BYTES, prefixed};
+pub use self::unary::{GrpcBody, PREFIX_BYTES, buffer_with_prefix};

@@ -17,38 +17,38 @@ use tonic::Status;
 use crate::unary::PREFIX_BYTES;
 
 /// A request whose body has not been read.
-pub(crate) type Incoming = Box<axum::http::Request<Body>>;
+pub(crate) type IncomingRequest = Box<axum::http::Request<Body>>;
 
 /// Shorter messages are not counted: requests for watchers and leases are shorter, and must not
 /// fail because of other requests.
 pub const COUNTED_BYTES_MIN: usize = 4 << 10;
 
 /// The body of a stream of requests.
-pub(crate) struct RequestBody {
+pub(crate) struct MeteredRequestBody {
     body: Body,
     connection: Arc<Connection>,
-    message: Message,
+    message: MessageTracker,
 }
 
 /// The message of a stream that is arriving.
 #[derive(Default)]
-struct Message {
+struct MessageTracker {
     /// Whether the message is compressed, and its length in four bytes.
     prefix: [u8; PREFIX_BYTES],
     /// How many bytes of the prefix have arrived.
-    present: usize,
+    prefix_received: usize,
     /// How many bytes follow the prefix and have not arrived.
     missing: usize,
-    taken: Option<Taken>,
+    reservation: Option<Taken>,
 }
 
-impl RequestBody {
+impl MeteredRequestBody {
     pub(crate) fn new(body: Body, connection: &Arc<Connection>) -> Self {
-        Self { body, connection: Arc::clone(connection), message: Message::default() }
+        Self { body, connection: Arc::clone(connection), message: MessageTracker::default() }
     }
 }
 
-impl HttpBody for RequestBody {
+impl HttpBody for MeteredRequestBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -60,7 +60,7 @@ impl HttpBody for RequestBody {
         let frame = ready!(Pin::new(body).poll_frame(context));
         if let Some(Ok(frame)) = &frame
             && let Some(data) = frame.data_ref()
-            && let Err(status) = message.follow(data, connection)
+            && let Err(status) = message.advance(data, connection)
         {
             return Poll::Ready(Some(Err(axum::Error::new(status))));
         }
@@ -72,16 +72,16 @@ impl HttpBody for RequestBody {
     }
 }
 
-impl Message {
+impl MessageTracker {
     /// Goes on with the next bytes of the stream.
-    fn follow(&mut self, mut data: &[u8], connection: &Arc<Connection>) -> Result<(), Status> {
+    fn advance(&mut self, mut data: &[u8], connection: &Arc<Connection>) -> Result<(), Status> {
         while !data.is_empty() {
-            let absent = &mut self.prefix[self.present..];
-            if !absent.is_empty() {
-                let size = absent.len().min(data.len());
-                absent[..size].copy_from_slice(&data[..size]);
-                (self.present, data) = (self.present + size, &data[size..]);
-                if self.present < PREFIX_BYTES {
+            let prefix_rest = &mut self.prefix[self.prefix_received..];
+            if !prefix_rest.is_empty() {
+                let size = prefix_rest.len().min(data.len());
+                prefix_rest[..size].copy_from_slice(&data[..size]);
+                (self.prefix_received, data) = (self.prefix_received + size, &data[size..]);
+                if self.prefix_received < PREFIX_BYTES {
                     break;
                 }
                 let [_, length @ ..] = self.prefix;
@@ -93,8 +93,8 @@ impl Message {
                 *self = Self::default();
             }
         }
-        if self.missing >= COUNTED_BYTES_MIN && self.taken.is_none() {
-            self.taken = Some(Taken::new(connection, self.missing)?);
+        if self.missing >= COUNTED_BYTES_MIN && self.reservation.is_none() {
+            self.reservation = Some(Taken::new(connection, self.missing)?);
         }
         Ok(())
     }
@@ -109,38 +109,38 @@ mod tests {
     }
 
     #[test]
-    fn only_large_messages_take_room_and_only_while_they_are_incomplete() {
+    fn only_large_incomplete_messages_reserve_memory() {
         let connection = Arc::default();
         let stream = [prefix(3), vec![1; 3], prefix(0), prefix(9_000), vec![2; 9_000]].concat();
         for size in [1, 4, 7, 4_096, stream.len()] {
-            let (mut message, mut took) = (Message::default(), false);
+            let (mut message, mut reserved) = (MessageTracker::default(), false);
             for frame in stream.chunks(size) {
-                message.follow(frame, &connection).expect("there is room");
-                took |= message.taken.is_some();
+                message.advance(frame, &connection).expect("there is room");
+                reserved |= message.reservation.is_some();
             }
-            assert_eq!(took, size < stream.len(), "frames of {size} bytes");
-            assert!(message.taken.is_none() && message.present == 0);
+            assert_eq!(reserved, size < stream.len(), "frames of {size} bytes");
+            assert!(message.reservation.is_none() && message.prefix_received == 0);
         }
     }
 
     #[test]
-    fn too_many_incomplete_messages_are_refused() {
+    fn too_many_incomplete_messages_are_rejected() {
         let connection = Arc::default();
-        let begin = || {
-            let mut message = Message::default();
-            message.follow(&prefix(2 << 20), &connection).map(|()| message)
+        let start_message = || {
+            let mut message = MessageTracker::default();
+            message.advance(&prefix(2 << 20), &connection).map(|()| message)
         };
-        let mut streams: Vec<Message> = Vec::new();
+        let mut streams: Vec<MessageTracker> = Vec::new();
         let refused = loop {
-            match begin() {
+            match start_message() {
                 Ok(message) => streams.push(message),
                 Err(status) => break status,
             }
         };
         assert_eq!((streams.len(), refused.message()), (16, "etcdserver: too many requests"));
-        let mut small = Message::default();
-        small.follow(&prefix(100), &connection).expect("small messages need no room");
+        let mut small = MessageTracker::default();
+        small.advance(&prefix(100), &connection).expect("small messages need no room");
         streams.pop();
-        assert!(begin().is_ok());
+        assert!(start_message().is_ok());
     }
 }

@@ -14,47 +14,47 @@ use tracing::warn;
 /// What a call about keys notes for that line, and for counting its answer. Its request is decoded
 /// again only if it is slow.
 #[derive(Default)]
-pub(crate) struct Notes {
+pub(crate) struct RequestStats {
     pub(crate) request: Bytes,
-    /// See [`Counted::count`].
+    /// See [`ResponseCount::count`].
     pub(crate) count: i64,
     /// Whether the call reads a range of several keys.
     pub(crate) is_range: bool,
 }
 
 /// The answer to a call about keys.
-pub(crate) trait Counted {
+pub(crate) trait ResponseCount {
     /// The number of keys that were read or deleted. For a transaction, 1 if it has succeeded.
     fn count(&self) -> i64;
 }
 
-impl Counted for SplicedRange {
+impl ResponseCount for SplicedRange {
     fn count(&self) -> i64 {
         self.first.count
     }
 }
 
-impl Counted for spliced::PutResponse {
+impl ResponseCount for spliced::PutResponse {
     fn count(&self) -> i64 {
         0
     }
 }
 
-impl Counted for spliced::DeleteRangeResponse {
+impl ResponseCount for spliced::DeleteRangeResponse {
     fn count(&self) -> i64 {
         self.deleted
     }
 }
 
-impl Counted for spliced::TxnResponse {
+impl ResponseCount for spliced::TxnResponse {
     fn count(&self) -> i64 {
         self.succeeded.into()
     }
 }
 
-impl Notes {
+impl RequestStats {
     /// How the connection counts the answer.
-    pub(crate) fn payload(&self) -> PayloadKind {
+    pub(crate) fn payload_kind(&self) -> PayloadKind {
         if self.is_range { PayloadKind::Range } else { PayloadKind::Answer }
     }
 
@@ -65,22 +65,22 @@ impl Notes {
         method: Method,
         remote: Option<SocketAddr>,
         took: Duration,
-        answer_bytes: usize,
+        response_bytes: usize,
     ) {
         let signed = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
         let Self { request, count, .. } = self;
-        let (bytes, answer_bytes) = (signed(request.len()), signed(answer_bytes));
+        let (bytes, response_bytes) = (signed(request.len()), signed(response_bytes));
         let described = match method {
             Method::KvRange => RangeRequest::decode(request)
-                .map(|range| ([0, bytes, count, answer_bytes], describe::range(&range))),
+                .map(|range| ([0, bytes, count, response_bytes], describe::range(&range))),
             Method::KvPut => PutRequest::decode(request)
-                .map(|put| ([1, bytes, 0, answer_bytes], describe::put(&put))),
+                .map(|put| ([1, bytes, 0, response_bytes], describe::put(&put))),
             Method::KvDeleteRange => DeleteRangeRequest::decode(request)
-                .map(|delete| ([0, bytes, count, answer_bytes], describe::delete_range(&delete))),
+                .map(|delete| ([0, bytes, count, response_bytes], describe::delete_range(&delete))),
             Method::KvTxn => TxnRequest::decode(request).map(|txn| {
                 let chosen = if count == 1 { &txn.success } else { &txn.failure };
                 let bytes = signed(chosen.iter().map(Message::encoded_len).sum());
-                ([signed(chosen.len()), bytes, 0, answer_bytes], describe::txn(&txn))
+                ([signed(chosen.len()), bytes, 0, response_bytes], describe::txn(&txn))
             }),
             _ => Ok(([-1; 4], String::new())),
         };

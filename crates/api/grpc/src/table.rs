@@ -79,7 +79,7 @@ pub(crate) use with_methods;
 
 /// In which directions a method sends streams of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Streams {
+pub(crate) enum StreamingKind {
     /// Each side sends one message.
     None,
     /// The client sends one message, and the server a stream.
@@ -90,16 +90,16 @@ pub(crate) enum Streams {
 
 macro_rules! streams_of {
     (stream) => {
-        Streams::FromServer
+        StreamingKind::FromServer
     };
     (talk) => {
-        Streams::Both
+        StreamingKind::Both
     };
     (framed) => {
-        Streams::Both
+        StreamingKind::Both
     };
     ($how:ident) => {
-        Streams::None
+        StreamingKind::None
     };
 }
 
@@ -107,7 +107,7 @@ macro_rules! streams_of {
 macro_rules! define_streams {
     ($($method:ident $how:ident $service:ident $function:ident;)*) => {
         /// In which directions the method sends streams.
-        pub(crate) fn streams(method: Method) -> Streams {
+        pub(crate) fn streams(method: Method) -> StreamingKind {
             match method {
                 $(Method::$method => streams_of!($how),)*
             }

@@ -25,17 +25,17 @@ use services::{
 };
 use tonic::{Code, Status};
 
-use crate::monitor::{Call, Monitor};
+use crate::monitor::{ActiveCall, CallMetrics};
 
 /// The bytes before a message: whether it is compressed, and its length in four bytes.
 pub const PREFIX_BYTES: usize = 5;
 
 /// The longest answer. etcd's servers have the same limit.
-const ANSWER_BYTES_MAX: u32 = i32::MAX.unsigned_abs();
+const RESPONSE_BYTES_MAX: u32 = i32::MAX.unsigned_abs();
 
 /// A range up to this size is copied into one buffer. It fits into about one frame, so that costs
 /// less than to send the pieces.
-const WHOLE_BYTES_MAX: usize = 16 << 10;
+const COPIED_RANGE_BYTES_MAX: usize = 16 << 10;
 
 /// A long message is given to `h2` in slices of this size. `h2` assigns the connection's window to
 /// the bytes that it has, in their order, so a short answer would wait for whole messages.
@@ -45,18 +45,18 @@ const SLICE_BYTES: usize = 128 << 10;
 const HEADER_BYTES: usize = 48;
 
 /// The body of an answer.
-pub struct Body(Payload);
+pub struct GrpcBody(BodyState);
 
-enum Payload {
+enum BodyState {
     /// A message with its prefix, followed by the status OK.
     Message(Data),
     /// The same for a message whose rest is still being read.
     PartialResponse(Box<PartialResponse>),
     /// The status OK is still to be sent.
-    WentWell,
+    OkTrailers,
     Done,
     /// The body of a stream, whose end is counted.
-    Stream(axum::body::Body, Call<Arc<Monitor>>),
+    Stream(axum::body::Body, ActiveCall<Arc<CallMetrics>>),
     /// The body of any other response.
     Other(axum::body::Body),
     /// A body that transforms another one.
@@ -67,29 +67,33 @@ enum Payload {
 struct PartialResponse {
     first: Data,
     rest: Box<RestOfRange>,
-    call: Option<Call<Arc<Monitor>>>,
+    call: Option<ActiveCall<Arc<CallMetrics>>>,
 }
 
 /// A body that this module has not framed.
-impl From<axum::body::Body> for Body {
+impl From<axum::body::Body> for GrpcBody {
     fn from(body: axum::body::Body) -> Self {
-        Self(Payload::Other(body))
+        Self(BodyState::Other(body))
     }
 }
 
 /// An empty body.
-impl Default for Body {
+impl Default for GrpcBody {
     fn default() -> Self {
-        Self(Payload::Done)
+        Self(BodyState::Done)
     }
 }
 
-impl Body {
+impl GrpcBody {
     /// Counts a message as unsent until the client has received it.
-    pub(crate) fn counted(mut self, connection: &Arc<Connection>, kind: PayloadKind) -> Self {
+    pub(crate) fn count_as_unsent(
+        mut self,
+        connection: &Arc<Connection>,
+        kind: PayloadKind,
+    ) -> Self {
         let data = match &mut self.0 {
-            Payload::Message(data) => data,
-            Payload::PartialResponse(begun) => &mut begun.first,
+            BodyState::Message(data) => data,
+            BodyState::PartialResponse(partial) => &mut partial.first,
             _ => return self,
         };
         data.count(Unsent::new(connection, kind, data.remaining()));
@@ -100,7 +104,7 @@ impl Body {
     pub(crate) fn wrapping(
         body: impl HttpBody<Data = Data, Error = axum::Error> + Send + 'static,
     ) -> Self {
-        Self(Payload::Wrapped(Box::pin(body)))
+        Self(BodyState::Wrapped(Box::pin(body)))
     }
 
     /// A response that this module has not framed.
@@ -109,20 +113,20 @@ impl Body {
     }
 
     /// Whether the body is a message that is complete, so that its call cannot fail any more.
-    pub(crate) fn is_whole(&self) -> bool {
-        matches!(self.0, Payload::Message(_))
+    pub(crate) fn is_complete_message(&self) -> bool {
+        matches!(self.0, BodyState::Message(_))
     }
 
     /// The same body, if it is a stream or a message that is still being read. The call ends when
     /// the body does.
-    pub(crate) fn monitored(self, call: Call<Arc<Monitor>>) -> Self {
+    pub(crate) fn with_call(self, call: ActiveCall<Arc<CallMetrics>>) -> Self {
         match self.0 {
-            Payload::Other(body) => Self(Payload::Stream(body, call)),
-            Payload::PartialResponse(mut begun) => {
-                begun.call = Some(call);
-                Self(Payload::PartialResponse(begun))
+            BodyState::Other(body) => Self(BodyState::Stream(body, call)),
+            BodyState::PartialResponse(mut partial) => {
+                partial.call = Some(call);
+                Self(BodyState::PartialResponse(partial))
             }
-            content => Self(content),
+            state => Self(state),
         }
     }
 
@@ -130,16 +134,16 @@ impl Body {
     #[must_use]
     pub fn message_bytes(&self) -> usize {
         match &self.0 {
-            Payload::Message(message) => message.remaining() - PREFIX_BYTES,
-            Payload::PartialResponse(begun) => {
-                begun.first.remaining() + begun.rest.bytes - PREFIX_BYTES
+            BodyState::Message(message) => message.remaining() - PREFIX_BYTES,
+            BodyState::PartialResponse(partial) => {
+                partial.first.remaining() + partial.rest.bytes - PREFIX_BYTES
             }
             _ => 0,
         }
     }
 }
 
-impl HttpBody for Body {
+impl HttpBody for GrpcBody {
     type Data = Data;
     type Error = axum::Error;
 
@@ -147,10 +151,10 @@ impl HttpBody for Body {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Data>, axum::Error>>> {
-        let Self(content) = &mut *self;
-        if let Payload::Other(body) | Payload::Stream(body, _) = content {
+        let Self(state) = &mut *self;
+        if let BodyState::Other(body) | BodyState::Stream(body, _) = state {
             let mut frame = ready!(Pin::new(body).poll_frame(context));
-            if let (Some(Ok(frame)), Payload::Stream(_, call)) = (&mut frame, content)
+            if let (Some(Ok(frame)), BodyState::Stream(_, call)) = (&mut frame, state)
                 && let Some(trailers) = frame.trailers_mut()
             {
                 reencode_status(trailers);
@@ -159,46 +163,46 @@ impl HttpBody for Body {
             }
             return Poll::Ready(frame.map(|frame| Ok(frame?.map_data(Data::from))));
         }
-        if let Payload::Wrapped(body) = content {
+        if let BodyState::Wrapped(body) = state {
             return body.as_mut().poll_frame(context);
         }
-        if let Payload::PartialResponse(begun) = content {
-            let PartialResponse { first, rest, call } = &mut **begun;
+        if let BodyState::PartialResponse(partial) = state {
+            let PartialResponse { first, rest, call } = &mut **partial;
             if first.has_remaining() {
                 return Poll::Ready(Some(Ok(Frame::data(first.take_front(SLICE_BYTES)))));
             }
-            let sent = match ready!(rest.pieces.as_mut().poll_next(context)) {
-                Some(Ok(piece)) => {
-                    *first = piece;
+            let result = match ready!(rest.pieces.as_mut().poll_next(context)) {
+                Some(Ok(chunk)) => {
+                    *first = chunk;
                     return Poll::Ready(Some(Ok(Frame::data(first.take_front(SLICE_BYTES)))));
                 }
                 Some(Err(status)) => Err(status),
                 None => Ok(()),
             };
             if let Some(call) = call {
-                call.end(sent.as_ref().map_or_else(Status::code, |()| Code::Ok));
+                call.end(result.as_ref().map_or_else(Status::code, |()| Code::Ok));
             }
-            if let Err(status) = sent {
-                *content = Payload::Done;
+            if let Err(status) = result {
+                *state = BodyState::Done;
                 let mut trailers = HeaderMap::new();
                 let added = status.add_header(&mut trailers).map_err(axum::Error::new);
                 reencode_status(&mut trailers);
                 return Poll::Ready(Some(added.map(|()| Frame::trailers(trailers))));
             }
-            *content = Payload::WentWell;
+            *state = BodyState::OkTrailers;
         }
-        if let Payload::Message(message) = content
+        if let BodyState::Message(message) = state
             && message.remaining() > 2 * SLICE_BYTES
         {
             return Poll::Ready(Some(Ok(Frame::data(message.take_front(SLICE_BYTES)))));
         }
-        let frame = match std::mem::replace(content, Payload::Done) {
-            Payload::Message(message) => {
-                *content = Payload::WentWell;
+        let frame = match std::mem::replace(state, BodyState::Done) {
+            BodyState::Message(message) => {
+                *state = BodyState::OkTrailers;
                 Some(Frame::data(message))
             }
-            Payload::WentWell => {
-                let status = [(Status::GRPC_STATUS, WELL), (Status::GRPC_MESSAGE, NO_MESSAGE)];
+            BodyState::OkTrailers => {
+                let status = [(Status::GRPC_STATUS, STATUS_OK), (Status::GRPC_MESSAGE, NO_MESSAGE)];
                 Some(Frame::trailers(HeaderMap::from_iter(status)))
             }
             _ => None,
@@ -208,18 +212,18 @@ impl HttpBody for Body {
 
     fn is_end_stream(&self) -> bool {
         match &self.0 {
-            Payload::Message(_)
-            | Payload::PartialResponse(..)
-            | Payload::WentWell
-            | Payload::Wrapped(_) => false,
-            Payload::Done => true,
-            Payload::Other(body) | Payload::Stream(body, _) => body.is_end_stream(),
+            BodyState::Message(_)
+            | BodyState::PartialResponse(..)
+            | BodyState::OkTrailers
+            | BodyState::Wrapped(_) => false,
+            BodyState::Done => true,
+            BodyState::Other(body) | BodyState::Stream(body, _) => body.is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
-            Payload::Other(body) | Payload::Stream(body, _) => body.size_hint(),
+            BodyState::Other(body) | BodyState::Stream(body, _) => body.size_hint(),
             // If the length were known, the server would send it in a header that etcd does not
             // send.
             _ => SizeHint::default(),
@@ -227,11 +231,11 @@ impl HttpBody for Body {
     }
 }
 
-const WELL: HeaderValue = HeaderValue::from_static("0");
+const STATUS_OK: HeaderValue = HeaderValue::from_static("0");
 const NO_MESSAGE: HeaderValue = HeaderValue::from_static("");
 pub(crate) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
-/// Refuses a request whose message [`request`] cannot read, because it is compressed.
+/// Refuses a request whose message [`read_message`] cannot read, because it is compressed.
 ///
 /// # Errors
 ///
@@ -251,33 +255,33 @@ pub(crate) fn check_encoding(headers: &HeaderMap) -> Result<(), Status> {
 /// # Errors
 ///
 /// etcd's status for a message that is too large or incomplete, or if there is no room.
-pub(crate) async fn request(
+pub(crate) async fn read_message(
     body: impl HttpBody<Data = Bytes, Error: Into<axum::BoxError>>,
     bytes_max: usize,
     budget: &ConnectionBudget,
 ) -> Result<(Bytes, Option<RequestGrant<'_>>), Status> {
     let mut body = pin!(body);
-    let mut message = Arriving::default();
+    let mut message = MessageAssembler::default();
     let (mut unfinished, mut grant) = (None, None);
     // Some clients end a request with an empty frame of its own. This waits for that frame, because
     // it would otherwise arrive for a stream that is closed.
     while !body.is_end_stream() {
         let data = match std::future::poll_fn(|context| body.as_mut().poll_frame(context)).await {
             Some(Ok(frame)) => frame.into_data(),
-            Some(Err(error)) => return Err(unreadable(error)),
+            Some(Err(error)) => return Err(body_error_status(error)),
             None => break,
         };
         if let Ok(data) = data {
-            message.add(data, bytes_max)?;
+            message.push(data, bytes_max)?;
         }
         if unfinished.is_none()
             && let Some(length) = message.length_if_unfinished()
         {
-            let taken = RequestGrant::for_unfinished(budget, Purpose::Request, length).await?;
-            (unfinished, grant) = (Some(taken.0), taken.1);
+            let reserved = RequestGrant::for_unfinished(budget, Purpose::Request, length).await?;
+            (unfinished, grant) = (Some(reserved.0), reserved.1);
         }
     }
-    let message = message.whole()?;
+    let message = message.finish()?;
     let bytes = message.len();
     drop(unfinished);
     if grant.is_none() {
@@ -289,7 +293,7 @@ pub(crate) async fn request(
 /// The status of a call whose body has failed: the one in the error, or else that of a client that
 /// is gone.
 #[cold]
-pub(crate) fn unreadable(error: impl Into<axum::BoxError>) -> Status {
+pub(crate) fn body_error_status(error: impl Into<axum::BoxError>) -> Status {
     let error = error.into();
     let first: &dyn std::error::Error = &*error;
     let mut causes = std::iter::successors(Some(first), |error| error.source());
@@ -298,11 +302,11 @@ pub(crate) fn unreadable(error: impl Into<axum::BoxError>) -> Status {
 }
 
 /// Refuses a message of this length if it is too long.
-pub(crate) fn check_length(found: usize, bytes_max: usize) -> Result<(), Status> {
-    if found <= bytes_max {
+pub(crate) fn check_length(length: usize, bytes_max: usize) -> Result<(), Status> {
+    if length <= bytes_max {
         return Ok(());
     }
-    let text = format!("grpc: received message larger than max ({found} vs. {bytes_max})");
+    let text = format!("grpc: received message larger than max ({length} vs. {bytes_max})");
     Err(Status::resource_exhausted(text))
 }
 
@@ -313,7 +317,7 @@ pub(crate) fn check_length(found: usize, bytes_max: usize) -> Result<(), Status>
 /// etcd's status for a malformed message.
 pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message)
-        .map_err(|why| Status::internal(format!("grpc: error unmarshalling request: {why}")))
+        .map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))
 }
 
 /// The answer of a successful call.
@@ -321,14 +325,14 @@ pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> 
 /// # Errors
 ///
 /// etcd's status for a message that is too long.
-pub(crate) fn response(message: &impl Message) -> Result<Response<Body>, Status> {
+pub(crate) fn response(message: &impl Message) -> Result<Response<GrpcBody>, Status> {
     let bytes = message.encoded_len();
     let prefix = prefix(bytes)?;
     // Single bytes are appended faster to a vector than to a `BytesMut`.
     let mut buffer = Vec::with_capacity(PREFIX_BYTES + bytes);
     buffer.extend_from_slice(&prefix);
     message.encode_raw(&mut buffer);
-    Ok(sent(Payload::Message(Bytes::from(buffer).into())))
+    Ok(grpc_response(BodyState::Message(Bytes::from(buffer).into())))
 }
 
 /// The same for a range. The records of a long range are not copied.
@@ -336,13 +340,13 @@ pub(crate) fn response(message: &impl Message) -> Result<Response<Body>, Status>
 /// # Errors
 ///
 /// As [`response`].
-pub(crate) fn range(range: RangeResponse) -> Result<Response<Body>, Status> {
+pub(crate) fn range_response(range: RangeResponse) -> Result<Response<GrpcBody>, Status> {
     let bytes = range.encoded_len();
-    if bytes <= WHOLE_BYTES_MAX {
+    if bytes <= COPIED_RANGE_BYTES_MAX {
         return response(&range);
     }
-    let buffer = prefixed(bytes, HEADER_BYTES)?;
-    Ok(sent(Payload::Message(range.into_pieces(buffer).into())))
+    let buffer = buffer_with_prefix(bytes, HEADER_BYTES)?;
+    Ok(grpc_response(BodyState::Message(range.into_pieces(buffer).into())))
 }
 
 /// The same for a range of which only the beginning may be read.
@@ -350,32 +354,36 @@ pub(crate) fn range(range: RangeResponse) -> Result<Response<Body>, Status> {
 /// # Errors
 ///
 /// As [`response`].
-pub(crate) fn spliced_range(answer: SplicedRange) -> Result<Response<Body>, Status> {
-    let SplicedRange { first, rest, .. } = answer;
-    let Some(rest) = rest else { return range(first) };
-    let buffer = prefixed(first.encoded_len() + rest.bytes, HEADER_BYTES)?;
+pub(crate) fn spliced_range(spliced: SplicedRange) -> Result<Response<GrpcBody>, Status> {
+    let SplicedRange { first, rest, .. } = spliced;
+    let Some(rest) = rest else { return range_response(first) };
+    let buffer = buffer_with_prefix(first.encoded_len() + rest.bytes, HEADER_BYTES)?;
     let first = first.into_pieces(buffer).into();
-    Ok(sent(Payload::PartialResponse(Box::new(PartialResponse { first, rest, call: None }))))
+    Ok(grpc_response(BodyState::PartialResponse(Box::new(PartialResponse {
+        first,
+        rest,
+        call: None,
+    }))))
 }
 
-/// A buffer that begins with the prefix of a message of this length, and has `room` for more bytes.
+/// A buffer that begins with the prefix of a message of this length, and has `capacity` for more bytes.
 ///
 /// # Errors
 ///
 /// etcd's status for a message that is too long.
-pub fn prefixed(length: usize, room: usize) -> Result<BytesMut, Status> {
+pub fn buffer_with_prefix(length: usize, capacity: usize) -> Result<BytesMut, Status> {
     let prefix = prefix(length)?;
-    let mut buffer = BytesMut::with_capacity(PREFIX_BYTES + room);
+    let mut buffer = BytesMut::with_capacity(PREFIX_BYTES + capacity);
     buffer.extend_from_slice(&prefix);
     Ok(buffer)
 }
 
 /// The prefix of a message of this length, or etcd's status if it is too long.
 pub(crate) fn prefix(length: usize) -> Result<[u8; PREFIX_BYTES], Status> {
-    let Some(length) = u32::try_from(length).ok().filter(|length| *length <= ANSWER_BYTES_MAX)
+    let Some(length) = u32::try_from(length).ok().filter(|length| *length <= RESPONSE_BYTES_MAX)
     else {
         return Err(Status::resource_exhausted(format!(
-            "grpc: trying to send message larger than max ({length} vs. {ANSWER_BYTES_MAX})"
+            "grpc: trying to send message larger than max ({length} vs. {RESPONSE_BYTES_MAX})"
         )));
     };
     let mut prefix = [0; PREFIX_BYTES];
@@ -383,21 +391,21 @@ pub(crate) fn prefix(length: usize) -> Result<[u8; PREFIX_BYTES], Status> {
     Ok(prefix)
 }
 
-fn sent(message: Payload) -> Response<Body> {
-    let mut response = Response::new(Body(message));
+fn grpc_response(message: BodyState) -> Response<GrpcBody> {
+    let mut response = Response::new(GrpcBody(message));
     response.headers_mut().insert(header::CONTENT_TYPE, GRPC);
     response
 }
 
 /// The bytes of a message that have arrived.
 #[derive(Default)]
-struct Arriving {
+struct MessageAssembler {
     /// They include the prefix. Usually this is a single frame, which is not copied.
     bytes: Bytes,
 }
 
-impl Arriving {
-    fn add(&mut self, data: Bytes, bytes_max: usize) -> Result<(), Status> {
+impl MessageAssembler {
+    fn push(&mut self, data: Bytes, bytes_max: usize) -> Result<(), Status> {
         // What follows the message is not stored. Otherwise a client could fill the memory with it.
         if self.length().is_some_and(|length| self.bytes.len() >= PREFIX_BYTES + length) {
             return Ok(());
@@ -426,7 +434,7 @@ impl Arriving {
         self.length().filter(|length| self.bytes.len() < PREFIX_BYTES + length)
     }
 
-    fn whole(self) -> Result<Bytes, Status> {
+    fn finish(self) -> Result<Bytes, Status> {
         let Some(length) = self.length() else {
             return Err(Status::internal("Missing request message."));
         };

@@ -1,6 +1,6 @@
 //! Stores the answers to ranges, for serializable ranges that ask the same.
 
-mod answers;
+mod responses;
 
 use std::sync::Arc;
 
@@ -11,9 +11,9 @@ use services::{
     Caller, Election, Kv, Lease, Lock, Messages, Services, SplicedRange, Status, async_trait,
 };
 
-use self::answers::CachedAnswers;
+use self::responses::ResponseCache;
 use crate::counters::Counters;
-use crate::keys::{KeyRange, written_by};
+use crate::keys::{KeyRange, written_ranges};
 use crate::upstream::check_read;
 
 /// Answers serializable ranges from a cache of 2,048 answers and 64 MiB.
@@ -33,8 +33,8 @@ pub fn cache(services: Services) -> Services {
 /// The same as [`cache()`], and counts hits, misses and entries.
 #[must_use]
 pub fn cache_counted(mut services: Services, counters: Arc<Counters>) -> Services {
-    let answers = CachedAnswers::new(Arc::clone(&counters));
-    let layer = Arc::new(Cache { upstream: services.clone(), answers, counters });
+    let responses = ResponseCache::new(Arc::clone(&counters));
+    let layer = Arc::new(CacheLayer { upstream: services.clone(), responses, counters });
     services.kv = layer.clone();
     services.lease = layer.clone();
     services.lock = layer.clone();
@@ -42,14 +42,14 @@ pub fn cache_counted(mut services: Services, counters: Arc<Counters>) -> Service
     services
 }
 
-struct Cache {
+struct CacheLayer {
     upstream: Services,
-    answers: CachedAnswers,
+    responses: ResponseCache,
     counters: Arc<Counters>,
 }
 
 #[async_trait]
-impl Kv for Cache {
+impl Kv for CacheLayer {
     services::forward! {
         upstream.kv;
         range_stream(pb::RangeRequest) -> Messages<pb::RangeStreamResponse>;
@@ -72,11 +72,11 @@ impl Kv for Cache {
         let serializable = pb::RangeRequest { serializable: true, ..request.clone() };
         let encoded = Bytes::from(serializable.encode_to_vec());
         if request.serializable {
-            if let Some(answer) = self.answers.find(&encoded) {
+            if let Some(response) = self.responses.find(&encoded) {
                 match check_read(&*self.upstream.kv, caller, serializable).await {
                     Ok(_) => {
                         self.counters.hits.add(1);
-                        return Ok(Arc::unwrap_or_clone(answer).into());
+                        return Ok(Arc::unwrap_or_clone(response).into());
                     }
                     // The range would wait for an unreachable cluster again.
                     Err(status) if status.code() == services::Code::Unavailable => {
@@ -88,10 +88,10 @@ impl Kv for Cache {
             }
             self.counters.misses.add(1);
         }
-        let read = self.answers.begin_read(KeyRange::new(&request.key, &request.range_end));
-        let answer = self.upstream.kv.range_spliced(caller, request).await?;
-        read.end(encoded, answer.rest.is_none().then_some(&answer.first));
-        Ok(answer)
+        let read = self.responses.begin_read(KeyRange::new(&request.key, &request.range_end));
+        let response = self.upstream.kv.range_spliced(caller, request).await?;
+        read.finish(encoded, response.rest.is_none().then_some(&response.first));
+        Ok(response)
     }
 
     async fn put(
@@ -99,8 +99,12 @@ impl Kv for Cache {
         caller: &Caller,
         request: pb::PutRequest,
     ) -> Result<pb::PutResponse, Status> {
-        let write = self.answers.begin_write(vec![KeyRange::new(&request.key, &[])]);
-        self.upstream.kv.put(caller, request).await.inspect(|answer| write.end(answer.header))
+        let write = self.responses.begin_write(vec![KeyRange::new(&request.key, &[])]);
+        self.upstream
+            .kv
+            .put(caller, request)
+            .await
+            .inspect(|response| write.finish(response.header))
     }
 
     async fn put_spliced(
@@ -108,12 +112,12 @@ impl Kv for Cache {
         caller: &Caller,
         request: pb::PutRequest,
     ) -> Result<spliced::PutResponse, Status> {
-        let write = self.answers.begin_write(vec![KeyRange::new(&request.key, &[])]);
+        let write = self.responses.begin_write(vec![KeyRange::new(&request.key, &[])]);
         self.upstream
             .kv
             .put_spliced(caller, request)
             .await
-            .inspect(|answer| write.end(answer.header))
+            .inspect(|response| write.finish(response.header))
     }
 
     async fn delete_range(
@@ -121,12 +125,13 @@ impl Kv for Cache {
         caller: &Caller,
         request: pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, Status> {
-        let write = self.answers.begin_write(vec![KeyRange::new(&request.key, &request.range_end)]);
+        let write =
+            self.responses.begin_write(vec![KeyRange::new(&request.key, &request.range_end)]);
         self.upstream
             .kv
             .delete_range(caller, request)
             .await
-            .inspect(|answer| write.end(answer.header))
+            .inspect(|response| write.finish(response.header))
     }
 
     async fn delete_range_spliced(
@@ -134,12 +139,13 @@ impl Kv for Cache {
         caller: &Caller,
         request: pb::DeleteRangeRequest,
     ) -> Result<spliced::DeleteRangeResponse, Status> {
-        let write = self.answers.begin_write(vec![KeyRange::new(&request.key, &request.range_end)]);
+        let write =
+            self.responses.begin_write(vec![KeyRange::new(&request.key, &request.range_end)]);
         self.upstream
             .kv
             .delete_range_spliced(caller, request)
             .await
-            .inspect(|answer| write.end(answer.header))
+            .inspect(|response| write.finish(response.header))
     }
 
     async fn txn(
@@ -147,8 +153,12 @@ impl Kv for Cache {
         caller: &Caller,
         request: pb::TxnRequest,
     ) -> Result<pb::TxnResponse, Status> {
-        let write = self.answers.begin_write(written_by(&request));
-        self.upstream.kv.txn(caller, request).await.inspect(|answer| write.end(answer.header))
+        let write = self.responses.begin_write(written_ranges(&request));
+        self.upstream
+            .kv
+            .txn(caller, request)
+            .await
+            .inspect(|response| write.finish(response.header))
     }
 
     async fn txn_spliced(
@@ -156,12 +166,12 @@ impl Kv for Cache {
         caller: &Caller,
         request: pb::TxnRequest,
     ) -> Result<spliced::TxnResponse, Status> {
-        let write = self.answers.begin_write(written_by(&request));
+        let write = self.responses.begin_write(written_ranges(&request));
         self.upstream
             .kv
             .txn_spliced(caller, request)
             .await
-            .inspect(|answer| write.end(answer.header))
+            .inspect(|response| write.finish(response.header))
     }
 
     async fn compact(
@@ -169,13 +179,17 @@ impl Kv for Cache {
         caller: &Caller,
         request: pb::CompactionRequest,
     ) -> Result<pb::CompactionResponse, Status> {
-        let write = self.answers.begin_write(vec![KeyRange::all()]);
-        self.upstream.kv.compact(caller, request).await.inspect(|answer| write.end(answer.header))
+        let write = self.responses.begin_write(vec![KeyRange::all()]);
+        self.upstream
+            .kv
+            .compact(caller, request)
+            .await
+            .inspect(|response| write.finish(response.header))
     }
 }
 
 #[async_trait]
-impl Lease for Cache {
+impl Lease for CacheLayer {
     services::forward! {
         upstream.lease;
         lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
@@ -191,24 +205,28 @@ impl Lease for Cache {
         request: pb::LeaseRevokeRequest,
     ) -> Result<pb::LeaseRevokeResponse, Status> {
         // The lease can have any keys.
-        let write = self.answers.begin_write(vec![KeyRange::all()]);
+        let write = self.responses.begin_write(vec![KeyRange::all()]);
         self.upstream
             .lease
             .lease_revoke(caller, request)
             .await
-            .inspect(|answer| write.end(answer.header))
+            .inspect(|response| write.finish(response.header))
     }
 }
 
 #[async_trait]
-impl Lock for Cache {
+impl Lock for CacheLayer {
     async fn lock(
         &self,
         caller: &Caller,
         request: v3lockpb::LockRequest,
     ) -> Result<v3lockpb::LockResponse, Status> {
-        let write = self.answers.begin_write(vec![KeyRange::below(&request.name)]);
-        self.upstream.lock.lock(caller, request).await.inspect(|answer| write.end(answer.header))
+        let write = self.responses.begin_write(vec![KeyRange::with_prefix(&request.name)]);
+        self.upstream
+            .lock
+            .lock(caller, request)
+            .await
+            .inspect(|response| write.finish(response.header))
     }
 
     async fn unlock(
@@ -216,13 +234,17 @@ impl Lock for Cache {
         caller: &Caller,
         request: v3lockpb::UnlockRequest,
     ) -> Result<v3lockpb::UnlockResponse, Status> {
-        let write = self.answers.begin_write(vec![KeyRange::new(&request.key, &[])]);
-        self.upstream.lock.unlock(caller, request).await.inspect(|answer| write.end(answer.header))
+        let write = self.responses.begin_write(vec![KeyRange::new(&request.key, &[])]);
+        self.upstream
+            .lock
+            .unlock(caller, request)
+            .await
+            .inspect(|response| write.finish(response.header))
     }
 }
 
 #[async_trait]
-impl Election for Cache {
+impl Election for CacheLayer {
     services::forward! {
         upstream.election;
         leader(elect::LeaderRequest) -> elect::LeaderResponse;
@@ -234,12 +256,12 @@ impl Election for Cache {
         caller: &Caller,
         request: elect::CampaignRequest,
     ) -> Result<elect::CampaignResponse, Status> {
-        let write = self.answers.begin_write(vec![KeyRange::below(&request.name)]);
+        let write = self.responses.begin_write(vec![KeyRange::with_prefix(&request.name)]);
         self.upstream
             .election
             .campaign(caller, request)
             .await
-            .inspect(|answer| write.end(answer.header))
+            .inspect(|response| write.finish(response.header))
     }
 
     async fn proclaim(
@@ -247,12 +269,12 @@ impl Election for Cache {
         caller: &Caller,
         request: elect::ProclaimRequest,
     ) -> Result<elect::ProclaimResponse, Status> {
-        let write = self.answers.begin_write(key_of(request.leader.as_ref()));
+        let write = self.responses.begin_write(leader_key_range(request.leader.as_ref()));
         self.upstream
             .election
             .proclaim(caller, request)
             .await
-            .inspect(|answer| write.end(answer.header))
+            .inspect(|response| write.finish(response.header))
     }
 
     async fn resign(
@@ -260,16 +282,16 @@ impl Election for Cache {
         caller: &Caller,
         request: elect::ResignRequest,
     ) -> Result<elect::ResignResponse, Status> {
-        let write = self.answers.begin_write(key_of(request.leader.as_ref()));
+        let write = self.responses.begin_write(leader_key_range(request.leader.as_ref()));
         self.upstream
             .election
             .resign(caller, request)
             .await
-            .inspect(|answer| write.end(answer.header))
+            .inspect(|response| write.finish(response.header))
     }
 }
 
-fn key_of(leader: Option<&elect::LeaderKey>) -> Vec<KeyRange> {
+fn leader_key_range(leader: Option<&elect::LeaderKey>) -> Vec<KeyRange> {
     leader.iter().map(|leader| KeyRange::new(&leader.key, &[])).collect()
 }
 

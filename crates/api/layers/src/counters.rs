@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The counts of the layers that were created with this value.
 #[derive(Debug, Default)]
 pub struct Counters {
-    pub(crate) hits: Count,
-    pub(crate) misses: Count,
-    pub(crate) entries: Count,
-    pub(crate) watchers: Count,
-    pub(crate) feeds: Count,
-    pub(crate) shared_responses: Count,
+    pub(crate) hits: AtomicCount,
+    pub(crate) misses: AtomicCount,
+    pub(crate) entries: AtomicCount,
+    pub(crate) watchers: AtomicCount,
+    pub(crate) feeds: AtomicCount,
+    pub(crate) shared_responses: AtomicCount,
 }
 
 impl Counters {
@@ -49,9 +49,9 @@ impl Counters {
 
 /// A number that threads share.
 #[derive(Debug, Default)]
-pub(crate) struct Count(AtomicU64);
+pub(crate) struct AtomicCount(AtomicU64);
 
-impl Count {
+impl AtomicCount {
     pub(crate) fn add(&self, count: usize) {
         self.0.fetch_add(count as u64, Ordering::Relaxed);
     }

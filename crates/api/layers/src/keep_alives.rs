@@ -10,7 +10,7 @@ use proto::etcdserverpb as pb;
 use services::{Caller, Code, Lease, Messages, Services, Status, async_trait};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::upstream::{broken, detached, ended};
+use crate::upstream::{detached, retryable_status, stream_ended};
 
 /// Renewals of a client's stream that run at once, as on a member.
 const RENEWALS_MAX: usize = 128;
@@ -27,18 +27,18 @@ const WAITING_MAX: usize = 65_536;
 /// one. So the upstream has renewed the lease after the client has asked, and the TTL holds.
 #[must_use]
 pub fn merge_keep_alives(mut services: Services) -> Services {
-    services.lease = Arc::new(KeepAlives { upstream: services.lease, shared: Arc::default() });
+    services.lease = Arc::new(KeepAliveLayer { upstream: services.lease, shared: Arc::default() });
     services
 }
 
-struct KeepAlives {
+struct KeepAliveLayer {
     upstream: Arc<dyn Lease>,
-    shared: Arc<Mutex<HashMap<Credentials, SharedStream>>>,
+    shared: Arc<Mutex<HashMap<StreamKey, SharedStream>>>,
 }
 
 /// The facts about a caller on which the upstream's answers depend.
 #[derive(Clone, Eq, Hash, PartialEq)]
-struct Credentials {
+struct StreamKey {
     token: Option<Arc<str>>,
     certified_user: Option<String>,
     requires_leader: bool,
@@ -47,20 +47,20 @@ struct Credentials {
 /// The way to the task of a shared stream. The task ends when no client uses it.
 struct SharedStream {
     renewals: mpsc::WeakSender<Renewal>,
-    failure: Failure,
+    failure: FailureReceiver,
 }
 
 /// The error of a shared stream. It is set before the renewals that wait are dropped.
-type Failure = watch::Receiver<Option<Status>>;
+type FailureReceiver = watch::Receiver<Option<Status>>;
 
-type Reply = oneshot::Sender<Result<pb::LeaseKeepAliveResponse, Status>>;
+type ReplySender = oneshot::Sender<Result<pb::LeaseKeepAliveResponse, Status>>;
 
 /// A lease, and the place for the answer.
-type Renewal = (i64, Reply);
+type Renewal = (i64, ReplySender);
 
-impl KeepAlives {
-    fn join(&self, caller: &Caller) -> (mpsc::Sender<Renewal>, Failure) {
-        let credentials = Credentials {
+impl KeepAliveLayer {
+    fn join_stream(&self, caller: &Caller) -> (mpsc::Sender<Renewal>, FailureReceiver) {
+        let credentials = StreamKey {
             token: caller.token.clone(),
             certified_user: caller.certified_user().map(str::to_owned),
             requires_leader: caller.requires_leader,
@@ -74,17 +74,20 @@ impl KeepAlives {
         }
         let (renewals, mut queue) = mpsc::channel(QUEUED_MAX);
         let (fail, failure) = watch::channel(None);
-        let own = failure.clone();
+        let own_failure = failure.clone();
         let shared = SharedStream { renewals: renewals.downgrade(), failure: failure.clone() };
         streams.insert(credentials.clone(), shared);
         drop(streams);
         let (upstream, caller) = (Arc::clone(&self.upstream), detached(caller));
         let streams = Arc::clone(&self.shared);
         tokio::spawn(async move {
-            let mut in_flight = InFlight::default();
+            let mut in_flight = InFlightRenewals::default();
             fail.send_replace(in_flight.run(&upstream, &caller, &mut queue).await.err());
             let mut streams = streams.lock();
-            if streams.get(&credentials).is_some_and(|shared| shared.failure.same_channel(&own)) {
+            if streams
+                .get(&credentials)
+                .is_some_and(|shared| shared.failure.same_channel(&own_failure))
+            {
                 streams.remove(&credentials);
             }
         });
@@ -93,7 +96,7 @@ impl KeepAlives {
 }
 
 #[async_trait]
-impl Lease for KeepAlives {
+impl Lease for KeepAliveLayer {
     services::forward! {
         upstream;
         lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
@@ -107,61 +110,61 @@ impl Lease for KeepAlives {
         caller: &Caller,
         requests: Messages<pb::LeaseKeepAliveRequest>,
     ) -> Result<Messages<pb::LeaseKeepAliveResponse>, Status> {
-        let (renewals, failure) = self.join(caller);
-        let of_renewals = failure.clone();
+        let (renewals, failure) = self.join_stream(caller);
+        let renewal_failure = failure.clone();
         let renew = move |request: pb::LeaseKeepAliveRequest| {
-            renew(request.id, renewals.clone(), of_renewals.clone())
+            renew(request.id, renewals.clone(), renewal_failure.clone())
         };
-        let answers = requests.map_ok(renew).try_buffered(RENEWALS_MAX).boxed();
-        Ok(stream::try_unfold((answers, failure), next_answer).boxed())
+        let responses = requests.map_ok(renew).try_buffered(RENEWALS_MAX).boxed();
+        Ok(stream::try_unfold((responses, failure), next_response).boxed())
     }
 }
 
 async fn renew(
     id: i64,
     renewals: mpsc::Sender<Renewal>,
-    mut failure: Failure,
+    mut failure: FailureReceiver,
 ) -> Result<pb::LeaseKeepAliveResponse, Status> {
-    let (reply, answer) = oneshot::channel();
+    let (reply, response) = oneshot::channel();
     if renewals.send((id, reply)).await.is_ok()
-        && let Ok(answer) = answer.await
+        && let Ok(response) = response.await
     {
-        return answer;
+        return response;
     }
-    Err(failed(&mut failure).await)
+    Err(wait_for_failure(&mut failure).await)
 }
 
-type ClientStream = (Messages<pb::LeaseKeepAliveResponse>, Failure);
+type ClientStreamState = (Messages<pb::LeaseKeepAliveResponse>, FailureReceiver);
 
 /// The next answer for a client. The failure of the shared stream also ends a client that is idle.
-async fn next_answer(
-    (mut answers, mut failure): ClientStream,
-) -> Result<Option<(pb::LeaseKeepAliveResponse, ClientStream)>, Status> {
-    let answer = tokio::select! {
+async fn next_response(
+    (mut responses, mut failure): ClientStreamState,
+) -> Result<Option<(pb::LeaseKeepAliveResponse, ClientStreamState)>, Status> {
+    let response = tokio::select! {
         biased;
-        answer = answers.try_next() => answer?,
-        status = failed(&mut failure) => return Err(status),
+        response = responses.try_next() => response?,
+        status = wait_for_failure(&mut failure) => return Err(status),
     };
-    Ok(answer.map(|answer| (answer, (answers, failure))))
+    Ok(response.map(|response| (response, (responses, failure))))
 }
 
-async fn failed(failure: &mut Failure) -> Status {
+async fn wait_for_failure(failure: &mut FailureReceiver) -> Status {
     let status = failure.wait_for(Option::is_some).await.ok().and_then(|it| Option::clone(&it));
-    status.unwrap_or_else(ended)
+    status.unwrap_or_else(stream_ended)
 }
 
 /// The requests of a shared stream that have no answer yet.
 #[derive(Default)]
-struct InFlight {
+struct InFlightRenewals {
     /// The leases in the order of the requests, each with the clients that get the answer.
-    sent: VecDeque<(i64, Vec<Reply>)>,
+    sent: VecDeque<(i64, Vec<ReplySender>)>,
     /// For each lease in `sent`, the clients that have asked after the request.
-    later: HashMap<i64, Vec<Reply>>,
+    next_batch: HashMap<i64, Vec<ReplySender>>,
     /// The number of all these clients.
     waiting: usize,
 }
 
-impl InFlight {
+impl InFlightRenewals {
     /// Serves the queue until no client uses it, or the upstream fails.
     async fn run(
         &mut self,
@@ -169,36 +172,36 @@ impl InFlight {
         caller: &Caller,
         queue: &mut mpsc::Receiver<Renewal>,
     ) -> Result<(), Status> {
-        let (mut requests, mut answers) = open(upstream, caller);
+        let (mut requests, mut responses) = open_upstream(upstream, caller);
         // The requests in `sent` that the current stream has received.
-        let mut passed = 0;
+        let mut forwarded = 0;
         loop {
-            for (id, _) in self.sent.range(passed..) {
+            for (id, _) in self.sent.range(forwarded..) {
                 // If the upstream has dropped the requests, its answers report the reason.
                 requests.send(*id).ok();
             }
-            passed = self.sent.len();
+            forwarded = self.sent.len();
             tokio::select! {
                 renewal = queue.recv(), if self.waiting < WAITING_MAX => match renewal {
                     Some(renewal) => self.add(renewal),
                     None => return Ok(()),
                 },
-                answer = answers.next() => match answer.unwrap_or_else(|| Err(ended())) {
-                    Ok(answer) if self.sent.front().is_some_and(|(id, _)| *id == answer.id) => {
-                        self.answer(&Ok(answer));
-                        passed -= 1;
+                response = responses.next() => match response.unwrap_or_else(|| Err(stream_ended())) {
+                    Ok(response) if self.sent.front().is_some_and(|(id, _)| *id == response.id) => {
+                        self.complete_oldest(&Ok(response));
+                        forwarded -= 1;
                     }
                     Ok(_) => return Err(Status::unavailable("the cluster renewed another lease")),
                     // The refusal is about the keys of one lease. The others need a new stream.
-                    Err(status) if status.code() == Code::PermissionDenied && passed > 0 => {
-                        self.answer(&Err(status));
-                        (requests, answers) = open(upstream, caller);
-                        passed = 0;
+                    Err(status) if status.code() == Code::PermissionDenied && forwarded > 0 => {
+                        self.complete_oldest(&Err(status));
+                        (requests, responses) = open_upstream(upstream, caller);
+                        forwarded = 0;
                     }
                     Err(status) if status.message().starts_with("etcdserver: ") => {
                         return Err(status);
                     }
-                    Err(status) => return Err(broken(status)),
+                    Err(status) => return Err(retryable_status(status)),
                 },
             }
         }
@@ -206,33 +209,35 @@ impl InFlight {
 
     fn add(&mut self, (id, reply): Renewal) {
         self.waiting += 1;
-        match self.later.entry(id) {
-            Entry::Occupied(later) => later.into_mut().push(reply),
-            Entry::Vacant(later) => {
-                later.insert(Vec::new());
+        match self.next_batch.entry(id) {
+            Entry::Occupied(next_batch) => next_batch.into_mut().push(reply),
+            Entry::Vacant(next_batch) => {
+                next_batch.insert(Vec::new());
                 self.sent.push_back((id, vec![reply]));
             }
         }
     }
 
     /// Answers the oldest request, and queues the next one for its lease.
-    fn answer(&mut self, answer: &Result<pb::LeaseKeepAliveResponse, Status>) {
+    fn complete_oldest(&mut self, response: &Result<pb::LeaseKeepAliveResponse, Status>) {
         let (id, replies) = self.sent.pop_front().expect("a request is in flight");
         self.waiting -= replies.len();
         for reply in replies {
             // A client that has gone needs no answer.
-            reply.send(answer.clone()).ok();
+            reply.send(response.clone()).ok();
         }
-        if let Some(later) = self.later.remove(&id).filter(|later| !later.is_empty()) {
-            self.later.insert(id, Vec::new());
-            self.sent.push_back((id, later));
+        if let Some(next_batch) =
+            self.next_batch.remove(&id).filter(|next_batch| !next_batch.is_empty())
+        {
+            self.next_batch.insert(id, Vec::new());
+            self.sent.push_back((id, next_batch));
         }
     }
 }
 
 /// Opens a stream when its answers are first read, because etcd accepts the call only with its
 /// first answer. [`WAITING_MAX`] limits the requests.
-fn open(
+fn open_upstream(
     upstream: &Arc<dyn Lease>,
     caller: &Caller,
 ) -> (mpsc::UnboundedSender<i64>, Messages<pb::LeaseKeepAliveResponse>) {

@@ -5,7 +5,7 @@ use proto::etcdserverpb::TxnRequest;
 use proto::etcdserverpb::request_op::Request;
 
 /// The lowest key. As the end of a range, it means that the range has no end.
-pub(crate) const LOWEST: Bytes = Bytes::from_static(&[0]);
+pub(crate) const LOWEST_KEY: Bytes = Bytes::from_static(&[0]);
 
 /// A key and a range end.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
@@ -21,11 +21,11 @@ impl KeyRange {
     }
 
     pub(crate) fn all() -> Self {
-        Self { key: Bytes::new(), end: LOWEST }
+        Self { key: Bytes::new(), end: LOWEST_KEY }
     }
 
     /// The keys that begin with `prefix`.
-    pub(crate) fn below(prefix: &[u8]) -> Self {
+    pub(crate) fn with_prefix(prefix: &[u8]) -> Self {
         Self { key: Bytes::copy_from_slice(prefix), end: proto::prefix_end(prefix) }
     }
 
@@ -47,7 +47,7 @@ impl KeyRange {
 }
 
 /// The keys that any branch of a transaction writes.
-pub(crate) fn written_by(txn: &TxnRequest) -> Vec<KeyRange> {
+pub(crate) fn written_ranges(txn: &TxnRequest) -> Vec<KeyRange> {
     let mut ranges = Vec::new();
     for operation in txn.success.iter().chain(&txn.failure) {
         match &operation.request {
@@ -55,7 +55,7 @@ pub(crate) fn written_by(txn: &TxnRequest) -> Vec<KeyRange> {
             Some(Request::RequestDeleteRange(delete)) => {
                 ranges.push(KeyRange::new(&delete.key, &delete.range_end));
             }
-            Some(Request::RequestTxn(nested)) => ranges.extend(written_by(nested)),
+            Some(Request::RequestTxn(nested)) => ranges.extend(written_ranges(nested)),
             Some(Request::RequestRange(_)) | None => {}
         }
     }
@@ -68,9 +68,9 @@ mod tests {
 
     #[test]
     fn a_prefix_ends_at_the_first_key_without_it() {
-        assert_eq!(KeyRange::below(b"a/"), KeyRange::new(b"a/", b"a0"));
-        assert_eq!(KeyRange::below(b"a\xff"), KeyRange::new(b"a\xff", b"b"));
-        assert_eq!(KeyRange::below(b"\xff\xff"), KeyRange::new(b"\xff\xff", b"\0"));
+        assert_eq!(KeyRange::with_prefix(b"a/"), KeyRange::new(b"a/", b"a0"));
+        assert_eq!(KeyRange::with_prefix(b"a\xff"), KeyRange::new(b"a\xff", b"b"));
+        assert_eq!(KeyRange::with_prefix(b"\xff\xff"), KeyRange::new(b"\xff\xff", b"\0"));
     }
 
     #[test]

@@ -29,11 +29,11 @@ use tokio::sync::mpsc;
 use self::owned::{KEY_BYTES_MAX, OwnedKeys};
 pub use self::session::KeyOwner;
 use self::writes::GuardedWrites;
-use crate::keys::{KeyRange, written_by};
-use crate::namespace::Prefix;
+use crate::keys::{KeyRange, written_ranges};
+use crate::namespace::KeyPrefix;
 
 /// Keys that wait to be acquired. A key that finds no room is queued by its next read.
-const WANTED_MAX: usize = 256;
+const ACQUIRE_QUEUE_MAX: usize = 256;
 
 /// Answers linearizable reads of single keys from memory, while the returned [`KeyOwner`] runs a
 /// session. Writes wait until the owners of their keys have given them up.
@@ -48,18 +48,19 @@ const WANTED_MAX: usize = 256;
 #[must_use]
 pub fn leasing(mut services: Services, prefix: &[u8]) -> (Services, KeyOwner) {
     assert!(!prefix.is_empty(), "leasing keys need a prefix");
-    let (prefix, owned) = (Prefix(KeyRange::below(prefix)), Arc::new(OwnedKeys::default()));
-    let (wanted, queue) = mpsc::channel(WANTED_MAX);
+    let (prefix, owned) =
+        (KeyPrefix(KeyRange::with_prefix(prefix)), Arc::new(OwnedKeys::default()));
+    let (acquire_queue, queue) = mpsc::channel(ACQUIRE_QUEUE_MAX);
     let owner = KeyOwner::new(services.clone(), prefix.clone(), Arc::clone(&owned), queue);
     let writes = GuardedWrites { upstream: services.clone(), prefix, owned: Arc::clone(&owned) };
-    services.kv = Arc::new(LeasingKv { upstream: services.kv, owned, wanted, writes });
+    services.kv = Arc::new(LeasingKv { upstream: services.kv, owned, acquire_queue, writes });
     (services, owner)
 }
 
 struct LeasingKv {
     upstream: Arc<dyn Kv>,
     owned: Arc<OwnedKeys>,
-    wanted: mpsc::Sender<Bytes>,
+    acquire_queue: mpsc::Sender<Bytes>,
     writes: GuardedWrites,
 }
 
@@ -73,17 +74,17 @@ impl Kv for LeasingKv {
         if !is_plain_get(caller, &request) {
             return self.upstream.range(caller, request).await;
         }
-        if let Some(answer) = self.owned.answer(&request.key) {
-            return Ok(answer);
+        if let Some(response) = self.owned.cached_response(&request.key) {
+            return Ok(response);
         }
-        let answer = self.upstream.range(caller, request).await?;
-        if let [record] = &answer.kvs[..]
+        let response = self.upstream.range(caller, request).await?;
+        if let [record] = &response.kvs[..]
             && record.lease == 0
-            && let Ok(place) = self.wanted.try_reserve()
+            && let Ok(permit) = self.acquire_queue.try_reserve()
         {
-            place.send(Bytes::copy_from_slice(&record.key));
+            permit.send(Bytes::copy_from_slice(&record.key));
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn range_spliced(
@@ -113,7 +114,7 @@ impl Kv for LeasingKv {
         let written = [KeyRange::new(&request.key, &[])];
         match self.writes.apply(caller, Request::RequestPut(request), &written).await? {
             (header, Some(Response::ResponsePut(put))) => Ok(pb::PutResponse { header, ..put }),
-            _ => Err(mismatch()),
+            _ => Err(response_mismatch()),
         }
     }
 
@@ -127,7 +128,7 @@ impl Kv for LeasingKv {
             (header, Some(Response::ResponseDeleteRange(delete))) => {
                 Ok(pb::DeleteRangeResponse { header, ..delete })
             }
-            _ => Err(mismatch()),
+            _ => Err(response_mismatch()),
         }
     }
 
@@ -136,13 +137,13 @@ impl Kv for LeasingKv {
         caller: &Caller,
         request: pb::TxnRequest,
     ) -> Result<pb::TxnResponse, Status> {
-        let written = written_by(&request);
+        let written = written_ranges(&request);
         if written.is_empty() {
             return self.upstream.txn(caller, request).await;
         }
         match self.writes.apply(caller, Request::RequestTxn(request), &written).await? {
             (header, Some(Response::ResponseTxn(txn))) => Ok(pb::TxnResponse { header, ..txn }),
-            _ => Err(mismatch()),
+            _ => Err(response_mismatch()),
         }
     }
 
@@ -151,7 +152,10 @@ impl Kv for LeasingKv {
         caller: &Caller,
         request: pb::CompactionRequest,
     ) -> Result<pb::CompactionResponse, Status> {
-        self.upstream.compact(caller, request).await.inspect(|one| self.owned.advance(one.header))
+        self.upstream
+            .compact(caller, request)
+            .await
+            .inspect(|response| self.owned.advance_header(response.header))
     }
 }
 
@@ -165,6 +169,6 @@ fn is_plain_get(caller: &Caller, request: &pb::RangeRequest) -> bool {
         && *request == pb::RangeRequest { key, limit, ..pb::RangeRequest::default() }
 }
 
-fn mismatch() -> Status {
+fn response_mismatch() -> Status {
     Status::internal("the cluster's answer does not match the write")
 }

@@ -16,7 +16,7 @@ use services::{
     Status, Watch, async_trait, status,
 };
 
-use crate::keys::{KeyRange, LOWEST};
+use crate::keys::{KeyRange, LOWEST_KEY};
 
 /// Adds `prefix` to each key of a request, and removes it from each key of an answer. This covers
 /// ranges, transactions, watches, the keys of leases, locks, elections, `Inspect`, and the prefixes
@@ -29,8 +29,8 @@ use crate::keys::{KeyRange, LOWEST};
 #[must_use]
 pub fn namespace(mut services: Services, prefix: Bytes) -> Services {
     if !prefix.is_empty() {
-        let prefix = Prefix(KeyRange::below(&prefix));
-        let layer = Arc::new(Namespace { upstream: services.clone(), prefix });
+        let prefix = KeyPrefix(KeyRange::with_prefix(&prefix));
+        let layer = Arc::new(NamespaceLayer { upstream: services.clone(), prefix });
         services.kv = layer.clone();
         services.watch = layer.clone();
         services.lease = layer.clone();
@@ -44,17 +44,17 @@ pub fn namespace(mut services: Services, prefix: Bytes) -> Services {
     services
 }
 
-struct Namespace {
+struct NamespaceLayer {
     upstream: Services,
-    prefix: Prefix,
+    prefix: KeyPrefix,
 }
 
 /// The range of all keys with the prefix. Its first key is the prefix, and does not belong to the
 /// namespace, because a key is never empty.
 #[derive(Clone)]
-pub(crate) struct Prefix(pub(crate) KeyRange);
+pub(crate) struct KeyPrefix(pub(crate) KeyRange);
 
-impl Prefix {
+impl KeyPrefix {
     pub(crate) fn add(&self, name: &mut Bytes) {
         *name = [&self.0.key[..], &name[..]].concat().into();
     }
@@ -118,17 +118,17 @@ impl Prefix {
     }
 
     fn remove_from_limits(&self, list: &mut LimitList) -> Result<(), Status> {
-        list.quotas.retain(|quota| self.removed(&quota.prefix).is_some());
+        list.quotas.retain(|quota| self.stripped(&quota.prefix).is_some());
         list.quotas.iter_mut().try_for_each(|quota| self.remove(&mut quota.prefix))
     }
 
-    pub(crate) fn removed(&self, key: &Bytes) -> Option<Bytes> {
+    pub(crate) fn stripped(&self, key: &Bytes) -> Option<Bytes> {
         key.starts_with(&self.0.key).then(|| key.slice(self.0.key.len()..))
     }
 
     fn remove(&self, key: &mut Bytes) -> Result<(), Status> {
         let outside = || Status::internal("the cluster has sent a key outside the namespace");
-        *key = self.removed(key).ok_or_else(outside)?;
+        *key = self.stripped(key).ok_or_else(outside)?;
         Ok(())
     }
 
@@ -150,7 +150,7 @@ impl Prefix {
     }
 
     /// Changes each message of a stream. The stream ends after its first error.
-    fn each<T: Send + 'static>(
+    fn map_stream<T: Send + 'static>(
         &self,
         messages: Messages<T>,
         change: fn(&Self, &mut T) -> Result<(), Status>,
@@ -166,7 +166,7 @@ impl Prefix {
 }
 
 #[async_trait]
-impl Kv for Namespace {
+impl Kv for NamespaceLayer {
     services::forward! {
         upstream.kv;
         compact(pb::CompactionRequest) -> pb::CompactionResponse;
@@ -190,7 +190,7 @@ impl Kv for Namespace {
     ) -> Result<Messages<pb::RangeStreamResponse>, Status> {
         self.prefix.add_to_range(&mut request.key, &mut request.range_end)?;
         let chunks = self.upstream.kv.range_stream(caller, request).await?;
-        Ok(self.prefix.each(chunks, |prefix, chunk| {
+        Ok(self.prefix.map_stream(chunks, |prefix, chunk| {
             prefix.remove_from(chunk.range_response.iter_mut().flat_map(|range| &mut range.kvs))
         }))
     }
@@ -230,23 +230,23 @@ impl Kv for Namespace {
 }
 
 #[async_trait]
-impl Watch for Namespace {
+impl Watch for NamespaceLayer {
     async fn watch(
         &self,
         caller: &Caller,
         requests: Messages<pb::WatchRequest>,
     ) -> Result<Messages<pb::WatchResponse>, Status> {
-        let requests = self.prefix.each(requests, |prefix, request| {
+        let requests = self.prefix.map_stream(requests, |prefix, request| {
             let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union else {
                 return Ok(());
             };
             if create.key.is_empty() {
-                create.key = LOWEST;
+                create.key = LOWEST_KEY;
             }
             prefix.add_to_range(&mut create.key, &mut create.range_end)
         });
         let responses = self.upstream.watch.watch(caller, requests).await?;
-        Ok(self.prefix.each(responses, |prefix, response| {
+        Ok(self.prefix.map_stream(responses, |prefix, response| {
             let events = response.events.iter_mut();
             prefix.remove_from(events.flat_map(|it| it.kv.iter_mut().chain(&mut it.prev_kv)))
         }))
@@ -254,7 +254,7 @@ impl Watch for Namespace {
 }
 
 #[async_trait]
-impl Lease for Namespace {
+impl Lease for NamespaceLayer {
     services::forward! {
         upstream.lease;
         lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
@@ -270,14 +270,14 @@ impl Lease for Namespace {
         request: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
         let mut response = self.upstream.lease.lease_time_to_live(caller, request).await?;
-        let keys = response.keys.iter().filter_map(|key| self.prefix.removed(key));
+        let keys = response.keys.iter().filter_map(|key| self.prefix.stripped(key));
         response.keys = keys.filter(|key| !key.is_empty()).collect();
         Ok(response)
     }
 }
 
 #[async_trait]
-impl Lock for Namespace {
+impl Lock for NamespaceLayer {
     async fn lock(
         &self,
         caller: &Caller,
@@ -300,7 +300,7 @@ impl Lock for Namespace {
 }
 
 #[async_trait]
-impl Election for Namespace {
+impl Election for NamespaceLayer {
     async fn campaign(
         &self,
         caller: &Caller,
@@ -342,7 +342,7 @@ impl Election for Namespace {
     ) -> Result<Messages<elect::LeaderResponse>, Status> {
         self.prefix.add(&mut request.name);
         let leaders = self.upstream.election.observe(caller, request).await?;
-        Ok(self.prefix.each(leaders, |prefix, leader| prefix.remove_from(&mut leader.kv)))
+        Ok(self.prefix.map_stream(leaders, |prefix, leader| prefix.remove_from(&mut leader.kv)))
     }
 
     async fn resign(
@@ -356,7 +356,7 @@ impl Election for Namespace {
 }
 
 #[async_trait]
-impl Maintenance for Namespace {
+impl Maintenance for NamespaceLayer {
     services::forward! {
         upstream.maintenance;
         alarm(pb::AlarmRequest) -> pb::AlarmResponse;
@@ -394,7 +394,7 @@ impl Maintenance for Namespace {
 
 /// Lists and changes only the quotas within the namespace. The empty prefix stands for all of it.
 #[async_trait]
-impl History for Namespace {
+impl History for NamespaceLayer {
     async fn revision_times(
         &self,
         caller: &Caller,
@@ -407,7 +407,7 @@ impl History for Namespace {
 }
 
 #[async_trait]
-impl Limits for Namespace {
+impl Limits for NamespaceLayer {
     async fn limits_list(
         &self,
         caller: &Caller,
@@ -431,7 +431,7 @@ impl Limits for Namespace {
 }
 
 #[async_trait]
-impl Inspect for Namespace {
+impl Inspect for NamespaceLayer {
     async fn usage(
         &self,
         caller: &Caller,
@@ -453,9 +453,9 @@ impl Inspect for Namespace {
             request.depth = levels.fold(request.depth, |depth, _| depth.saturating_add(1));
         }
         let reports = self.upstream.inspect.top(caller, request).await?;
-        Ok(self.prefix.each(reports, |prefix, report| {
+        Ok(self.prefix.map_stream(reports, |prefix, report| {
             report.clients.clear();
-            report.prefixes.retain(|source| prefix.removed(&source.name).is_some());
+            report.prefixes.retain(|source| prefix.stripped(&source.name).is_some());
             report.prefixes.iter_mut().try_for_each(|source| prefix.remove(&mut source.name))
         }))
     }

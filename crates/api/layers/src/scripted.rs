@@ -10,43 +10,43 @@ use services::{Caller, Kv, Lease, Messages, Services, Status, Watch, async_trait
 use tokio::sync::{Mutex, mpsc};
 
 /// Sends the messages of a stream.
-pub(crate) type Outlet<T> = mpsc::UnboundedSender<Result<T, Status>>;
+pub(crate) type StreamSender<T> = mpsc::UnboundedSender<Result<T, Status>>;
 
 /// The test's end of a call. A call with a single answer has a stream of one.
-pub(crate) struct Call<Q, A> {
-    requests: Messages<Q>,
-    answers: Outlet<A>,
+pub(crate) struct ScriptedCall<Req, Resp> {
+    requests: Messages<Req>,
+    responses: StreamSender<Resp>,
 }
 
-impl<Q, A> Call<Q, A> {
-    pub(crate) async fn request(&mut self) -> Q {
+impl<Req, Resp> ScriptedCall<Req, Resp> {
+    pub(crate) async fn request(&mut self) -> Req {
         soon(self.requests.next()).await.expect("a request follows").expect("it is no error")
     }
 
-    pub(crate) fn answer(&self, answer: Result<A, Status>) {
-        assert!(self.answers.send(answer).is_ok(), "the layer reads the answers");
+    pub(crate) fn respond(&self, response: Result<Resp, Status>) {
+        assert!(self.responses.send(response).is_ok(), "the layer reads the answers");
     }
 
-    pub(crate) async fn dropped(&self) {
-        soon(self.answers.closed()).await;
+    pub(crate) async fn wait_until_dropped(&self) {
+        soon(self.responses.closed()).await;
     }
 }
 
 /// The calls of one method.
-pub(crate) struct Calls<Q, A> {
-    sender: mpsc::UnboundedSender<Call<Q, A>>,
-    receiver: Mutex<mpsc::UnboundedReceiver<Call<Q, A>>>,
+pub(crate) struct CallQueue<Req, Resp> {
+    sender: mpsc::UnboundedSender<ScriptedCall<Req, Resp>>,
+    receiver: Mutex<mpsc::UnboundedReceiver<ScriptedCall<Req, Resp>>>,
 }
 
-impl<Q, A> Default for Calls<Q, A> {
+impl<Req, Resp> Default for CallQueue<Req, Resp> {
     fn default() -> Self {
         let (sender, receiver) = mpsc::unbounded_channel();
         Self { sender, receiver: Mutex::new(receiver) }
     }
 }
 
-impl<Q: Send + 'static, A: Send + 'static> Calls<Q, A> {
-    pub(crate) async fn accept(&self) -> Call<Q, A> {
+impl<Req: Send + 'static, Resp: Send + 'static> CallQueue<Req, Resp> {
+    pub(crate) async fn accept(&self) -> ScriptedCall<Req, Resp> {
         soon(self.receiver.lock().await.recv()).await.expect("the sender exists")
     }
 
@@ -54,40 +54,40 @@ impl<Q: Send + 'static, A: Send + 'static> Calls<Q, A> {
         self.receiver.lock().await.is_empty()
     }
 
-    fn open(&self, requests: Messages<Q>) -> Messages<A> {
-        let (answers, received) = channel();
-        assert!(self.sender.send(Call { requests, answers }).is_ok());
+    fn open(&self, requests: Messages<Req>) -> Messages<Resp> {
+        let (responses, received) = channel();
+        assert!(self.sender.send(ScriptedCall { requests, responses }).is_ok());
         received
     }
 
-    async fn once(&self) -> Result<A, Status> {
-        let mut answers = self.open(stream::empty().boxed());
-        answers.next().await.expect("the test answers")
+    async fn call_unary(&self) -> Result<Resp, Status> {
+        let mut responses = self.open(stream::empty().boxed());
+        responses.next().await.expect("the test answers")
     }
 }
 
 #[derive(Default)]
-pub(crate) struct Scripted {
+pub(crate) struct ScriptedUpstream {
     /// The revision with which permission checks are answered.
     pub(crate) revision: AtomicI64,
-    pub(crate) denies: AtomicBool,
+    pub(crate) denies_access: AtomicBool,
     /// Whether the next permission check times out.
     pub(crate) times_out: AtomicBool,
-    pub(crate) ranges: Calls<(), pb::RangeResponse>,
-    pub(crate) puts: Calls<(), pb::PutResponse>,
-    pub(crate) watches: Calls<pb::WatchRequest, pb::WatchResponse>,
-    pub(crate) keep_alives: Calls<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse>,
+    pub(crate) ranges: CallQueue<(), pb::RangeResponse>,
+    pub(crate) puts: CallQueue<(), pb::PutResponse>,
+    pub(crate) watches: CallQueue<pb::WatchRequest, pb::WatchResponse>,
+    pub(crate) keep_alives: CallQueue<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse>,
 }
 
-pub(crate) fn scripted() -> (Arc<Scripted>, Services) {
-    let (upstream, mut services) = (Arc::new(Scripted::default()), Services::default());
+pub(crate) fn scripted() -> (Arc<ScriptedUpstream>, Services) {
+    let (upstream, mut services) = (Arc::new(ScriptedUpstream::default()), Services::default());
     services.kv = upstream.clone();
     services.watch = upstream.clone();
     services.lease = upstream.clone();
     (upstream, services)
 }
 
-pub(crate) fn channel<T: Send + 'static>() -> (Outlet<T>, Messages<T>) {
+pub(crate) fn channel<T: Send + 'static>() -> (StreamSender<T>, Messages<T>) {
     let (sender, mut receiver) = mpsc::unbounded_channel();
     (sender, stream::poll_fn(move |context| receiver.poll_recv(context)).boxed())
 }
@@ -97,19 +97,19 @@ pub(crate) fn header(revision: i64) -> Option<pb::ResponseHeader> {
 }
 
 #[async_trait]
-impl Kv for Scripted {
+impl Kv for ScriptedUpstream {
     async fn range(&self, _: &Caller, _: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
-        self.ranges.once().await
+        self.ranges.call_unary().await
     }
 
     async fn put(&self, _: &Caller, _: pb::PutRequest) -> Result<pb::PutResponse, Status> {
-        self.puts.once().await
+        self.puts.call_unary().await
     }
 
     async fn txn(&self, _: &Caller, _: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
         if self.times_out.swap(false, Ordering::Relaxed) {
             Err(Status::unavailable("etcdserver: request timed out"))
-        } else if self.denies.load(Ordering::Relaxed) {
+        } else if self.denies_access.load(Ordering::Relaxed) {
             Err(status(Reason::PermissionDenied))
         } else {
             let header = header(self.revision.load(Ordering::Relaxed));
@@ -119,7 +119,7 @@ impl Kv for Scripted {
 }
 
 #[async_trait]
-impl Watch for Scripted {
+impl Watch for ScriptedUpstream {
     async fn watch(
         &self,
         _: &Caller,
@@ -130,7 +130,7 @@ impl Watch for Scripted {
 }
 
 #[async_trait]
-impl Lease for Scripted {
+impl Lease for ScriptedUpstream {
     async fn lease_keep_alive(
         &self,
         _: &Caller,

@@ -41,19 +41,19 @@ pub(crate) fn detached(caller: &Caller) -> Caller {
     connection.address = caller.connection.address;
     connection.certificate.clone_from(&caller.connection.certificate);
     connection.is_secure = caller.connection.is_secure;
-    let mut detached = Caller::default();
-    detached.connection = Arc::new(connection);
-    detached.token.clone_from(&caller.token);
-    detached.requires_leader = caller.requires_leader;
-    detached.is_forwarded = caller.is_forwarded;
-    detached.moves_streams = caller.moves_streams;
-    detached.wants_resume_points = caller.wants_resume_points;
-    detached
+    let mut detached_caller = Caller::default();
+    detached_caller.connection = Arc::new(connection);
+    detached_caller.token.clone_from(&caller.token);
+    detached_caller.requires_leader = caller.requires_leader;
+    detached_caller.is_forwarded = caller.is_forwarded;
+    detached_caller.moves_streams = caller.moves_streams;
+    detached_caller.wants_resume_points = caller.wants_resume_points;
+    detached_caller
 }
 
 /// The status for clients whose shared call has failed. They resume after `Unavailable`, which is
 /// useless only if the upstream does not have the call.
-pub(crate) fn broken(status: Status) -> Status {
+pub(crate) fn retryable_status(status: Status) -> Status {
     match status.code() {
         Code::Unavailable | Code::Unimplemented => status,
         _ => Status::unavailable(format!("a call to the cluster failed: {}", status.message())),
@@ -61,6 +61,6 @@ pub(crate) fn broken(status: Status) -> Status {
 }
 
 /// The status if the upstream ends a stream without an error.
-pub(crate) fn ended() -> Status {
+pub(crate) fn stream_ended() -> Status {
     Status::unavailable("the cluster has ended the stream")
 }

@@ -31,8 +31,8 @@ use futures_util::StreamExt;
 use proto::etcdserverpb::{WatchRequest, WatchResponse};
 use services::{Caller, Messages, Services, Status, Watch, WatchPiece, async_trait, joined};
 
-use self::feed::Feeds;
-use self::stream::ClientStream;
+use self::feed::FeedTable;
+use self::stream::ClientWatchStream;
 use crate::counters::Counters;
 use crate::upstream::detached;
 
@@ -51,11 +51,11 @@ pub fn merge_watches(services: Services) -> Services {
 /// The same as [`merge_watches`], and counts the watchers and responses that it saves.
 #[must_use]
 pub fn merge_watches_counted(mut services: Services, counters: Arc<Counters>) -> Services {
-    services.watch = Arc::new(MergedWatches(Arc::new(Feeds::new(services.clone(), counters))));
+    services.watch = Arc::new(MergedWatches(Arc::new(FeedTable::new(services.clone(), counters))));
     services
 }
 
-struct MergedWatches(Arc<Feeds>);
+struct MergedWatches(Arc<FeedTable>);
 
 #[async_trait]
 impl Watch for MergedWatches {
@@ -72,7 +72,7 @@ impl Watch for MergedWatches {
         caller: &Caller,
         requests: Messages<WatchRequest>,
     ) -> Result<Messages<WatchPiece>, Status> {
-        Ok(ClientStream::new(Arc::clone(&self.0), detached(caller), requests).boxed())
+        Ok(ClientWatchStream::new(Arc::clone(&self.0), detached(caller), requests).boxed())
     }
 }
 

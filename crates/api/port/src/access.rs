@@ -8,17 +8,17 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, header
 use axum::response::Response;
 use services::Connection;
 
-use crate::pages::failure;
+use crate::responses::text_response;
 
 /// Restricts HTTP requests of clients. The default allows all.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
-pub struct Access {
+pub struct HttpAccessPolicy {
     /// The origins whose web pages can read the answers: `--cors`.
-    pub origins: Allowed,
+    pub origins: AllowList,
     /// The host names with which clients can address this member, if they do not use TLS:
     /// `--host-whitelist`.
-    pub hosts: Allowed,
+    pub hosts: AllowList,
     /// Whether web pages of other origins are refused, unless `origins` names them. A browser
     /// presents its client certificate for any page.
     pub refuses_other_origins: bool,
@@ -26,26 +26,26 @@ pub struct Access {
 
 /// A list of allowed values. An empty list, and one with `*`, allows all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Allowed(BTreeSet<String>);
+pub struct AllowList(BTreeSet<String>);
 
-impl<T: Into<String>> FromIterator<T> for Allowed {
+impl<T: Into<String>> FromIterator<T> for AllowList {
     fn from_iter<I: IntoIterator<Item = T>>(values: I) -> Self {
         Self(values.into_iter().map(Into::into).collect())
     }
 }
 
-impl Allowed {
-    fn is_everything(&self) -> bool {
+impl AllowList {
+    fn allows_all(&self) -> bool {
         self.0.is_empty() || self.0.contains("*")
     }
 
-    fn has(&self, value: &str) -> bool {
-        self.is_everything() || self.0.contains(value)
+    fn allows(&self, value: &str) -> bool {
+        self.allows_all() || self.0.contains(value)
     }
 }
 
 /// The headers that let the web pages of an origin use an answer, beside the one that names it.
-const CORS: [(HeaderName, HeaderValue); 2] = [
+const CORS_HEADERS: [(HeaderName, HeaderValue); 2] = [
     (
         header::ACCESS_CONTROL_ALLOW_METHODS,
         HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE"),
@@ -56,17 +56,17 @@ const CORS: [(HeaderName, HeaderValue); 2] = [
     ),
 ];
 
-impl Access {
+impl HttpAccessPolicy {
     /// Allows these origins and host names.
     #[must_use]
-    pub fn new(origins: Allowed, hosts: Allowed) -> Self {
+    pub fn new(origins: AllowList, hosts: AllowList) -> Self {
         Self { origins, hosts, refuses_other_origins: false }
     }
 
     /// The refusal of a cross-origin request, or of one without TLS whose host name is not
     /// allowed. Otherwise a web page could make its own name refer to the member's address, and the
     /// browser would let the page read the answers.
-    pub(crate) fn refusal(
+    pub(crate) fn rejection(
         &self,
         connection: &Connection,
         request: &Request<Body>,
@@ -75,13 +75,13 @@ impl Access {
         if let Some(origin) = request.headers().get(header::ORIGIN)
             && self.refuses_other_origins
             && !is_same_origin(request)
-            && !origin.to_str().is_ok_and(|origin| self.is_exception(origin))
+            && !origin.to_str().is_ok_and(|origin| self.is_exempt_origin(origin))
         {
             let text = "etcdd: cross-origin requests are refused; --cors can name an origin\n";
-            return Some(failure(StatusCode::FORBIDDEN, text.to_owned()));
+            return Some(text_response(StatusCode::FORBIDDEN, text.to_owned()));
         }
         let host = host(request);
-        if connection.is_secure || self.hosts.has(host) {
+        if connection.is_secure || self.hosts.allows(host) {
             return None;
         }
         tracing::warn!("host" = host, "rejecting HTTP request to prevent DNS rebinding attacks");
@@ -95,38 +95,38 @@ impl Access {
              This requirement has been added to help prevent \"DNS Rebinding\" attacks \
              (CVE-2018-5702).\n\n"
         );
-        Some(failure(StatusCode::MISDIRECTED_REQUEST, text))
+        Some(text_response(StatusCode::MISDIRECTED_REQUEST, text))
     }
 
     /// Whether `origins` exempts this one from the refusal. The flag needs a port, and browsers
     /// omit the default one.
-    fn is_exception(&self, origin: &str) -> bool {
+    fn is_exempt_origin(&self, origin: &str) -> bool {
         let port = if origin.starts_with("https:") { ":443" } else { ":80" };
         self.refuses_other_origins
             && ["", port].iter().any(|it| self.origins.0.contains(&format!("{origin}{it}")))
     }
 
     /// The headers of each answer to a request with these headers.
-    pub(crate) fn cors(&self, headers: &HeaderMap) -> HeaderMap {
-        let origin = if self.origins.is_everything() {
+    pub(crate) fn cors_headers(&self, headers: &HeaderMap) -> HeaderMap {
+        let origin = if self.origins.allows_all() {
             Some(HeaderValue::from_static("*"))
         } else {
             let allowed = |origin: &&HeaderValue| {
-                origin
-                    .to_str()
-                    .is_ok_and(|origin| self.origins.has(origin) || self.is_exception(origin))
+                origin.to_str().is_ok_and(|origin| {
+                    self.origins.allows(origin) || self.is_exempt_origin(origin)
+                })
             };
             headers.get(header::ORIGIN).filter(allowed).cloned()
         };
         let origin = origin.map(|origin| (header::ACCESS_CONTROL_ALLOW_ORIGIN, origin));
-        origin.into_iter().flat_map(|origin| CORS.into_iter().chain([origin])).collect()
+        origin.into_iter().flat_map(|origin| CORS_HEADERS.into_iter().chain([origin])).collect()
     }
 }
 
 /// The host and the port with which a request addresses the server.
 pub fn authority<B>(request: &Request<B>) -> Option<&str> {
-    let named = || request.headers().get(header::HOST)?.to_str().ok();
-    request.uri().authority().map(Authority::as_str).or_else(named)
+    let host_header = || request.headers().get(header::HOST)?.to_str().ok();
+    request.uri().authority().map(Authority::as_str).or_else(host_header)
 }
 
 /// Whether a request is not from a web page of another origin.
@@ -168,42 +168,45 @@ mod tests {
     }
 
     #[test]
-    fn hosts_have_no_port() {
-        for (given, name) in [
+    fn the_port_is_stripped_from_the_host() {
+        for (header, name) in [
             ("a.example:2379", "a.example"),
             ("a.example", "a.example"),
             ("[::1]:2379", "::1"),
             ("[::1]", "[::1]"),
             ("", ""),
         ] {
-            assert_eq!(host(&request(given)), name);
+            assert_eq!(host(&request(header)), name);
         }
         let request = Request::get("http://b.example:1/").body(Body::empty());
         assert_eq!(host(&request.expect("it is a request")), "b.example");
     }
 
     #[test]
-    fn hosts_are_checked_without_tls() {
-        let access = Access { hosts: ["a.example"].into_iter().collect(), ..Access::default() };
-        let code = |access: &Access, is_secure, host| {
+    fn hosts_are_checked_only_without_tls() {
+        let access = HttpAccessPolicy {
+            hosts: ["a.example"].into_iter().collect(),
+            ..HttpAccessPolicy::default()
+        };
+        let code = |access: &HttpAccessPolicy, is_secure, host| {
             let mut connection = Connection::default();
             connection.is_secure = is_secure;
-            let refusal = access.refusal(&connection, &request(host));
-            refusal.map_or(200, |refusal| refusal.status().as_u16())
+            let rejection = access.rejection(&connection, &request(host));
+            rejection.map_or(200, |rejection| rejection.status().as_u16())
         };
         assert_eq!(code(&access, false, "a.example:2379"), 200);
         assert_eq!(code(&access, false, "b.example:2379"), 421);
         assert_eq!(code(&access, true, "b.example:2379"), 200);
-        assert_eq!(code(&Access::default(), false, "b.example"), 200);
+        assert_eq!(code(&HttpAccessPolicy::default(), false, "b.example"), 200);
     }
 
     #[test]
-    fn pages_of_allowed_origins_may_read_answers() {
+    fn only_allowed_origins_get_cors_headers() {
         let origins = |values: &[&str]| values.iter().copied().collect();
-        let named = |origins: Allowed, origin: &'static str| {
+        let named = |origins: AllowList, origin: &'static str| {
             let origin = (header::ORIGIN, HeaderValue::from_static(origin));
-            let access = Access { origins, ..Access::default() };
-            let cors = access.cors(&HeaderMap::from_iter([origin]));
+            let access = HttpAccessPolicy { origins, ..HttpAccessPolicy::default() };
+            let cors = access.cors_headers(&HeaderMap::from_iter([origin]));
             let named = cors.get(header::ACCESS_CONTROL_ALLOW_ORIGIN)?;
             assert_eq!(cors.len(), 3);
             Some(named.to_str().expect("it is text").to_owned())

@@ -9,7 +9,7 @@ use tonic::Status;
 
 /// Longer answers are encoded on a thread for blocking calls. An answer of this size takes a tenth
 /// of a millisecond, in which other requests on the connection's thread wait.
-const SHORT_BYTES_MAX: usize = 512 << 10;
+const INLINE_BYTES_MAX: usize = 512 << 10;
 
 /// Does the work for an answer of this size, on a thread for blocking calls if it is long. This
 /// does not count as a long read. Long reads are refused when too many wait, but the request may
@@ -18,14 +18,14 @@ const SHORT_BYTES_MAX: usize = 512 << 10;
 /// # Errors
 ///
 /// Those of `work`, and when the runtime shuts down.
-pub async fn on_suitable_thread<T: Send + 'static>(
-    answer_bytes: usize,
+pub async fn offload_if_large<T: Send + 'static>(
+    response_bytes: usize,
     work: impl FnOnce() -> Result<T, Status> + Send + 'static,
 ) -> Result<T, Status> {
-    if answer_bytes <= SHORT_BYTES_MAX {
+    if response_bytes <= INLINE_BYTES_MAX {
         return work();
     }
-    spawn_blocking(work).await.unwrap_or_else(|ended| match ended.try_into_panic() {
+    spawn_blocking(work).await.unwrap_or_else(|error| match error.try_into_panic() {
         Ok(panic) => resume_unwind(panic),
         // The runtime is shutting down.
         Err(_) => Err(status(Reason::Stopped)),

@@ -12,7 +12,7 @@
 //!
 //! # Invariants
 //!
-//! - Each request that is not a gRPC call passes the checks of [`Access`] first.
+//! - Each request that is not a gRPC call passes the checks of [`HttpAccessPolicy`] first.
 //! - A path that nothing answers gets etcd's answer: a gRPC status, or Go's page.
 //!
 //! # What it does not know
@@ -25,20 +25,20 @@
 
 mod access;
 mod blocking;
+mod grpc_go;
 mod options;
-mod pages;
 mod redirect;
+mod responses;
 mod service;
 mod status;
 mod timeout;
-mod words;
 
-pub use self::access::{Access, Allowed, authority, is_same_origin};
-pub use self::blocking::on_suitable_thread;
+pub use self::access::{AllowList, HttpAccessPolicy, authority, is_same_origin};
+pub use self::blocking::offload_if_large;
+pub use self::grpc_go::CODE_NAMES;
 pub use self::options::{Hooks, MetricsLevel, Options};
-pub use self::pages::{JSON, Query, TEXT, failure, not_found, page};
-pub use self::redirect::{redirect, skip_body};
-pub use self::service::{Answering, Calls, FrontEnd, NoCalls, Port, ServedRequests};
+pub use self::redirect::{drain_body, redirect};
+pub use self::responses::{JSON, QueryString, TEXT, get_only, not_found, text_response};
+pub use self::service::{FrontEnd, GrpcFrontEnd, NoGrpc, Port, ResponseFuture, ServedRequests};
 pub use self::status::{reencode_status, status_response};
-pub use self::timeout::timeout_of;
-pub use self::words::CODES;
+pub use self::timeout::parse_timeout;

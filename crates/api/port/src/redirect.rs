@@ -7,10 +7,10 @@ use axum::http::{Method, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 
 /// The most bytes that are read of a body that no page needs, as in Go.
-const SKIPPED_BYTES_MAX: usize = 256 << 10;
+const DRAINED_BYTES_MAX: usize = 256 << 10;
 
 /// The clean form of a path, if it is another one.
-pub(crate) fn cleaned(path: &str) -> Option<String> {
+pub(crate) fn normalized_path(path: &str) -> Option<String> {
     let mut segments = Vec::new();
     for segment in path.strip_prefix('/')?.split('/') {
         match segment {
@@ -28,11 +28,11 @@ pub async fn redirect(request: Request, path: &str) -> Response {
     // A browser would read `/\name` as the address of another host.
     let mut location = path.replace('\\', "%5C");
     location.extend(request.uri().query().into_iter().flat_map(|query| ["?", query]));
-    let has_page = [Method::GET, Method::HEAD].contains(request.method());
-    skip_body(request).await;
+    let has_html_body = [Method::GET, Method::HEAD].contains(request.method());
+    drain_body(request).await;
     let link = location.replace('&', "&amp;").replace('"', "&#34;").replace('<', "&lt;");
     let moved = (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, location)]);
-    if !has_page {
+    if !has_html_body {
         return moved.into_response();
     }
     let html = [(header::CONTENT_TYPE, "text/html; charset=utf-8")];
@@ -43,9 +43,9 @@ pub async fn redirect(request: Request, path: &str) -> Response {
 /// Reads the body of a request that is refused. Otherwise `hyper` would close an HTTP/1.1
 /// connection that the client may already be reusing, or reset an HTTP/2 stream, which curl reports
 /// as an error.
-pub async fn skip_body(request: Request) {
+pub async fn drain_body(request: Request) {
     if request.version() >= Version::HTTP_11
-        && let Err(error) = to_bytes(request.into_body(), SKIPPED_BYTES_MAX).await
+        && let Err(error) = to_bytes(request.into_body(), DRAINED_BYTES_MAX).await
     {
         tracing::debug!("error" = %error, "failed to skip the body of a refused request");
     }

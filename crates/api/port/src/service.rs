@@ -16,19 +16,19 @@ use proto::{Method, OwnMethod};
 use services::{Connection, async_trait};
 use tower_service::Service;
 
-use crate::access::Access;
-use crate::pages::{no_call, not_found};
-use crate::redirect::{cleaned, redirect, skip_body};
+use crate::access::HttpAccessPolicy;
+use crate::grpc_go::{GRPC_CONTENT_TYPE, is_grpc, unknown_method};
+use crate::redirect::{drain_body, normalized_path, redirect};
+use crate::responses::{not_found, unknown_path};
 use crate::status::status_response;
-use crate::words::{GRPC, is_grpc, unknown};
 
 /// Serves gRPC over HTTP/2, and pages over HTTP of any version. Cheap to clone.
 ///
 /// The gRPC front end is a type parameter, so that its requests and answers need no boxes.
 #[derive(Clone)]
 pub struct Port<C> {
-    routes: Arc<Routes<C>>,
-    offer: ServedRequests,
+    routes: Arc<PortRoutes<C>>,
+    served: ServedRequests,
     connection: Arc<Connection>,
 }
 
@@ -40,55 +40,55 @@ pub enum ServedRequests {
     #[default]
     All,
     /// gRPC calls only.
-    Calls,
+    Grpc,
     /// All requests except gRPC calls.
-    Pages,
+    Http,
 }
 
 /// The future answer to a request.
-pub type Answering<B> = Pin<Box<dyn Future<Output = Result<Response<B>, Infallible>> + Send>>;
+pub type ResponseFuture<B> = Pin<Box<dyn Future<Output = Result<Response<B>, Infallible>> + Send>>;
 
 /// The front end for the gRPC calls of etcd's services.
-pub trait Calls: Clone + Send + Sync + 'static {
+pub trait GrpcFrontEnd: Clone + Send + Sync + 'static {
     /// The body of all answers of the port.
     type Body: From<Body> + 'static;
 
     /// Answers a call. A refusal is a response with a status.
-    fn answer<B>(
+    fn serve<B>(
         &self,
         method: Method,
         connection: &Arc<Connection>,
         request: Request<B>,
-    ) -> Answering<Self::Body>
+    ) -> ResponseFuture<Self::Body>
     where
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>;
 
     /// Answers a call of one of etcdd's later services. By default, the service is unknown.
-    fn answer_own(
+    fn serve_extension(
         &self,
         method: OwnMethod,
         _connection: &Arc<Connection>,
         _request: Request<Body>,
-    ) -> Answering<Self::Body> {
-        let response = status_response(unknown(method.path(), false));
+    ) -> ResponseFuture<Self::Body> {
+        let response = status_response(unknown_method(method.path(), false));
         Box::pin(async move { Ok(response.map(Self::Body::from)) })
     }
 }
 
 /// Refuses all gRPC calls of etcd's services, as a server does that does not have them.
 #[derive(Clone, Copy, Debug)]
-pub struct NoCalls;
+pub struct NoGrpc;
 
-impl Calls for NoCalls {
+impl GrpcFrontEnd for NoGrpc {
     type Body = Body;
 
-    fn answer<B>(&self, method: Method, _: &Arc<Connection>, _: Request<B>) -> Answering<Body>
+    fn serve<B>(&self, method: Method, _: &Arc<Connection>, _: Request<B>) -> ResponseFuture<Body>
     where
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
-        Box::pin(ready(Ok(status_response(unknown(method.path(), false)))))
+        Box::pin(ready(Ok(status_response(unknown_method(method.path(), false)))))
     }
 }
 
@@ -96,7 +96,7 @@ impl Calls for NoCalls {
 #[async_trait]
 pub trait FrontEnd: Send + Sync {
     /// Whether this front end answers a path. The path has no empty segments and no dots.
-    fn has(&self, path: &str) -> bool;
+    fn serves_path(&self, path: &str) -> bool;
 
     /// Whether the port adds the headers of CORS to the answers for these paths. Without them, a
     /// browser lets no page of another origin read an answer, or send a header of its own.
@@ -105,30 +105,30 @@ pub trait FrontEnd: Send + Sync {
     }
 
     /// Answers a request for such a path.
-    async fn answer(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response<Body>;
+    async fn serve(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response<Body>;
 }
 
 #[derive(Clone)]
-struct Routes<C> {
+struct PortRoutes<C> {
     calls: C,
-    access: Access,
+    access: HttpAccessPolicy,
     front_ends: Vec<Arc<dyn FrontEnd>>,
     /// Answers all requests that no front end answers.
-    rest: Router,
+    router: Router,
 }
 
-impl<C: Calls> Port<C> {
+impl<C: GrpcFrontEnd> Port<C> {
     /// A port that has only this front end for gRPC calls.
     #[must_use]
-    pub fn new(calls: C, access: Access) -> Self {
-        let rest = Router::new().fallback(no_call);
-        let routes = Arc::new(Routes { calls, access, front_ends: Vec::new(), rest });
-        Self { routes, offer: ServedRequests::All, connection: Arc::default() }
+    pub fn new(calls: C, access: HttpAccessPolicy) -> Self {
+        let router = Router::new().fallback(unknown_path);
+        let routes = Arc::new(PortRoutes { calls, access, front_ends: Vec::new(), router });
+        Self { routes, served: ServedRequests::All, connection: Arc::default() }
     }
 
     /// Adds a front end. It takes precedence over later ones, and over all routers.
     #[must_use]
-    pub fn with(mut self, front_end: impl FrontEnd + 'static) -> Self {
+    pub fn with_front_end(mut self, front_end: impl FrontEnd + 'static) -> Self {
         Arc::make_mut(&mut self.routes).front_ends.push(Arc::new(front_end));
         self
     }
@@ -141,112 +141,118 @@ impl<C: Calls> Port<C> {
     #[must_use]
     pub fn with_router(mut self, router: Router) -> Self {
         let routes = Arc::make_mut(&mut self.routes);
-        routes.rest = std::mem::take(&mut routes.rest).merge(router);
+        routes.router = std::mem::take(&mut routes.router).merge(router);
         self
     }
 
     /// The same service for an address with other requests.
     #[must_use]
-    pub fn offering(&self, offer: ServedRequests) -> Self {
-        Self { offer, ..self.clone() }
+    pub fn serving_only(&self, served: ServedRequests) -> Self {
+        Self { served, ..self.clone() }
     }
 
     /// The same service for one connection.
     #[must_use]
-    pub fn on(&self, connection: Connection) -> Self {
+    pub fn for_connection(&self, connection: Connection) -> Self {
         Self { connection: Arc::new(connection), ..self.clone() }
     }
 }
 
 impl<C, B> Service<Request<B>> for Port<C>
 where
-    C: Calls,
+    C: GrpcFrontEnd,
     B: HttpBody<Data = Bytes> + Send + 'static,
     B::Error: Into<BoxError>,
 {
     type Response = Response<C::Body>;
     type Error = Infallible;
-    type Future = Answering<C::Body>;
+    type Future = ResponseFuture<C::Body>;
 
     fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let kind = request.headers().get(header::CONTENT_TYPE);
-        if kind.is_some_and(|kind| kind == GRPC) {
-            return self.route(ServedRequests::Calls, request);
+        let content_type = request.headers().get(header::CONTENT_TYPE);
+        if content_type.is_some_and(|content_type| content_type == GRPC_CONTENT_TYPE) {
+            return self.route(ServedRequests::Grpc, request);
         }
-        let Some(kind) = kind.filter(|_| is_grpc(request.headers())).cloned() else {
-            return self.route(ServedRequests::Pages, request);
+        let Some(content_type) = content_type.filter(|_| is_grpc(request.headers())).cloned()
+        else {
+            return self.route(ServedRequests::Http, request);
         };
         // grpc-go repeats the request's subtype, such as `+proto`.
-        let answering = self.route(ServedRequests::Calls, request);
-        Box::pin(answering.map_ok(|mut response| {
-            if kind.as_bytes().get(GRPC.len()) == Some(&b'+') {
-                response.headers_mut().insert(header::CONTENT_TYPE, kind);
+        let future = self.route(ServedRequests::Grpc, request);
+        Box::pin(future.map_ok(|mut response| {
+            if content_type.as_bytes().get(GRPC_CONTENT_TYPE.len()) == Some(&b'+') {
+                response.headers_mut().insert(header::CONTENT_TYPE, content_type);
             }
             response
         }))
     }
 }
 
-impl<C: Calls> Port<C> {
-    fn route<B>(&self, kind: ServedRequests, request: Request<B>) -> Answering<C::Body>
+impl<C: GrpcFrontEnd> Port<C> {
+    fn route<B>(&self, kind: ServedRequests, request: Request<B>) -> ResponseFuture<C::Body>
     where
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
-        let is_call = kind == ServedRequests::Calls;
-        let is_offered = self.offer == ServedRequests::All || self.offer == kind;
-        if is_offered
-            && is_call
+        let is_grpc_call = kind == ServedRequests::Grpc;
+        let is_served = self.served == ServedRequests::All || self.served == kind;
+        if is_served
+            && is_grpc_call
             && let Some(method) = Method::of(request.uri().path())
         {
-            return self.routes.calls.answer(method, &self.connection, request);
+            return self.routes.calls.serve(method, &self.connection, request);
         }
         let (routes, connection) = (Arc::clone(&self.routes), Arc::clone(&self.connection));
         let request = request.map(Body::new);
-        if let Some(method) = OwnMethod::of(request.uri().path()).filter(|_| is_offered && is_call)
+        if let Some(method) =
+            OwnMethod::of(request.uri().path()).filter(|_| is_served && is_grpc_call)
         {
-            return routes.calls.answer_own(method, &connection, request);
+            return routes.calls.serve_extension(method, &connection, request);
         }
         Box::pin(async move {
-            let response = if !is_offered {
+            let response = if !is_served {
                 not_found(request).await
-            } else if is_call {
-                let mut response = routes.other(request).await;
+            } else if is_grpc_call {
+                let mut response = routes.serve_with_router(request).await;
                 // The router adds this header, which etcd does not send.
                 response.headers_mut().remove(header::CONTENT_LENGTH);
                 response
             } else {
-                routes.page(&connection, request).await
+                routes.serve_http(&connection, request).await
             };
             Ok(response.map(<C::Body as From<Body>>::from))
         })
     }
 }
 
-impl<C: Calls> Routes<C> {
+impl<C: GrpcFrontEnd> PortRoutes<C> {
     /// Answers a request that is not a gRPC call.
-    async fn page(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response<Body> {
-        if let Some(refusal) = self.access.refusal(connection, &request) {
-            skip_body(request).await;
-            return refusal;
+    async fn serve_http(
+        &self,
+        connection: &Arc<Connection>,
+        request: Request<Body>,
+    ) -> Response<Body> {
+        if let Some(rejection) = self.access.rejection(connection, &request) {
+            drain_body(request).await;
+            return rejection;
         }
-        let cors = self.access.cors(request.headers());
+        let cors = self.access.cors_headers(request.headers());
         let front_end = self.front_end(request.uri().path());
         let mut response = if request.method() == Verb::OPTIONS {
             // Browsers send this request first, to learn the headers below. As in etcd, its path
             // does not matter.
-            skip_body(request).await;
+            drain_body(request).await;
             StatusCode::OK.into_response()
-        } else if let Some(path) = cleaned(request.uri().path()) {
+        } else if let Some(path) = normalized_path(request.uri().path()) {
             redirect(request, &path).await
         } else if let Some(front_end) = front_end {
-            front_end.answer(connection, request).await
+            front_end.serve(connection, request).await
         } else {
-            self.other(request).await
+            self.serve_with_router(request).await
         };
         if front_end.is_none_or(|front_end| front_end.allows_other_origins()) {
             response.headers_mut().extend(cors);
@@ -255,12 +261,12 @@ impl<C: Calls> Routes<C> {
     }
 
     fn front_end(&self, path: &str) -> Option<&Arc<dyn FrontEnd>> {
-        self.front_ends.iter().find(|front_end| front_end.has(path))
+        self.front_ends.iter().find(|front_end| front_end.serves_path(path))
     }
 
     /// Answers a request that no front end answers.
-    async fn other(&self, request: Request<Body>) -> Response<Body> {
-        self.rest.clone().call(request).await.unwrap_or_else(|never| match never {})
+    async fn serve_with_router(&self, request: Request<Body>) -> Response<Body> {
+        self.router.clone().call(request).await.unwrap_or_else(|never| match never {})
     }
 }
 
@@ -276,37 +282,40 @@ mod tests {
 
     #[async_trait]
     impl FrontEnd for Teapot {
-        fn has(&self, path: &str) -> bool {
+        fn serves_path(&self, path: &str) -> bool {
             path.starts_with("/tea/")
         }
 
-        async fn answer(&self, _: &Arc<Connection>, _: Request<Body>) -> Response<Body> {
+        async fn serve(&self, _: &Arc<Connection>, _: Request<Body>) -> Response<Body> {
             StatusCode::IM_A_TEAPOT.into_response()
         }
     }
 
-    fn answer(path: &str, header: (&str, &str)) -> Response<Body> {
-        let access = Access { hosts: ["a.example"].into_iter().collect(), ..Access::default() };
-        let pages = Router::new().route("/page", get(async || "text"));
-        let mut port = Port::new(NoCalls, access).with(Teapot).with_router(pages);
+    fn send_request(path: &str, header: (&str, &str)) -> Response<Body> {
+        let access = HttpAccessPolicy {
+            hosts: ["a.example"].into_iter().collect(),
+            ..HttpAccessPolicy::default()
+        };
+        let endpoints = Router::new().route("/page", get(async || "text"));
+        let mut port = Port::new(NoGrpc, access).with_front_end(Teapot).with_router(endpoints);
         let request = Request::get(path).header(header.0, header.1).body(Body::empty());
         let Ok(response) = port.call(request.unwrap()).now_or_never().expect("nothing waits");
         response
     }
 
     #[test]
-    fn front_ends_and_routers_answer_after_the_checks_of_the_port() {
+    fn access_checks_run_before_front_ends_and_routers() {
         for (path, code) in [("/tea/pot", 418), ("/page", 200), ("/tea//pot", 307), ("/x", 404)] {
-            let response = answer(path, ("host", "a.example"));
+            let response = send_request(path, ("host", "a.example"));
             assert_eq!(response.status(), code, "{path}");
             assert_eq!(response.headers()["access-control-allow-origin"], "*");
-            assert_eq!(answer(path, ("host", "b.example")).status(), 421, "{path}");
+            assert_eq!(send_request(path, ("host", "b.example")).status(), 421, "{path}");
         }
     }
 
     #[test]
-    fn a_port_without_the_grpc_front_end_refuses_calls() {
-        let response = answer(Method::KvPut.path(), ("content-type", "application/grpc"));
+    fn a_port_without_a_grpc_front_end_rejects_grpc_calls() {
+        let response = send_request(Method::KvPut.path(), ("content-type", "application/grpc"));
         let status = Status::from_header_map(response.headers()).expect("it has a status");
         assert_eq!(status.message(), "unknown service etcdserverpb.KV");
     }

@@ -15,7 +15,7 @@ const TIMEOUT_MAX: Duration = Duration::from_nanos(i64::MAX.unsigned_abs());
 /// # Errors
 ///
 /// When the header is not an integer with a unit.
-pub fn timeout_of(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
+pub fn parse_timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
     let Some(value) = metadata(headers, "grpc-timeout").filter(|value| !value.is_empty()) else {
         return Ok(None);
     };

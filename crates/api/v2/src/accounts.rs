@@ -13,156 +13,156 @@ use serde_json::json;
 use services::v2::{GUEST, Names, Patterns, Permissions, ROLES, ROOT, Role, USERS, User};
 use tracing::info;
 
-use self::records::{Records, Stored, enabled_path};
-use crate::answer::{Problem, line, with_json};
-use crate::call::Call;
+use self::records::{AuthRecords, VersionedRecord, enabled_path};
+use crate::call::V2Call;
+use crate::response::{HttpError, json_line, json_response};
 
 /// A user with the records of its roles.
 #[derive(Serialize)]
-struct ShownUser {
+struct UserView {
     user: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     roles: Vec<Role>,
 }
 
 #[derive(Serialize)]
-struct ShownUsers {
-    users: Option<Vec<ShownUser>>,
+struct UserListView {
+    users: Option<Vec<UserView>>,
 }
 
 #[derive(Serialize)]
-struct ShownRoles {
+struct RoleListView {
     roles: Vec<Role>,
 }
 
 /// Shows, enables or disables authentication.
-pub(crate) async fn enable(call: &Call) -> Result<Response, Problem> {
+pub(crate) async fn serve_enable(call: &V2Call) -> Result<Response, HttpError> {
     if call.verb == Verb::GET {
-        let enabled = is_enabled(&Records::open(call).await?).await?;
-        return Ok(with_json(StatusCode::OK, line(&json!({ "enabled": enabled }))));
+        let enabled = is_enabled(&AuthRecords::open(call).await?).await?;
+        return Ok(json_response(StatusCode::OK, json_line(&json!({ "enabled": enabled }))));
     }
-    let (records, enables) = (Records::of_root(call).await?, call.verb == Verb::PUT);
-    let former = records.get::<bool>(enabled_path()).await?;
-    if former.as_ref().is_some_and(|former| former.record) == enables {
-        return Err(conflict(if enables { "already enabled" } else { "already disabled" }));
+    let (records, should_enable) = (AuthRecords::open_as_root(call).await?, call.verb == Verb::PUT);
+    let existing = records.get::<bool>(enabled_path()).await?;
+    if existing.as_ref().is_some_and(|existing| existing.record) == should_enable {
+        return Err(conflict(if should_enable { "already enabled" } else { "already disabled" }));
     }
     let no_root = || conflict("No root user available, please create one");
     // The first user creates the record.
-    let former = former.ok_or_else(no_root)?;
-    if enables {
+    let existing = existing.ok_or_else(no_root)?;
+    if should_enable {
         records.get::<User>(User::path(ROOT)).await?.ok_or_else(no_root)?;
         if find_role(&records, GUEST).await?.is_none() {
-            records.create(&Role::path(GUEST), &unlimited(GUEST)).await?;
+            records.create(&Role::path(GUEST), &full_access_role(GUEST)).await?;
         }
     }
-    records.replace(&enabled_path(), &former, &enables).await?;
-    info!("enabled" = enables, "changed the authentication of the v2 API");
-    Ok(with_json(StatusCode::OK, Body::empty()))
+    records.replace(&enabled_path(), &existing, &should_enable).await?;
+    info!("enabled" = should_enable, "changed the authentication of the v2 API");
+    Ok(json_response(StatusCode::OK, Body::empty()))
 }
 
 /// Lists all users.
-pub(crate) async fn users(call: &Call) -> Result<Response, Problem> {
-    let records = Records::of_root(call).await?;
+pub(crate) async fn users(call: &V2Call) -> Result<Response, HttpError> {
+    let records = AuthRecords::open_as_root(call).await?;
     let mut users = Vec::new();
     for user in records.all::<User>(USERS).await? {
         let (User { user, roles: names, .. }, mut roles) = (user.completed(), Vec::new());
         for name in names.unwrap_or_default() {
             roles.extend(find_role(&records, &name).await?);
         }
-        users.push(ShownUser { user, roles });
+        users.push(UserView { user, roles });
     }
     let users = (!users.is_empty()).then_some(users);
-    Ok(with_json(StatusCode::OK, line(&ShownUsers { users })))
+    Ok(json_response(StatusCode::OK, json_line(&UserListView { users })))
 }
 
 /// Shows, creates, changes or deletes a user.
-pub(crate) async fn user(call: &Call, name: &str) -> Result<Response, Problem> {
-    let records = Records::of_root(call).await?;
+pub(crate) async fn user(call: &V2Call, name: &str) -> Result<Response, HttpError> {
+    let records = AuthRecords::open_as_root(call).await?;
     if call.verb == Verb::PUT {
-        let (status, user) = put_user(&records, name, body(call)?).await?;
+        let (status, user) = put_user(&records, name, parse_body(call)?).await?;
         info!("user-name" = name, "stored a user of the v2 API");
-        return Ok(with_json(status, line(&User { password: String::new(), ..user })));
+        return Ok(json_response(status, json_line(&User { password: String::new(), ..user })));
     }
     if call.verb == Verb::DELETE {
         if name == ROOT && is_enabled(&records).await? {
             let message = "Cannot delete root user while auth is enabled.";
-            return Err(problem(StatusCode::FORBIDDEN, message));
+            return Err(auth_error(StatusCode::FORBIDDEN, message));
         }
         if !records.delete(&User::path(name)).await? {
-            return Err(problem(StatusCode::NOT_FOUND, &format!("User {name} does not exist")));
+            return Err(auth_error(StatusCode::NOT_FOUND, &format!("User {name} does not exist")));
         }
         info!("user-name" = name, "deleted a user of the v2 API");
-        return Ok(with_json(StatusCode::OK, Body::empty()));
+        return Ok(json_response(StatusCode::OK, Body::empty()));
     }
     let found = records.get::<User>(User::path(name)).await?;
     let User { user, roles: names, .. } =
-        found.ok_or_else(|| missing("User", name))?.record.completed();
+        found.ok_or_else(|| not_found("User", name))?.record.completed();
     let mut roles = Vec::new();
     for name in names.unwrap_or_default() {
-        roles.push(find_role(&records, &name).await?.ok_or_else(|| missing("Role", &name))?);
+        roles.push(find_role(&records, &name).await?.ok_or_else(|| not_found("Role", &name))?);
     }
-    Ok(with_json(StatusCode::OK, line(&ShownUser { user, roles })))
+    Ok(json_response(StatusCode::OK, json_line(&UserView { user, roles })))
 }
 
 /// Lists all roles.
-pub(crate) async fn roles(call: &Call) -> Result<Response, Problem> {
-    let mut roles = Records::of_root(call).await?.all::<Role>(ROLES).await?;
-    roles.push(unlimited(ROOT));
+pub(crate) async fn roles(call: &V2Call) -> Result<Response, HttpError> {
+    let mut roles = AuthRecords::open_as_root(call).await?.all::<Role>(ROLES).await?;
+    roles.push(full_access_role(ROOT));
     roles.sort_by(|one, other| one.role.cmp(&other.role));
-    Ok(with_json(StatusCode::OK, line(&ShownRoles { roles })))
+    Ok(json_response(StatusCode::OK, json_line(&RoleListView { roles })))
 }
 
 /// Shows, creates, changes or deletes a role.
-pub(crate) async fn role(call: &Call, name: &str) -> Result<Response, Problem> {
-    let records = Records::of_root(call).await?;
+pub(crate) async fn role(call: &V2Call, name: &str) -> Result<Response, HttpError> {
+    let records = AuthRecords::open_as_root(call).await?;
     if call.verb == Verb::PUT {
-        let (status, role) = put_role(&records, name, body(call)?).await?;
+        let (status, role) = put_role(&records, name, parse_body(call)?).await?;
         info!("role-name" = name, "stored a role of the v2 API");
-        return Ok(with_json(status, line(&role)));
+        return Ok(json_response(status, json_line(&role)));
     }
     if call.verb == Verb::DELETE {
-        check_changeable(name)?;
+        check_mutable(name)?;
         if !records.delete(&Role::path(name)).await? {
-            return Err(problem(StatusCode::NOT_FOUND, &format!("Role {name} doesn't exist.")));
+            return Err(auth_error(StatusCode::NOT_FOUND, &format!("Role {name} doesn't exist.")));
         }
         info!("role-name" = name, "deleted a role of the v2 API");
-        return Ok(with_json(StatusCode::OK, Body::empty()));
+        return Ok(json_response(StatusCode::OK, Body::empty()));
     }
-    let role = find_role(&records, name).await?.ok_or_else(|| missing("Role", name))?;
-    Ok(with_json(StatusCode::OK, line(&role)))
+    let role = find_role(&records, name).await?.ok_or_else(|| not_found("Role", name))?;
+    Ok(json_response(StatusCode::OK, json_line(&role)))
 }
 
 async fn put_user(
-    records: &Records,
+    records: &AuthRecords,
     name: &str,
-    asked: User,
-) -> Result<(StatusCode, User), Problem> {
-    if asked.user != name {
-        return Err(Problem::bad_request("User JSON name does not match the name in the URL"));
+    requested: User,
+) -> Result<(StatusCode, User), HttpError> {
+    if requested.user != name {
+        return Err(HttpError::bad_request("User JSON name does not match the name in the URL"));
     }
-    let changes_roles = !asked.grant.is_empty() || !asked.revoke.is_empty();
-    if !is_empty(&asked.roles) {
+    let changes_roles = !requested.grant.is_empty() || !requested.revoke.is_empty();
+    if !is_empty(&requested.roles) {
         if changes_roles {
-            return Err(Problem::bad_request("User JSON contains both roles and grant/revoke"));
+            return Err(HttpError::bad_request("User JSON contains both roles and grant/revoke"));
         }
         // etcd does not report this creation in the status.
-        return Ok((StatusCode::OK, create_user(records, asked).await?));
+        return Ok((StatusCode::OK, create_user(records, requested).await?));
     }
     match records.get::<User>(User::path(name)).await? {
-        Some(former) => Ok((StatusCode::OK, update_user(records, &former, asked).await?)),
-        None if changes_roles => Err(missing("User", name)),
-        None => Ok((StatusCode::CREATED, create_user(records, asked).await?)),
+        Some(existing) => Ok((StatusCode::OK, update_user(records, &existing, requested).await?)),
+        None if changes_roles => Err(not_found("User", name)),
+        None => Ok((StatusCode::CREATED, create_user(records, requested).await?)),
     }
 }
 
-async fn create_user(records: &Records, asked: User) -> Result<User, Problem> {
-    let name = asked.user.clone();
-    if asked.password.is_empty() {
+async fn create_user(records: &AuthRecords, requested: User) -> Result<User, HttpError> {
+    let name = requested.user.clone();
+    if requested.password.is_empty() {
         let message = format!("Cannot create user {name} with an empty password");
-        return Err(problem(StatusCode::BAD_REQUEST, &message));
+        return Err(auth_error(StatusCode::BAD_REQUEST, &message));
     }
-    let password = records.session.hash(&asked.password).await?;
-    let user = User { password, ..asked }.completed();
+    let password = records.session.hash(&requested.password).await?;
+    let user = User { password, ..requested }.completed();
     if !records.create(&User::path(&name), &user).await? {
         return Err(conflict(&format!("User {name} already exists.")));
     }
@@ -170,13 +170,13 @@ async fn create_user(records: &Records, asked: User) -> Result<User, Problem> {
 }
 
 async fn update_user(
-    records: &Records,
-    former: &Stored<User>,
-    asked: User,
-) -> Result<User, Problem> {
-    let User { user: name, password, grant, revoke, .. } = asked;
-    let before = former.record.clone().completed();
-    let roles = granted(&before.roles, &grant).map_err(|AlreadyGranted(role)| {
+    records: &AuthRecords,
+    existing: &VersionedRecord<User>,
+    requested: User,
+) -> Result<User, HttpError> {
+    let User { user: name, password, grant, revoke, .. } = requested;
+    let before = existing.record.clone().completed();
+    let roles = add_names(&before.roles, &grant).map_err(|AlreadyGranted(role)| {
         conflict(&format!("Granting duplicate role {role} for user {name}"))
     })?;
     let mut roles = BTreeSet::from_iter(roles);
@@ -193,50 +193,52 @@ async fn update_user(
     let user = User { user: name, password, roles: Some(Vec::from_iter(roles)), ..User::default() };
     if user == before {
         let message = "User not updated. Use grant/revoke/password to update the user.";
-        return Err(problem(StatusCode::BAD_REQUEST, message));
+        return Err(auth_error(StatusCode::BAD_REQUEST, message));
     }
-    records.replace(&User::path(&user.user), former, &user).await?;
+    records.replace(&User::path(&user.user), existing, &user).await?;
     Ok(user)
 }
 
 async fn put_role(
-    records: &Records,
+    records: &AuthRecords,
     name: &str,
-    asked: Role,
-) -> Result<(StatusCode, Role), Problem> {
-    if asked.role != name {
-        return Err(Problem::bad_request("Role JSON name does not match the name in the URL"));
+    requested: Role,
+) -> Result<(StatusCode, Role), HttpError> {
+    if requested.role != name {
+        return Err(HttpError::bad_request("Role JSON name does not match the name in the URL"));
     }
-    let has_patterns =
-        |given: &Permissions| !is_empty(&given.kv.read) || !is_empty(&given.kv.write);
-    let is_change = asked.grant.iter().chain(&asked.revoke).any(has_patterns);
-    if is_change && has_patterns(&asked.permissions) {
-        return Err(Problem::bad_request("Role JSON contains both permissions and grant/revoke"));
+    let has_patterns = |permissions: &Permissions| {
+        !is_empty(&permissions.kv.read) || !is_empty(&permissions.kv.write)
+    };
+    let is_change = requested.grant.iter().chain(&requested.revoke).any(has_patterns);
+    if is_change && has_patterns(&requested.permissions) {
+        return Err(HttpError::bad_request("Role JSON contains both permissions and grant/revoke"));
     }
-    check_changeable(name)?;
+    check_mutable(name)?;
     let path = Role::path(name);
     if !is_change {
-        if !records.create(&path, &asked).await? {
+        if !records.create(&path, &requested).await? {
             return Err(conflict(&format!("Role {name} already exists.")));
         }
-        return Ok((StatusCode::CREATED, asked));
+        return Ok((StatusCode::CREATED, requested));
     }
-    let former = records.get::<Role>(path.clone()).await?.ok_or_else(|| missing("Role", name))?;
-    let kv = changed_patterns(former.record.permissions.kv.clone(), &asked)?;
-    let role = Role { role: asked.role, permissions: Permissions { kv }, ..Role::default() };
-    if role == former.record {
+    let existing =
+        records.get::<Role>(path.clone()).await?.ok_or_else(|| not_found("Role", name))?;
+    let kv = apply_grant_and_revoke(existing.record.permissions.kv.clone(), &requested)?;
+    let role = Role { role: requested.role, permissions: Permissions { kv }, ..Role::default() };
+    if role == existing.record {
         let message = "Role not updated. Use grant/revoke to update the role.";
-        return Err(problem(StatusCode::BAD_REQUEST, message));
+        return Err(auth_error(StatusCode::BAD_REQUEST, message));
     }
-    records.replace(&path, &former, &role).await?;
+    records.replace(&path, &existing, &role).await?;
     Ok((StatusCode::OK, role))
 }
 
 /// Grants first, and revokes then. Revoking a pattern that the role does not have is no error.
-fn changed_patterns(mut patterns: Patterns, asked: &Role) -> Result<Patterns, Problem> {
-    if let Some(Permissions { kv }) = &asked.grant {
-        let grant = |known: &Names, added: &Names, kind: &str| {
-            granted(known, added.as_deref().unwrap_or_default()).map(Some).map_err(
+fn apply_grant_and_revoke(mut patterns: Patterns, requested: &Role) -> Result<Patterns, HttpError> {
+    if let Some(Permissions { kv }) = &requested.grant {
+        let grant = |current: &Names, added: &Names, kind: &str| {
+            add_names(current, added.as_deref().unwrap_or_default()).map(Some).map_err(
                 |AlreadyGranted(pattern)| {
                     conflict(&format!("Granting duplicate {kind} permission {pattern}"))
                 },
@@ -245,9 +247,9 @@ fn changed_patterns(mut patterns: Patterns, asked: &Role) -> Result<Patterns, Pr
         patterns.read = grant(&patterns.read, &kv.read, "read")?;
         patterns.write = grant(&patterns.write, &kv.write, "write")?;
     }
-    if let Some(Permissions { kv }) = &asked.revoke {
-        patterns.read = Some(revoked(&patterns.read, &kv.read));
-        patterns.write = Some(revoked(&patterns.write, &kv.write));
+    if let Some(Permissions { kv }) = &requested.revoke {
+        patterns.read = Some(remove_names(&patterns.read, &kv.read));
+        patterns.write = Some(remove_names(&patterns.write, &kv.write));
     }
     Ok(patterns)
 }
@@ -256,8 +258,8 @@ fn changed_patterns(mut patterns: Patterns, asked: &Role) -> Result<Patterns, Pr
 struct AlreadyGranted(String);
 
 /// The sorted names of both lists. The error is a name that is added twice.
-fn granted(known: &Names, added: &[String]) -> Result<Vec<String>, AlreadyGranted> {
-    let mut names: BTreeSet<&String> = known.iter().flatten().collect();
+fn add_names(current: &Names, added: &[String]) -> Result<Vec<String>, AlreadyGranted> {
+    let mut names: BTreeSet<&String> = current.iter().flatten().collect();
     for name in added {
         if !names.insert(name) {
             return Err(AlreadyGranted(name.clone()));
@@ -267,19 +269,19 @@ fn granted(known: &Names, added: &[String]) -> Result<Vec<String>, AlreadyGrante
 }
 
 /// The sorted names that remain.
-fn revoked(known: &Names, removed: &Names) -> Vec<String> {
-    let known: BTreeSet<&String> = known.iter().flatten().collect();
+fn remove_names(current: &Names, removed: &Names) -> Vec<String> {
+    let current: BTreeSet<&String> = current.iter().flatten().collect();
     let removed: BTreeSet<&String> = removed.iter().flatten().collect();
-    known.difference(&removed).copied().cloned().collect()
+    current.difference(&removed).copied().cloned().collect()
 }
 
-async fn is_enabled(records: &Records) -> Result<bool, Problem> {
+async fn is_enabled(records: &AuthRecords) -> Result<bool, HttpError> {
     Ok(records.get::<bool>(enabled_path()).await?.is_some_and(|found| found.record))
 }
 
-async fn find_role(records: &Records, name: &str) -> Result<Option<Role>, Problem> {
+async fn find_role(records: &AuthRecords, name: &str) -> Result<Option<Role>, HttpError> {
     if name == ROOT {
-        return Ok(Some(unlimited(ROOT)));
+        return Ok(Some(full_access_role(ROOT)));
     }
     // A user's list can have any text. One with a slash or with dots names another node.
     if ["", ".", ".."].contains(&name) || name.contains('/') {
@@ -289,15 +291,15 @@ async fn find_role(records: &Records, name: &str) -> Result<Option<Role>, Proble
 }
 
 /// A role for all keys.
-fn unlimited(name: &str) -> Role {
+fn full_access_role(name: &str) -> Role {
     let all = Some(vec!["/*".to_owned()]);
     let permissions = Permissions { kv: Patterns { read: all.clone(), write: all } };
     Role { role: name.to_owned(), permissions, ..Role::default() }
 }
 
-fn check_changeable(role: &str) -> Result<(), Problem> {
+fn check_mutable(role: &str) -> Result<(), HttpError> {
     if role == ROOT {
-        return Err(problem(StatusCode::FORBIDDEN, "Cannot modify role root: is root role."));
+        return Err(auth_error(StatusCode::FORBIDDEN, "Cannot modify role root: is root role."));
     }
     Ok(())
 }
@@ -306,19 +308,20 @@ fn is_empty(names: &Names) -> bool {
     names.as_ref().is_none_or(Vec::is_empty)
 }
 
-fn body<T: DeserializeOwned>(call: &Call) -> Result<T, Problem> {
-    let body = call.body().map_err(|error| Problem::bad_request(error.to_string()))?;
-    serde_json::from_slice(body).map_err(|_| Problem::bad_request("Invalid JSON in request body."))
+fn parse_body<T: DeserializeOwned>(call: &V2Call) -> Result<T, HttpError> {
+    let parse_body = call.body().map_err(|error| HttpError::bad_request(error.to_string()))?;
+    serde_json::from_slice(parse_body)
+        .map_err(|_| HttpError::bad_request("Invalid JSON in request body."))
 }
 
-fn missing(kind: &str, name: &str) -> Problem {
-    problem(StatusCode::NOT_FOUND, &format!("{kind} {name} does not exist."))
+fn not_found(kind: &str, name: &str) -> HttpError {
+    auth_error(StatusCode::NOT_FOUND, &format!("{kind} {name} does not exist."))
 }
 
-fn conflict(message: &str) -> Problem {
-    problem(StatusCode::CONFLICT, message)
+fn conflict(message: &str) -> HttpError {
+    auth_error(StatusCode::CONFLICT, message)
 }
 
-fn problem(status: StatusCode, message: &str) -> Problem {
-    Problem::new(status, format!("auth: {message}"))
+fn auth_error(status: StatusCode, message: &str) -> HttpError {
+    HttpError::new(status, format!("auth: {message}"))
 }

@@ -23,7 +23,7 @@ pub(crate) enum BodyError {
 }
 
 /// A request, and the store that answers it.
-pub(crate) struct Call {
+pub(crate) struct V2Call {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) caller: Caller,
     basic: Option<Basic>,
@@ -35,7 +35,7 @@ pub(crate) struct Call {
     body: Result<Vec<u8>, BodyError>,
 }
 
-impl Call {
+impl V2Call {
     /// Reads a request whose body may have `bytes_max` bytes. Also returns the memory of the body.
     pub(crate) async fn read<'a>(
         store: &Arc<dyn Store>,
@@ -48,9 +48,9 @@ impl Call {
         let content_type = head.headers.get(header::CONTENT_TYPE);
         let content_type = content_type.map_or(&[][..], |value| value.as_bytes());
         let content_type = String::from_utf8_lossy(content_type).to_lowercase();
-        let (body, grant) = match bytes_of(body, bytes_max, connection).await {
+        let (body, grant) = match read_body(body, bytes_max, connection).await {
             Ok((body, grant)) => (Ok(body), grant),
-            Err(why) => (Err(why), None),
+            Err(reason) => (Err(reason), None),
         };
         let call = Self {
             store: Arc::clone(store),
@@ -96,39 +96,39 @@ pub(crate) fn parse_basic(value: &[u8]) -> Option<Basic> {
 
 /// Reads a body, and takes its memory. One that arrives in several pieces also takes room in the
 /// connection's budget.
-async fn bytes_of(
+async fn read_body(
     body: Body,
     bytes_max: usize,
     connection: &Connection,
 ) -> Result<(Vec<u8>, Option<RequestGrant<'_>>), BodyError> {
     let budget = &connection.budget;
-    let announced = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
-    let expected = announced.unwrap_or(bytes_max).min(bytes_max);
+    let content_length = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
+    let expected = content_length.unwrap_or(bytes_max).min(bytes_max);
     // A client that is still sending would miss its answer, so the rest of a long body is skipped.
-    let skipped_max = bytes_max.saturating_mul(2);
-    let mut pieces = body.into_data_stream();
-    let (mut kept, mut length, mut room) = (Vec::new(), 0, None);
-    while length <= skipped_max
-        && let Some(piece) = pieces.next().await
+    let drain_max = bytes_max.saturating_mul(2);
+    let mut chunks = body.into_data_stream();
+    let (mut buffer, mut length, mut reservation) = (Vec::new(), 0, None);
+    while length <= drain_max
+        && let Some(chunk) = chunks.next().await
     {
-        let piece = piece.map_err(|_| BodyError::Truncated)?;
-        length += piece.len();
+        let chunk = chunk.map_err(|_| BodyError::Truncated)?;
+        length += chunk.len();
         if length <= bytes_max {
-            kept.extend_from_slice(&piece);
+            buffer.extend_from_slice(&chunk);
         }
-        if room.is_none() && length < expected {
-            let taken = RequestGrant::for_unfinished(budget, Purpose::Gateway, expected).await;
-            room = Some(taken.map_err(BodyError::NoMemory)?);
+        if reservation.is_none() && length < expected {
+            let reserved = RequestGrant::for_unfinished(budget, Purpose::Gateway, expected).await;
+            reservation = Some(reserved.map_err(BodyError::NoMemory)?);
         }
     }
     if length > bytes_max {
         return Err(BodyError::TooLong);
     }
-    if let Some((_, grant)) = room {
-        return Ok((kept, grant));
+    if let Some((_, grant)) = reservation {
+        return Ok((buffer, grant));
     }
     let grant = RequestGrant::for_whole(budget, Purpose::Gateway, length).await;
-    Ok((kept, grant.map_err(BodyError::NoMemory)?))
+    Ok((buffer, grant.map_err(BodyError::NoMemory)?))
 }
 
 #[cfg(test)]
@@ -149,10 +149,10 @@ mod tests {
     }
 
     #[test]
-    fn long_bodies_and_bodies_that_are_cut_off_are_not_used() {
+    fn oversized_and_truncated_bodies_are_rejected() {
         let connection = Connection::default();
         let read = |body| {
-            bytes_of(body, 4, &connection)
+            read_body(body, 4, &connection)
                 .now_or_never()
                 .unwrap()
                 .map(|(body, _)| body)
@@ -160,7 +160,7 @@ mod tests {
         };
         assert_eq!(read(Body::from("four")), Ok(b"four".to_vec()));
         assert_eq!(read(Body::from("longer")), Err("http: POST too large".to_owned()));
-        let pieces = stream::iter([Ok("a"), Err(io::Error::other("reset"))]);
-        assert_eq!(read(Body::from_stream(pieces)), Err("unexpected EOF".to_owned()));
+        let chunks = stream::iter([Ok("a"), Err(io::Error::other("reset"))]);
+        assert_eq!(read(Body::from_stream(chunks)), Err("unexpected EOF".to_owned()));
     }
 }

@@ -6,24 +6,24 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::Serialize;
 use services::v2::{Event, Listing, Node};
 
-use crate::answer::{line, time_text};
+use crate::response::{format_time, json_line};
 
 /// About the length of a node's JSON without its key and its value.
 const NODE_BYTES: usize = 64;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct ShownEvent<'a> {
+struct EventView<'a> {
     action: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    node: Option<ShownNode<'a>>,
+    node: Option<NodeView<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    prev_node: Option<ShownNode<'a>>,
+    prev_node: Option<NodeView<'a>>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct ShownNode<'a> {
+struct NodeView<'a> {
     #[serde(skip_serializing_if = "is_default")]
     key: Cow<'a, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -35,7 +35,7 @@ struct ShownNode<'a> {
     #[serde(skip_serializing_if = "is_default")]
     ttl: i64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    nodes: Vec<ShownNode<'a>>,
+    nodes: Vec<NodeView<'a>>,
     #[serde(skip_serializing_if = "is_default")]
     modified_index: u64,
     #[serde(skip_serializing_if = "is_default")]
@@ -51,22 +51,22 @@ pub(crate) fn now_ns() -> i64 {
 /// The line for a change.
 pub(crate) fn event_line(event: &Event) -> String {
     let now_ns = now_ns();
-    line(&ShownEvent {
+    json_line(&EventView {
         action: event.action().name(),
-        node: Some(shown(&event.node, &[], now_ns)),
-        prev_node: event.previous.as_ref().map(|node| shown(node, &[], now_ns)),
+        node: Some(node_view(&event.node, &[], now_ns)),
+        prev_node: event.previous.as_ref().map(|node| node_view(node, &[], now_ns)),
     })
 }
 
 /// The line for a change, without its nodes.
 pub(crate) fn action_line(event: &Event) -> String {
-    line(&ShownEvent { action: event.action().name(), node: None, prev_node: None })
+    json_line(&EventView { action: event.action().name(), node: None, prev_node: None })
 }
 
 /// The line for a read.
 pub(crate) fn listing_line(listing: &Listing) -> String {
-    let node = Some(shown(&listing.node, &listing.children, now_ns()));
-    line(&ShownEvent { action: "get", node, prev_node: None })
+    let node = Some(node_view(&listing.node, &listing.children, now_ns()));
+    json_line(&EventView { action: "get", node, prev_node: None })
 }
 
 /// About the length of [`listing_line`].
@@ -75,15 +75,18 @@ pub(crate) fn listing_bytes(Listing { node, children, .. }: &Listing) -> usize {
     own + children.iter().map(listing_bytes).sum::<usize>()
 }
 
-fn shown<'a>(node: &'a Node, children: &'a [Listing], now_ns: i64) -> ShownNode<'a> {
+fn node_view<'a>(node: &'a Node, children: &'a [Listing], now_ns: i64) -> NodeView<'a> {
     let expiry = || UNIX_EPOCH.checked_add(Duration::from_nanos(node.expiry_ns.unsigned_abs()));
-    ShownNode {
+    NodeView {
         key: String::from_utf8_lossy(node.key()),
         value: node.value.as_deref().map(String::from_utf8_lossy),
         dir: node.is_directory,
-        expiration: (node.expiry_ns > 0).then(|| time_text(expiry())),
+        expiration: (node.expiry_ns > 0).then(|| format_time(expiry())),
         ttl: node.ttl_s(now_ns).unwrap_or(0).max(0),
-        nodes: children.iter().map(|child| shown(&child.node, &child.children, now_ns)).collect(),
+        nodes: children
+            .iter()
+            .map(|child| node_view(&child.node, &child.children, now_ns))
+            .collect(),
         modified_index: node.modified,
         created_index: node.created,
     }
@@ -98,7 +101,7 @@ mod tests {
     use services::v2::Path;
 
     use super::*;
-    use crate::answer::text;
+    use crate::response::to_json;
 
     #[test]
     fn nodes_have_the_fields_of_etcd() {
@@ -108,8 +111,8 @@ mod tests {
             r#"{"key":"/a","value":"","expiration":"1970-01-01T00:00:02.5Z","ttl":2,"#,
             r#""modifiedIndex":4,"createdIndex":4}"#
         );
-        assert_eq!(text(&shown(&node, &[], 1_000_000_000)), expected);
+        assert_eq!(to_json(&node_view(&node, &[], 1_000_000_000)), expected);
         let root = Node::directory(&Path::key(b"/"), 0);
-        assert_eq!(text(&shown(&root, &[], 0)), r#"{"dir":true}"#);
+        assert_eq!(to_json(&node_view(&root, &[], 0)), r#"{"dir":true}"#);
     }
 }

@@ -8,7 +8,7 @@ use percent_encoding::percent_decode;
 use crate::call::BodyError;
 
 /// The fields that are kept. Others are checked and dropped.
-const NAMES: [&str; 14] = [
+const KNOWN_FIELDS: [&str; 14] = [
     "dir",
     "noValueOnSuccess",
     "prevExist",
@@ -40,9 +40,9 @@ pub(crate) enum FormError {
 
 /// The first value of each field.
 #[derive(Debug, Default)]
-pub(crate) struct Form(BTreeMap<&'static str, Bytes>);
+pub(crate) struct FormFields(BTreeMap<&'static str, Bytes>);
 
-impl Form {
+impl FormFields {
     /// Adds the fields of a query or a body. Earlier values take precedence. The error is Go's.
     pub(crate) fn add(&mut self, text: &[u8]) -> Result<(), FormError> {
         for pair in text.split(|byte| *byte == b'&') {
@@ -51,10 +51,10 @@ impl Form {
             }
             let spaced: Vec<u8> =
                 pair.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
-            let mut parts = spaced.splitn(2, |byte| *byte == b'=');
-            let name = unescaped(parts.next().unwrap_or_default())?;
-            let value = unescaped(parts.next().unwrap_or_default())?;
-            if let Some(name) = NAMES.into_iter().find(|known| known.as_bytes() == name) {
+            let mut name_and_value = spaced.splitn(2, |byte| *byte == b'=');
+            let name = percent_unescape(name_and_value.next().unwrap_or_default())?;
+            let value = percent_unescape(name_and_value.next().unwrap_or_default())?;
+            if let Some(name) = KNOWN_FIELDS.into_iter().find(|known| known.as_bytes() == name) {
                 self.0.entry(name).or_insert_with(|| value.into());
             }
         }
@@ -76,7 +76,7 @@ impl Form {
 pub(crate) fn is_form(media_type: &str) -> Result<bool, FormError> {
     let is_token = |c: char| c.is_ascii_graphic() && !"()<>@,;:\\\"/[]?=".contains(c);
     let rest = media_type.trim_start_matches(is_token);
-    let complaint = match rest.strip_prefix('/') {
+    let reason = match rest.strip_prefix('/') {
         _ if rest.is_empty() => return Ok(false),
         _ if rest == media_type => "no media type",
         None => "expected slash after first token",
@@ -84,11 +84,11 @@ pub(crate) fn is_form(media_type: &str) -> Result<bool, FormError> {
         Some(subtype) if !subtype.chars().all(is_token) => "unexpected content after media subtype",
         Some(_) => return Ok(media_type == "application/x-www-form-urlencoded"),
     };
-    Err(FormError::MediaType(complaint))
+    Err(FormError::MediaType(reason))
 }
 
 /// Decodes the escapes of a URL. The error is Go's.
-pub(crate) fn unescaped(text: &[u8]) -> Result<Vec<u8>, FormError> {
+pub(crate) fn percent_unescape(text: &[u8]) -> Result<Vec<u8>, FormError> {
     for at in (0..text.len()).filter(|at| text[*at] == b'%') {
         let escape = &text[at..text.len().min(at + 3)];
         if escape.len() < 3 || !escape[1..].iter().all(u8::is_ascii_hexdigit) {
@@ -103,8 +103,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_value_of_a_field_counts() {
-        let mut form = Form::default();
+    fn the_first_value_of_a_field_wins() {
+        let mut form = FormFields::default();
         form.add(b"other=1&value=a+%2B=%ff&&value=b&dir").unwrap();
         form.add(b"value=c&ttl=1").unwrap();
         assert_eq!(form.value("value"), &b"a +=\xff"[..]);
@@ -113,8 +113,9 @@ mod tests {
     }
 
     #[test]
-    fn malformed_forms_get_the_errors_of_go() {
-        let error = |text: &str| Form::default().add(text.as_bytes()).unwrap_err().to_string();
+    fn malformed_forms_get_go_error_messages() {
+        let error =
+            |text: &str| FormFields::default().add(text.as_bytes()).unwrap_err().to_string();
         assert_eq!(error("other=%zzz"), "invalid URL escape \"%zz\"");
         assert_eq!(error("value=1%"), "invalid URL escape \"%\"");
         assert_eq!(error("a=1;b=2"), "invalid semicolon separator in query");

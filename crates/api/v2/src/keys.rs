@@ -10,16 +10,16 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use go::Base;
-use port::on_suitable_thread;
+use port::offload_if_large;
 use serde::Serialize;
 use services::v2::{Action, Failure, Method, Path, Query, Request, Scope, Session, Suffix};
 use services::{Connection, PayloadKind, Unsent};
 use tracing::debug;
 
-use crate::answer::{line, status_of_member, with_json};
-use crate::call::Call;
+use crate::call::V2Call;
 use crate::events::{action_line, event_line, listing_bytes, listing_line, now_ns};
-use crate::form::{Form, FormError, is_form};
+use crate::form::{FormError, FormFields, is_form};
+use crate::response::{json_line, json_response, member_error_status};
 
 const ETCD_INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
 const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
@@ -41,7 +41,7 @@ const INTERNAL: i32 = 300;
 /// An error with one of etcd's codes.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct KeyError {
+pub(crate) struct KeyErrorBody {
     #[serde(skip)]
     status: StatusCode,
     error_code: i32,
@@ -53,7 +53,7 @@ pub(crate) struct KeyError {
 
 /// The checked fields of a request.
 #[derive(Debug)]
-pub(crate) struct Fields {
+pub(crate) struct KeyRequest {
     query: Query,
     /// `None` for a read or a watch.
     write: Option<Request>,
@@ -64,30 +64,31 @@ pub(crate) struct Fields {
 }
 
 /// A text that counts against the budget of its connection until it is sent.
-struct Counted {
+struct BudgetedText {
     text: String,
     _unsent: Option<Unsent>,
 }
 
 /// Answers a request for a key.
-pub(crate) async fn answer(call: &Call, key: &[u8]) -> Response {
-    attempt(call, key).await.unwrap_or_else(|error| {
-        let mut response = with_json(error.status, line(&error));
+pub(crate) async fn serve(call: &V2Call, key: &[u8]) -> Response {
+    try_serve(call, key).await.unwrap_or_else(|error| {
+        let mut response = json_response(error.status, json_line(&error));
         response.headers_mut().insert(ETCD_INDEX, HeaderValue::from(error.index));
         response
     })
 }
 
-async fn attempt(call: &Call, key: &[u8]) -> Result<Response, KeyError> {
-    let form = form_of(call).map_err(|cause| KeyError::new(INVALID_FORM, cause.to_string()))?;
-    let fields = Fields::of(&form, &call.verb, key)?;
+async fn try_serve(call: &V2Call, key: &[u8]) -> Result<Response, KeyErrorBody> {
+    let form =
+        parse_form(call).map_err(|cause| KeyErrorBody::new(INVALID_FORM, cause.to_string()))?;
+    let fields = KeyRequest::parse(&form, &call.verb, key)?;
     let session = call.log_in().await?;
     let (status, body, index) = match (&fields.write, fields.wait_index) {
         (Some(request), _) => write(call, &*session, request, &fields).await?,
         (None, Some(wait_index)) => watch(call, &*session, &fields, wait_index).await?,
         (None, None) => read(call, &*session, &fields.query).await?,
     };
-    let (mut response, position) = (with_json(status, body), call.store.position());
+    let (mut response, position) = (json_response(status, body), call.store.position());
     for (name, number) in
         [(ETCD_INDEX, index), (RAFT_INDEX, position.raft_index), (RAFT_TERM, position.raft_term)]
     {
@@ -97,59 +98,59 @@ async fn attempt(call: &Call, key: &[u8]) -> Result<Response, KeyError> {
 }
 
 /// The status and the body of an answer, and the index of the store.
-type Answer = (StatusCode, Body, u64);
+type KeyResponse = (StatusCode, Body, u64);
 
 async fn write(
-    call: &Call,
+    call: &V2Call,
     session: &dyn Session,
     request: &Request,
-    fields: &Fields,
-) -> Result<Answer, Failure> {
+    fields: &KeyRequest,
+) -> Result<KeyResponse, Failure> {
     let event = session.apply(request, fields.query.suffix).await?;
     let is_new = matches!(event.action(), Action::Create | Action::Set) && event.previous.is_none();
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     let is_short = fields.omits_nodes && request.method() != Method::Delete;
     let text = if is_short { action_line(&event) } else { event_line(&event) };
-    Ok((status, counted(&call.caller.connection, text).into(), event.node.modified))
+    Ok((status, budgeted_body(&call.caller.connection, text).into(), event.node.modified))
 }
 
-async fn read(call: &Call, session: &dyn Session, query: &Query) -> Result<Answer, Failure> {
-    let _room = call.caller.connection.budget.for_a_long_answer().await;
+async fn read(call: &V2Call, session: &dyn Session, query: &Query) -> Result<KeyResponse, Failure> {
+    let _permit = call.caller.connection.budget.for_a_long_answer().await;
     let (listing, index) = session.get(query).await?;
     let bytes = listing_bytes(&listing);
-    let text = on_suitable_thread(bytes, move || Ok(listing_line(&listing))).await?;
-    Ok((StatusCode::OK, counted(&call.caller.connection, text).into(), index))
+    let text = offload_if_large(bytes, move || Ok(listing_line(&listing))).await?;
+    Ok((StatusCode::OK, budgeted_body(&call.caller.connection, text).into(), index))
 }
 
 /// The headers are sent at once. If the watch fails afterwards, the body ends without an event, and
 /// the client repeats its request.
 async fn watch(
-    call: &Call,
+    call: &V2Call,
     session: &dyn Session,
-    fields: &Fields,
+    fields: &KeyRequest,
     wait_index: u64,
-) -> Result<Answer, Failure> {
+) -> Result<KeyResponse, Failure> {
     let (events, index) = session.watch(&fields.query, wait_index).await?;
     let connection = Arc::clone(&call.caller.connection);
     let lines =
         events.take(if fields.is_stream { usize::MAX } else { 1 }).filter_map(move |event| {
             let event = event.inspect_err(|error| debug!("error" = %error, "ended a v2 watch"));
             ready(
-                event
-                    .ok()
-                    .map(|event| Ok::<_, Infallible>(counted(&connection, event_line(&event)))),
+                event.ok().map(|event| {
+                    Ok::<_, Infallible>(budgeted_body(&connection, event_line(&event)))
+                }),
             )
         });
     Ok((StatusCode::OK, Body::from_stream(lines), index))
 }
 
-fn counted(connection: &Arc<Connection>, text: String) -> Bytes {
+fn budgeted_body(connection: &Arc<Connection>, text: String) -> Bytes {
     let _unsent = Unsent::new(connection, PayloadKind::Answer, text.len());
-    Bytes::from_owner(Counted { text, _unsent })
+    Bytes::from_owner(BudgetedText { text, _unsent })
 }
 
-fn form_of(call: &Call) -> Result<Form, FormError> {
-    let mut form = Form::default();
+fn parse_form(call: &V2Call) -> Result<FormFields, FormError> {
+    let mut form = FormFields::default();
     if [Verb::PUT, Verb::POST].contains(&call.verb) && is_form(&call.media_type)? {
         form.add(call.body()?)?;
     }
@@ -157,12 +158,12 @@ fn form_of(call: &Call) -> Result<Form, FormError> {
     Ok(form)
 }
 
-impl Fields {
+impl KeyRequest {
     /// Checks the fields in etcd's order, which decides the error if several are wrong.
-    pub(crate) fn of(form: &Form, verb: &Verb, key: &[u8]) -> Result<Self, KeyError> {
-        let prev_index = number(form, "prevIndex", INDEX_NOT_A_NUMBER)?;
-        let wait_index = number(form, "waitIndex", INDEX_NOT_A_NUMBER)?;
-        let is_set = |name: &str| flag(form, name).map(|given| given == Some(true));
+    pub(crate) fn parse(form: &FormFields, verb: &Verb, key: &[u8]) -> Result<Self, KeyErrorBody> {
+        let prev_index = parse_number(form, "prevIndex", INDEX_NOT_A_NUMBER)?;
+        let wait_index = parse_number(form, "waitIndex", INDEX_NOT_A_NUMBER)?;
+        let is_set = |name: &str| parse_flag(form, name).map(|value| value == Some(true));
         let is_recursive = is_set("recursive")?;
         // Listings are always sorted.
         is_set("sorted")?;
@@ -170,21 +171,21 @@ impl Fields {
         let (is_linearizable, is_stream) = (is_set("quorum")?, is_set("stream")?);
         if waits && *verb != Verb::GET {
             let cause = "\"wait\" can only be used with GET requests";
-            return Err(KeyError::new(INVALID_FIELD, cause));
+            return Err(KeyErrorBody::new(INVALID_FIELD, cause));
         }
         if form.get("prevValue").is_some_and(Bytes::is_empty) {
-            return Err(KeyError::new(PREV_VALUE_REQUIRED, "\"prevValue\" cannot be empty"));
+            return Err(KeyErrorBody::new(PREV_VALUE_REQUIRED, "\"prevValue\" cannot be empty"));
         }
         let omits_nodes = is_set("noValueOnSuccess")?;
         let has_ttl = !form.value("ttl").is_empty();
-        let ttl_s = has_ttl.then(|| number(form, "ttl", TTL_NOT_A_NUMBER)).transpose()?;
-        let prev_exist = flag(form, "prevExist")?;
+        let ttl_s = has_ttl.then(|| parse_number(form, "ttl", TTL_NOT_A_NUMBER)).transpose()?;
+        let prev_exist = parse_flag(form, "prevExist")?;
         let is_refresh = is_set("refresh")?;
         if is_refresh && !form.value("value").is_empty() {
-            return Err(KeyError::new(REFRESH_WITH_VALUE, "A value was provided on a refresh"));
+            return Err(KeyErrorBody::new(REFRESH_WITH_VALUE, "A value was provided on a refresh"));
         }
         if is_refresh && !has_ttl {
-            return Err(KeyError::new(REFRESH_WITHOUT_TTL, "No TTL value set"));
+            return Err(KeyErrorBody::new(REFRESH_WITHOUT_TTL, "No TTL value set"));
         }
 
         let mut query = Query::new(Path::key(key));
@@ -219,30 +220,30 @@ fn expiry_ns(ttl_s: u64) -> i64 {
 }
 
 /// The value of a field; 0 if it is not given.
-fn number(form: &Form, name: &str, code: i32) -> Result<u64, KeyError> {
+fn parse_number(form: &FormFields, name: &str, code: i32) -> Result<u64, KeyErrorBody> {
     let Some(value) = form.get(name) else { return Ok(0) };
     go::parse_uint(&String::from_utf8_lossy(value), Base::Ten).map_err(|_| invalid(code, name))
 }
 
-fn flag(form: &Form, name: &str) -> Result<Option<bool>, KeyError> {
+fn parse_flag(form: &FormFields, name: &str) -> Result<Option<bool>, KeyErrorBody> {
     let parsed = form.get(name).map(|value| go::parse_bool(&String::from_utf8_lossy(value)));
     parsed.transpose().map_err(|_| invalid(INVALID_FIELD, name))
 }
 
 /// etcd quotes the names of all fields but two.
-fn invalid(code: i32, name: &str) -> KeyError {
+fn invalid(code: i32, name: &str) -> KeyErrorBody {
     let quote = if ["prevExist", "refresh"].contains(&name) { "" } else { "\"" };
-    KeyError::new(code, format!("invalid value for {quote}{name}{quote}"))
+    KeyErrorBody::new(code, format!("invalid value for {quote}{name}{quote}"))
 }
 
-impl KeyError {
+impl KeyErrorBody {
     fn new(code: i32, cause: impl Into<String>) -> Self {
-        let (status, message) = described(code);
+        let (status, message) = status_and_message(code);
         Self { status, error_code: code, message, cause: cause.into(), index: 0 }
     }
 }
 
-impl From<Failure> for KeyError {
+impl From<Failure> for KeyErrorBody {
     fn from(failure: Failure) -> Self {
         let cause = failure.to_string();
         match failure {
@@ -250,19 +251,19 @@ impl From<Failure> for KeyError {
             Failure::Rejected(rejection) => {
                 Self { index: rejection.index, ..Self::new(i32::from(rejection.code()), cause) }
             }
-            _ => Self { status: status_of_member(&failure), ..Self::new(INTERNAL, cause) },
+            _ => Self { status: member_error_status(&failure), ..Self::new(INTERNAL, cause) },
         }
     }
 }
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for BudgetedText {
     fn as_ref(&self) -> &[u8] {
         self.text.as_bytes()
     }
 }
 
 /// etcd's status and message for an error code.
-fn described(code: i32) -> (StatusCode, &'static str) {
+fn status_and_message(code: i32) -> (StatusCode, &'static str) {
     let invalid = StatusCode::BAD_REQUEST;
     match code {
         100 => (StatusCode::NOT_FOUND, "Key not found"),
@@ -289,19 +290,19 @@ fn described(code: i32) -> (StatusCode, &'static str) {
 mod tests {
     use services::Status;
 
-    use super::{Failure, KeyError, line};
-    use crate::answer::Problem;
+    use super::{Failure, KeyErrorBody, json_line};
+    use crate::response::HttpError;
 
     #[test]
-    fn a_refusal_with_a_remedy_has_a_status_whose_body_clients_show() {
+    fn an_actionable_error_gets_a_status_whose_body_clients_display() {
         for (text, status) in
             [("etcdd: run `etcdctl migrate finish`", 403), ("etcdserver: not capable", 500)]
         {
             let failure = || Failure::from(Status::failed_precondition(text));
-            let error = KeyError::from(failure());
+            let error = KeyErrorBody::from(failure());
             assert_eq!(error.status.as_u16(), status);
-            assert!(line(&error).contains(text));
-            assert_eq!(Problem::from(failure()).into_answer().status().as_u16(), status);
+            assert!(json_line(&error).contains(text));
+            assert_eq!(HttpError::from(failure()).into_http_response().status().as_u16(), status);
         }
     }
 }

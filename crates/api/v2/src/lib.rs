@@ -31,7 +31,6 @@
 //! [`V2`], then `keys.rs`.
 
 mod accounts;
-mod answer;
 mod call;
 mod events;
 mod form;
@@ -39,6 +38,7 @@ mod form;
 pub mod fuzzing;
 mod keys;
 mod members;
+mod response;
 mod routes;
 mod stats;
 

@@ -15,11 +15,11 @@ use services::v2::{Failure, Names, Session};
 use services::{Code, Services, Status};
 use urls::Urls;
 
-use crate::answer::{Problem, line, not_allowed, with_json};
-use crate::call::Call;
+use crate::call::V2Call;
+use crate::response::{HttpError, json_line, json_response, method_not_allowed};
 
 #[derive(Serialize)]
-struct ShownMember<'a> {
+struct MemberJson<'a> {
     id: String,
     name: &'a str,
     #[serde(rename = "peerURLs")]
@@ -29,104 +29,111 @@ struct ShownMember<'a> {
 }
 
 #[derive(Serialize)]
-struct ShownMembers<'a> {
-    members: Vec<ShownMember<'a>>,
+struct MemberListJson<'a> {
+    members: Vec<MemberJson<'a>>,
 }
 
 /// The body of a request that adds or updates a member. Go ignores the case of names.
 #[derive(Deserialize)]
-struct Change {
+struct PeerUrlsBody {
     #[serde(rename = "peerURLs", alias = "peerUrls", alias = "peerurls", alias = "PeerURLs")]
     #[serde(default)]
     peer_urls: Names,
 }
 
 /// Answers a request for `/v2/members`. `name` is the rest of its path.
-pub(crate) async fn answer(
-    call: &Call,
+pub(crate) async fn serve(
+    call: &V2Call,
     services: &Services,
     name: &str,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpError> {
     let session = call.log_in().await?;
     if call.verb == Verb::GET {
-        return show(&*session, name).await;
+        return serve_get(&*session, name).await;
     }
     let (caller, cluster) = (session.administrator().await?, &services.cluster);
     if call.verb == Verb::POST {
         let request = MemberAddRequest { peer_urls: peer_urls(call)?, is_learner: false };
-        let added = cluster.member_add(&caller, request).await.map_err(problem)?;
+        let added = cluster.member_add(&caller, request).await.map_err(membership_error)?;
         let member = added.member.unwrap_or_default();
-        return Ok(with_json(StatusCode::CREATED, line(&shown(&member))));
+        return Ok(json_response(StatusCode::CREATED, json_line(&member_json(&member))));
     }
     if name.is_empty() {
-        return Ok(not_allowed());
+        return Ok(method_not_allowed());
     }
-    let missing = |id: &str| Problem::new(StatusCode::NOT_FOUND, format!("No such member: {id}"));
-    let id = go::parse_uint(name, Base::Sixteen).map_err(|_| missing(name))?;
+    let not_found =
+        |id: &str| HttpError::new(StatusCode::NOT_FOUND, format!("No such member: {id}"));
+    let id = go::parse_uint(name, Base::Sixteen).map_err(|_| not_found(name))?;
     let changed = if call.verb == Verb::PUT {
         let request = MemberUpdateRequest { id, peer_urls: peer_urls(call)? };
         cluster.member_update(&caller, request).await.map(drop)
     } else if session.statistics().await?.removed.contains(&id) {
-        return Err(Problem::new(StatusCode::GONE, format!("Member permanently removed: {id:x}")));
+        return Err(HttpError::new(
+            StatusCode::GONE,
+            format!("Member permanently removed: {id:x}"),
+        ));
     } else {
         cluster.member_remove(&caller, MemberRemoveRequest { id }).await.map(drop)
     };
     match changed {
         Ok(()) => Ok(StatusCode::NO_CONTENT.into_response()),
         Err(status) if Reason::of(status.message()) == Reason::MemberNotFound => {
-            Err(missing(&format!("{id:x}")))
+            Err(not_found(&format!("{id:x}")))
         }
-        Err(status) => Err(problem(status)),
+        Err(status) => Err(membership_error(status)),
     }
 }
 
 /// Lists the client URLs of all members.
-pub(crate) async fn machines(call: &Call) -> Result<Response, Problem> {
+pub(crate) async fn machines(call: &V2Call) -> Result<Response, HttpError> {
     let members = call.log_in().await?.statistics().await?.members;
     let mut urls: Vec<String> = members.into_iter().flat_map(|member| member.client_urls).collect();
     urls.sort();
     Ok(([(header::CONTENT_TYPE, TEXT)], urls.join(", ")).into_response())
 }
 
-async fn show(session: &dyn Session, name: &str) -> Result<Response, Problem> {
-    let all = session.statistics().await?;
+async fn serve_get(session: &dyn Session, name: &str) -> Result<Response, HttpError> {
+    let statistics = session.statistics().await?;
     let text = match name {
-        "" => line(&ShownMembers { members: all.members.iter().map(shown).collect() }),
+        "" => json_line(&MemberListJson {
+            members: statistics.members.iter().map(member_json).collect(),
+        }),
         "leader" => {
-            let leader = all.members.iter().find(|member| Some(member.id) == all.leader);
-            let electing = || Problem::new(StatusCode::SERVICE_UNAVAILABLE, "During election");
-            line(&shown(leader.ok_or_else(electing)?))
+            let leader =
+                statistics.members.iter().find(|member| Some(member.id) == statistics.leader);
+            let electing = || HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "During election");
+            json_line(&member_json(leader.ok_or_else(electing)?))
         }
-        _ => return Err(Problem::new(StatusCode::NOT_FOUND, "Not found")),
+        _ => return Err(HttpError::new(StatusCode::NOT_FOUND, "Not found")),
     };
-    Ok(with_json(StatusCode::OK, text))
+    Ok(json_response(StatusCode::OK, text))
 }
 
-fn shown(member: &Member) -> ShownMember<'_> {
+fn member_json(member: &Member) -> MemberJson<'_> {
     let Member { id, name, peer_urls, client_urls, .. } = member;
-    ShownMember { id: format!("{id:x}"), name, peer_urls, client_urls }
+    MemberJson { id: format!("{id:x}"), name, peer_urls, client_urls }
 }
 
 /// The checked URLs in the body of a request.
-fn peer_urls(call: &Call) -> Result<Vec<String>, Problem> {
+fn peer_urls(call: &V2Call) -> Result<Vec<String>, HttpError> {
     if call.media_type != "application/json" {
         let message = format!("Bad Content-Type {}, accept application/json", call.media_type);
-        return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
+        return Err(HttpError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
     }
-    let body = call.body().map_err(|error| Problem::bad_request(error.to_string()))?;
-    let change: Change =
-        serde_json::from_slice(body).map_err(|error| Problem::bad_request(error.to_string()))?;
+    let body = call.body().map_err(|error| HttpError::bad_request(error.to_string()))?;
+    let change: PeerUrlsBody =
+        serde_json::from_slice(body).map_err(|error| HttpError::bad_request(error.to_string()))?;
     let urls = Urls::parse(&change.peer_urls.unwrap_or_default());
-    Ok(urls.map_err(|error| Problem::bad_request(error.to_string()))?.to_strings())
+    Ok(urls.map_err(|error| HttpError::bad_request(error.to_string()))?.to_strings())
 }
 
 /// The error for a change of members that has failed.
-fn problem(status: Status) -> Problem {
+fn membership_error(status: Status) -> HttpError {
     match Reason::of(status.message()) {
-        Reason::MemberExists => Problem::new(StatusCode::CONFLICT, "membership: ID exists"),
-        Reason::PeerUrlExists => Problem::new(StatusCode::CONFLICT, "membership: peerURL exists"),
+        Reason::MemberExists => HttpError::new(StatusCode::CONFLICT, "membership: ID exists"),
+        Reason::PeerUrlExists => HttpError::new(StatusCode::CONFLICT, "membership: peerURL exists"),
         Reason::Other if status.code() == Code::InvalidArgument => {
-            Problem::bad_request(status.message())
+            HttpError::bad_request(status.message())
         }
         _ => Failure::from(status).into(),
     }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Method as Verb, Request, StatusCode, header};
 use axum::response::Response;
-use port::{FrontEnd, Options, failure, not_found, skip_body};
+use port::{FrontEnd, Options, drain_body, not_found, text_response};
 use services::v2::Store;
 use services::{Connection, PayloadKind, Services, async_trait};
 
-use crate::answer::{Problem, not_allowed};
-use crate::call::Call;
-use crate::form::unescaped;
+use crate::call::V2Call;
+use crate::form::percent_unescape;
+use crate::response::{HttpError, method_not_allowed};
 use crate::{accounts, keys, members, stats};
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
@@ -28,11 +28,11 @@ pub struct V2 {
 
 /// What a path names. Texts are the rest of the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Route<'a> {
+enum V2Route<'a> {
     Keys(&'a [u8]),
     Members(&'a str),
     Machines,
-    OwnStats,
+    SelfStats,
     LeaderStats,
     StoreStats,
     Enable,
@@ -46,27 +46,30 @@ enum Route<'a> {
 
 #[async_trait]
 impl FrontEnd for V2 {
-    fn has(&self, path: &str) -> bool {
+    fn serves_path(&self, path: &str) -> bool {
         path.starts_with("/v2/")
     }
 
-    async fn answer(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
-        let Ok(path) = unescaped(request.uri().path().as_bytes()) else {
-            skip_body(request).await;
-            return failure(StatusCode::BAD_REQUEST, "400 Bad Request".to_owned());
+    async fn serve(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
+        let Ok(path) = percent_unescape(request.uri().path().as_bytes()) else {
+            drain_body(request).await;
+            return text_response(StatusCode::BAD_REQUEST, "400 Bad Request".to_owned());
         };
-        let Some(route) = Route::of(&path) else { return not_found(request).await };
-        if !route.verbs().split(',').any(|verb| verb == request.method().as_str()) {
-            skip_body(request).await;
-            let mut response = not_allowed();
-            response.headers_mut().insert(header::ALLOW, HeaderValue::from_static(route.verbs()));
+        let Some(route) = V2Route::parse(&path) else { return not_found(request).await };
+        if !route.allowed_methods().split(',').any(|verb| verb == request.method().as_str()) {
+            drain_body(request).await;
+            let mut response = method_not_allowed();
+            response
+                .headers_mut()
+                .insert(header::ALLOW, HeaderValue::from_static(route.allowed_methods()));
             return response;
         }
         let (call, _grant) =
-            Call::read(&self.store, connection, request, self.body_bytes_max).await;
+            V2Call::read(&self.store, connection, request, self.body_bytes_max).await;
         connection.budget.to_send(PayloadKind::Answer).await;
-        let mut response = self.pass(route, &call).await.unwrap_or_else(Problem::into_answer);
-        if route.names_cluster(response.status()) {
+        let mut response =
+            self.dispatch(route, &call).await.unwrap_or_else(HttpError::into_http_response);
+        if route.has_cluster_id_header(response.status()) {
             let id = HeaderValue::from_str(&format!("{:x}", self.store.position().cluster_id));
             response.headers_mut().insert(CLUSTER_ID, id.expect("digits are valid in a header"));
         }
@@ -85,48 +88,48 @@ impl V2 {
         Self { store, services, body_bytes_max }
     }
 
-    async fn pass(&self, route: Route<'_>, call: &Call) -> Result<Response, Problem> {
+    async fn dispatch(&self, route: V2Route<'_>, call: &V2Call) -> Result<Response, HttpError> {
         match route {
-            Route::Keys(key) => Ok(keys::answer(call, key).await),
-            Route::Members(name) => members::answer(call, &self.services, name).await,
-            Route::Machines => members::machines(call).await,
-            Route::OwnStats => stats::of_member(call).await,
-            Route::LeaderStats => stats::of_leader(call).await,
-            Route::StoreStats => stats::of_store(call).await,
-            Route::Enable => accounts::enable(call).await,
-            Route::Users => accounts::users(call).await,
-            Route::User(name) => accounts::user(call, name).await,
-            Route::Roles => accounts::roles(call).await,
-            Route::Role(name) => accounts::role(call, name).await,
-            Route::Invalid => Err(Problem::bad_request("Invalid path")),
+            V2Route::Keys(key) => Ok(keys::serve(call, key).await),
+            V2Route::Members(name) => members::serve(call, &self.services, name).await,
+            V2Route::Machines => members::machines(call).await,
+            V2Route::SelfStats => stats::member_stats(call).await,
+            V2Route::LeaderStats => stats::leader_stats(call).await,
+            V2Route::StoreStats => stats::store_stats(call).await,
+            V2Route::Enable => accounts::serve_enable(call).await,
+            V2Route::Users => accounts::users(call).await,
+            V2Route::User(name) => accounts::user(call, name).await,
+            V2Route::Roles => accounts::roles(call).await,
+            V2Route::Role(name) => accounts::role(call, name).await,
+            V2Route::Invalid => Err(HttpError::bad_request("Invalid path")),
         }
     }
 }
 
-impl<'a> Route<'a> {
+impl<'a> V2Route<'a> {
     /// The route of a decoded path.
-    fn of(path: &'a [u8]) -> Option<Self> {
+    fn parse(path: &'a [u8]) -> Option<Self> {
         if let Some(key) = path.strip_prefix(b"/v2/keys") {
             return (key.is_empty() || key.starts_with(b"/")).then_some(Self::Keys(key));
         }
         let path = str::from_utf8(path).ok()?;
-        let below = |top: &str| -> Option<&'a str> {
-            let rest = path.strip_prefix(top)?;
+        let strip_parent = |parent: &str| -> Option<&'a str> {
+            let rest = path.strip_prefix(parent)?;
             if rest.is_empty() { Some(rest) } else { rest.strip_prefix('/') }
         };
-        if let Some(name) = below("/v2/auth/users") {
+        if let Some(name) = strip_parent("/v2/auth/users") {
             return Some(Self::account(name, Self::Users, Self::User));
         }
-        if let Some(name) = below("/v2/auth/roles") {
+        if let Some(name) = strip_parent("/v2/auth/roles") {
             return Some(Self::account(name, Self::Roles, Self::Role));
         }
         match path {
             "/v2/auth/enable" => Some(Self::Enable),
             "/v2/machines" => Some(Self::Machines),
             "/v2/stats/leader" => Some(Self::LeaderStats),
-            "/v2/stats/self" => Some(Self::OwnStats),
+            "/v2/stats/self" => Some(Self::SelfStats),
             "/v2/stats/store" => Some(Self::StoreStats),
-            _ => below("/v2/members").map(Self::Members),
+            _ => strip_parent("/v2/members").map(Self::Members),
         }
     }
 
@@ -141,24 +144,24 @@ impl<'a> Route<'a> {
     }
 
     /// The value of the header `Allow`.
-    fn verbs(self) -> &'static str {
+    fn allowed_methods(self) -> &'static str {
         match self {
             Self::Keys(_) => "HEAD,GET,PUT,POST,DELETE",
             Self::Members(_) => "GET,POST,DELETE,PUT",
             Self::Machines => "GET,HEAD",
             Self::Enable | Self::User(_) | Self::Role(_) | Self::Invalid => "GET,PUT,DELETE",
-            Self::OwnStats | Self::LeaderStats | Self::StoreStats | Self::Users | Self::Roles => {
+            Self::SelfStats | Self::LeaderStats | Self::StoreStats | Self::Users | Self::Roles => {
                 "GET"
             }
         }
     }
 
     /// Whether etcd's answer has the id of the cluster.
-    fn names_cluster(self, status: StatusCode) -> bool {
+    fn has_cluster_id_header(self, status: StatusCode) -> bool {
         match self {
             Self::Keys(_) => true,
             Self::Machines
-            | Self::OwnStats
+            | Self::SelfStats
             | Self::LeaderStats
             | Self::StoreStats
             | Self::Invalid => false,
@@ -169,23 +172,23 @@ impl<'a> Route<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::Route;
+    use super::V2Route;
 
     #[test]
     fn paths_have_routes() {
         for (path, route) in [
-            ("/v2/keys", Some(Route::Keys(b""))),
-            ("/v2/keys/a/", Some(Route::Keys(b"/a/"))),
+            ("/v2/keys", Some(V2Route::Keys(b""))),
+            ("/v2/keys/a/", Some(V2Route::Keys(b"/a/"))),
             ("/v2/keysa", None),
-            ("/v2/members/", Some(Route::Members(""))),
-            ("/v2/members/leader", Some(Route::Members("leader"))),
-            ("/v2/auth/users/", Some(Route::Users)),
-            ("/v2/auth/roles/guest/", Some(Route::Role("guest"))),
-            ("/v2/auth/users/..", Some(Route::Invalid)),
-            ("/v2/auth/users/../enabled", Some(Route::Invalid)),
+            ("/v2/members/", Some(V2Route::Members(""))),
+            ("/v2/members/leader", Some(V2Route::Members("leader"))),
+            ("/v2/auth/users/", Some(V2Route::Users)),
+            ("/v2/auth/roles/guest/", Some(V2Route::Role("guest"))),
+            ("/v2/auth/users/..", Some(V2Route::Invalid)),
+            ("/v2/auth/users/../enabled", Some(V2Route::Invalid)),
             ("/v2/stats", None),
         ] {
-            assert_eq!(Route::of(path.as_bytes()), route, "{path}");
+            assert_eq!(V2Route::parse(path.as_bytes()), route, "{path}");
         }
     }
 }

@@ -5,8 +5,8 @@ use axum::response::Response;
 use serde_json::{Map, Value, json};
 use services::v2::{Action, Probes};
 
-use crate::answer::{Problem, text, time_text, with_json};
-use crate::call::Call;
+use crate::call::V2Call;
+use crate::response::{HttpError, format_time, json_response, to_json};
 
 /// The kinds of writes, and the beginning of the names of their counters.
 const WRITES: [(Action, &str); 6] = [
@@ -18,20 +18,20 @@ const WRITES: [(Action, &str); 6] = [
     (Action::CompareAndDelete, "compareAndDelete"),
 ];
 
-pub(crate) async fn of_member(call: &Call) -> Result<Response, Problem> {
-    let all = call.log_in().await?.statistics().await?;
-    let uptime = all.elected.and_then(|elected| elected.elapsed().ok()).unwrap_or_default();
-    let state = if all.leader == Some(all.id) { "StateLeader" } else { "StateFollower" };
-    let leader = all.leader.map(|id| format!("{id:x}")).unwrap_or_default();
-    Ok(answer(&json!({
-        "name": all.name,
-        "id": format!("{:x}", all.id),
+pub(crate) async fn member_stats(call: &V2Call) -> Result<Response, HttpError> {
+    let stats = call.log_in().await?.statistics().await?;
+    let uptime = stats.elected.and_then(|elected| elected.elapsed().ok()).unwrap_or_default();
+    let state = if stats.leader == Some(stats.id) { "StateLeader" } else { "StateFollower" };
+    let leader = stats.leader.map(|id| format!("{id:x}")).unwrap_or_default();
+    Ok(stats_response(&json!({
+        "name": stats.name,
+        "id": format!("{:x}", stats.id),
         "state": state,
-        "startTime": time_text(all.started),
+        "startTime": format_time(stats.started),
         "leaderInfo": {
             "leader": leader,
             "uptime": go::format_duration(uptime),
-            "startTime": time_text(all.elected),
+            "startTime": format_time(stats.elected),
         },
         // These count the messages of etcd's transport. Monitors expect the fields.
         "recvAppendRequestCnt": 0,
@@ -39,33 +39,34 @@ pub(crate) async fn of_member(call: &Call) -> Result<Response, Problem> {
     })))
 }
 
-pub(crate) async fn of_leader(call: &Call) -> Result<Response, Problem> {
+pub(crate) async fn leader_stats(call: &V2Call) -> Result<Response, HttpError> {
     let session = call.log_in().await?;
-    let all = session.statistics().await?;
-    if all.leader != Some(all.id) {
-        return Err(Problem::new(StatusCode::FORBIDDEN, "not current leader"));
+    let stats = session.statistics().await?;
+    if stats.leader != Some(stats.id) {
+        return Err(HttpError::new(StatusCode::FORBIDDEN, "not current leader"));
     }
-    let followers: Map<String, Value> = session.probe_peers().await.iter().map(follower).collect();
-    Ok(answer(&json!({ "leader": format!("{:x}", all.id), "followers": followers })))
+    let followers: Map<String, Value> =
+        session.probe_peers().await.iter().map(follower_stats).collect();
+    Ok(stats_response(&json!({ "leader": format!("{:x}", stats.id), "followers": followers })))
 }
 
-pub(crate) async fn of_store(call: &Call) -> Result<Response, Problem> {
-    let all = call.log_in().await?.statistics().await?;
+pub(crate) async fn store_stats(call: &V2Call) -> Result<Response, HttpError> {
+    let stats = call.log_in().await?.statistics().await?;
     let mut counters = json!({
-        "getsSuccess": all.gets_succeeded,
-        "getsFail": all.gets_failed,
-        "expireCount": all.writes.succeeded(Action::Expire),
-        "watchers": all.watchers,
+        "getsSuccess": stats.gets_succeeded,
+        "getsFail": stats.gets_failed,
+        "expireCount": stats.writes.succeeded(Action::Expire),
+        "watchers": stats.watchers,
     });
     for (action, name) in WRITES {
-        counters[format!("{name}Success")] = all.writes.succeeded(action).into();
-        counters[format!("{name}Fail")] = all.writes.failed(action).into();
+        counters[format!("{name}Success")] = stats.writes.succeeded(action).into();
+        counters[format!("{name}Fail")] = stats.writes.failed(action).into();
     }
-    Ok(answer(&counters))
+    Ok(stats_response(&counters))
 }
 
-fn follower(probes: &Probes) -> (String, Value) {
-    let figures = json!({
+fn follower_stats(probes: &Probes) -> (String, Value) {
+    let stats = json!({
         "latency": {
             "current": probes.current_ms,
             "average": probes.average_ms,
@@ -75,9 +76,9 @@ fn follower(probes: &Probes) -> (String, Value) {
         },
         "counts": { "fail": probes.failures, "success": probes.successes },
     });
-    (format!("{:x}", probes.id), figures)
+    (format!("{:x}", probes.id), stats)
 }
 
-fn answer(figures: &Value) -> Response {
-    with_json(StatusCode::OK, text(figures))
+fn stats_response(stats: &Value) -> Response {
+    json_response(StatusCode::OK, to_json(stats))
 }

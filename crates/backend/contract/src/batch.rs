@@ -57,8 +57,8 @@ impl Batch {
 
     /// Creates an empty batch with room for so many changes.
     #[must_use]
-    pub fn with_capacity(changes: usize) -> Self {
-        Self { operations: Vec::with_capacity(changes), bytes: 0 }
+    pub fn with_capacity(capacity: usize) -> Self {
+        Self { operations: Vec::with_capacity(capacity), bytes: 0 }
     }
 
     /// Sets the value of a key.

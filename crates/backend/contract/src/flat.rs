@@ -14,7 +14,7 @@ use crate::{Batch, Bounds, Direction, Fault, KEY_BYTES_MAX, Operation, Records, 
 /// The mapping from tables to keys of the map.
 #[derive(Clone, Copy, Debug)]
 pub struct Flat {
-    before: &'static [u8],
+    prefix: &'static [u8],
 }
 
 /// The result of a batch for each key: the new value, or `None` if the key is deleted.
@@ -23,21 +23,21 @@ pub type Changes = BTreeMap<Vec<u8>, Option<Bytes>>;
 impl Flat {
     /// Records have keys that begin with these bytes.
     #[must_use]
-    pub const fn behind(before: &'static [u8]) -> Self {
-        Self { before }
+    pub const fn behind(prefix: &'static [u8]) -> Self {
+        Self { prefix }
     }
 
     /// The number of bytes before a record's own key.
     #[must_use]
     pub const fn prefix_bytes(self) -> usize {
-        self.before.len() + 1
+        self.prefix.len() + 1
     }
 
     /// The key of a record in the map.
     #[must_use]
     pub fn key(self, table: Table, key: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.prefix_bytes() + key.len());
-        bytes.extend_from_slice(self.before);
+        bytes.extend_from_slice(self.prefix);
         bytes.push(table.id);
         bytes.extend_from_slice(key);
         bytes
@@ -59,7 +59,7 @@ impl Flat {
             low => bound(low),
         };
         let high = match high {
-            Bound::Unbounded => after(self.key(table, &[])),
+            Bound::Unbounded => prefix_end(self.key(table, &[])),
             high => bound(high),
         };
         let within = Within { low, high };
@@ -73,16 +73,16 @@ impl Flat {
         self.within(table, (Bound::Included(start), high))
     }
 
-    /// The result of a batch for each key, for stores that cannot delete ranges. `keys` returns the
+    /// The result of a batch for each key, for stores that cannot delete ranges. `existing_keys` returns the
     /// existing keys within the bounds of a range.
     ///
     /// # Errors
     ///
-    /// The errors of `keys`.
+    /// The errors of `existing_keys`.
     pub fn changes<F>(
         self,
         batch: Batch,
-        mut keys: impl FnMut(&Within) -> Result<Vec<Vec<u8>>, F>,
+        mut existing_keys: impl FnMut(&Within) -> Result<Vec<Vec<u8>>, F>,
     ) -> Result<Changes, F> {
         let mut changes = Changes::new();
         for (table, operation) in batch.into_operations() {
@@ -95,11 +95,11 @@ impl Flat {
                 }
                 Operation::DeleteRange { start, end } => {
                     let Some(within) = self.range(table, &start, end.as_deref()) else { continue };
-                    // `keys` knows only the store, so keys that this batch has put are deleted
+                    // `existing_keys` knows only the store, so keys that this batch has put are deleted
                     // here.
-                    let own = changes.range_mut::<[u8], _>(within.range());
-                    own.for_each(|(_, value)| *value = None);
-                    changes.extend(keys(&within)?.into_iter().map(|key| (key, None)));
+                    let batch_changes = changes.range_mut::<[u8], _>(within.range());
+                    batch_changes.for_each(|(_, value)| *value = None);
+                    changes.extend(existing_keys(&within)?.into_iter().map(|key| (key, None)));
                 }
             }
         }
@@ -108,7 +108,7 @@ impl Flat {
 
     /// Converts the records of a source into records of the map.
     pub fn ascending(self, records: &mut dyn Records) -> Ascending<'_> {
-        Ascending { flat: self, records, last: Vec::new() }
+        Ascending { flat: self, records, last_key: Vec::new() }
     }
 }
 
@@ -116,7 +116,7 @@ impl Flat {
 pub struct Ascending<'a> {
     flat: Flat,
     records: &'a mut dyn Records,
-    last: Vec<u8>,
+    last_key: Vec<u8>,
 }
 
 impl Ascending<'_> {
@@ -129,12 +129,12 @@ impl Ascending<'_> {
     pub fn next(&mut self) -> Result<Option<(&[u8], Bytes)>, Fault> {
         let Some((table, key, value)) = self.records.next()? else { return Ok(None) };
         let key = self.flat.key(table, &key);
-        if self.last >= key {
+        if self.last_key >= key {
             let what = alloc::format!("records of {} are not in order", table.name);
             return Err(Fault::Corrupt { file: "the replacement".to_string(), what });
         }
-        self.last = key;
-        Ok(Some((&self.last, value)))
+        self.last_key = key;
+        Ok(Some((&self.last_key, value)))
     }
 }
 
@@ -146,13 +146,13 @@ pub struct Within {
 }
 
 impl Within {
-    /// The bounds for the rest of a scan, or `None` if no key can lie between them. `near` replaces
+    /// The bounds for the rest of a scan, or `None` if no key can lie between them. `start` replaces
     /// the lower bound of an ascending scan, or the upper bound of a descending one.
     #[must_use]
-    pub fn from(mut self, near: Bound<Vec<u8>>, direction: Direction) -> Option<Self> {
+    pub fn from(mut self, start: Bound<Vec<u8>>, direction: Direction) -> Option<Self> {
         match direction {
-            Direction::Ascending => self.low = near,
-            Direction::Descending => self.high = near,
+            Direction::Ascending => self.low = start,
+            Direction::Descending => self.high = start,
         }
         (!self.is_empty()).then_some(self)
     }
@@ -181,19 +181,19 @@ impl Within {
     }
 }
 
-/// Whether a scan at `key` has to move on to reach the key `sought`.
+/// Whether a scan at `key` has to move on to reach the key `target`.
 #[must_use]
-pub fn is_beyond(sought: &[u8], key: &[u8], direction: Direction) -> bool {
+pub fn is_beyond(target: &[u8], key: &[u8], direction: Direction) -> bool {
     match direction {
-        Direction::Ascending => sought > key,
-        Direction::Descending => sought < key,
+        Direction::Ascending => target > key,
+        Direction::Descending => target < key,
     }
 }
 
 /// The upper bound that excludes exactly the keys after all those that begin with these bytes.
-fn after(mut bytes: Vec<u8>) -> Bound<Vec<u8>> {
-    while let Some(last) = bytes.pop() {
-        if let Some(next) = last.checked_add(1) {
+fn prefix_end(mut bytes: Vec<u8>) -> Bound<Vec<u8>> {
+    while let Some(last_byte) = bytes.pop() {
+        if let Some(next) = last_byte.checked_add(1) {
             bytes.push(next);
             return Bound::Excluded(bytes);
         }

@@ -21,7 +21,7 @@ use crate::{
     Backend, Batch, Bounds, Direction, Fault, Operation, Projection, Records, Stats, Step, Table,
     View,
 };
-use tree::Tree;
+use tree::CowTree;
 
 /// The number of unsynced batches that a disk keeps apart. Beyond it, the oldest one becomes
 /// durable. The states share equal data, so the limit bounds memory only in long runs without a
@@ -36,34 +36,34 @@ const UNSYNCED_MAX: usize = 1024;
 /// - `states` is never empty. The first state is durable. The others are the results of the batches
 ///   since then, oldest first. Views show the last one.
 #[derive(Clone, Debug, Default)]
-pub struct MemDisk(Arc<AssertUnwindSafe<Mutex<Disk>>>);
+pub struct MemDisk(Arc<AssertUnwindSafe<Mutex<MemDiskState>>>);
 
 #[derive(Debug)]
-struct Disk {
-    states: VecDeque<State>,
+struct MemDiskState {
+    states: VecDeque<MemView>,
     /// The number of the current opening. Engines of earlier openings get faults.
-    opening: u64,
+    generation: u64,
     in_use: bool,
     /// Whether the disk is full.
     full: bool,
     /// The fault that every write and sync returns, if [`MemDisk::fail`] was called.
-    broken: Option<Fault>,
+    injected_fault: Option<Fault>,
 }
 
 /// The content of all tables at one moment. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-struct State {
-    tables: BTreeMap<u8, Tree>,
+struct MemView {
+    tables: BTreeMap<u8, CowTree>,
 }
 
-impl Default for Disk {
+impl Default for MemDiskState {
     fn default() -> Self {
         Self {
-            states: VecDeque::from([State::default()]),
-            opening: 0,
+            states: VecDeque::from([MemView::default()]),
+            generation: 0,
             in_use: false,
             full: false,
-            broken: None,
+            injected_fault: None,
         }
     }
 }
@@ -78,64 +78,67 @@ impl MemDisk {
     /// The number of batches that a crash at this moment could lose.
     #[must_use]
     pub fn unsynced(&self) -> usize {
-        self.disk().states.len() - 1
+        self.lock().states.len() - 1
     }
 
     /// Simulates a crash. The first `survivors` of the unsynced batches survive, and the others are
     /// lost. The engine that was open returns faults from then on.
     pub fn crash(&self, survivors: usize) {
-        let mut disk = self.disk();
+        let mut disk = self.lock();
         disk.states.truncate(survivors.saturating_add(1));
-        disk.settle();
-        disk.opening += 1;
+        disk.sync_all();
+        disk.generation += 1;
         disk.in_use = false;
-        disk.broken = None;
+        disk.injected_fault = None;
     }
 
     /// Makes every write and sync return this fault until the next crash.
     pub fn fail(&self, fault: Fault) {
-        self.disk().broken = Some(fault);
+        self.lock().injected_fault = Some(fault);
     }
 
     /// Makes the disk full, also beyond crashes, until [`Self::make_room`].
     pub fn fill(&self) {
-        self.disk().full = true;
+        self.lock().full = true;
     }
 
     /// Ends the effect of [`Self::fill`].
     pub fn make_room(&self) {
-        self.disk().full = false;
+        self.lock().full = false;
     }
 
-    fn disk(&self) -> MutexGuard<'_, Disk> {
+    fn lock(&self) -> MutexGuard<'_, MemDiskState> {
         // A thread that panicked while it held the lock has changed a whole state or nothing.
         self.0.lock()
     }
 }
 
-impl Disk {
-    fn newest(&self) -> &State {
+impl MemDiskState {
+    fn newest(&self) -> &MemView {
         self.states.back().expect("a disk always has a state")
     }
 
     /// Makes everything durable that was written.
-    fn settle(&mut self) {
+    fn sync_all(&mut self) {
         let durable = self.states.len() - 1;
         self.states.drain(..durable);
         assert_eq!(self.states.len(), 1, "only the newest state is left");
     }
 
-    fn check(&self, opening: u64) -> Result<(), Fault> {
-        if let Some(fault) = &self.broken {
+    fn check_usable(&self, generation: u64) -> Result<(), Fault> {
+        if let Some(fault) = &self.injected_fault {
             return Err(fault.clone());
         }
-        if self.opening != opening {
-            return Err(io("using a disk in memory", "the disk has crashed since it was opened"));
+        if self.generation != generation {
+            return Err(io_fault(
+                "using a disk in memory",
+                "the disk has crashed since it was opened",
+            ));
         }
         Ok(())
     }
 
-    fn check_room(&self) -> Result<(), Fault> {
+    fn check_free_space(&self) -> Result<(), Fault> {
         let doing = || "writing to a disk in memory".to_string();
         if self.full { Err(Fault::Full { doing: doing() }) } else { Ok(()) }
     }
@@ -145,7 +148,7 @@ impl Disk {
 #[derive(Debug)]
 pub struct MemBackend {
     disk: MemDisk,
-    opening: u64,
+    generation: u64,
 }
 
 impl MemBackend {
@@ -155,22 +158,22 @@ impl MemBackend {
     ///
     /// [`Fault::Locked`] while another engine uses the disk.
     pub fn open(disk: &MemDisk) -> Result<Self, Fault> {
-        let mut held = disk.disk();
-        if held.in_use {
+        let mut state = disk.lock();
+        if state.in_use {
             return Err(Fault::Locked { directory: "a disk in memory".to_string() });
         }
-        held.in_use = true;
-        held.opening += 1;
-        Ok(Self { disk: disk.clone(), opening: held.opening })
+        state.in_use = true;
+        state.generation += 1;
+        Ok(Self { disk: disk.clone(), generation: state.generation })
     }
 }
 
 impl Drop for MemBackend {
     /// Keeps the unsynced batches on the disk, because only a crash loses them.
     fn drop(&mut self) {
-        let mut disk = self.disk.disk();
+        let mut disk = self.disk.lock();
         // After a crash, another engine may already use the disk.
-        if disk.opening == self.opening {
+        if disk.generation == self.generation {
             disk.in_use = false;
         }
     }
@@ -178,12 +181,12 @@ impl Drop for MemBackend {
 
 impl Backend for MemBackend {
     fn view(&self) -> Arc<dyn View> {
-        Arc::new(self.disk.disk().newest().clone())
+        Arc::new(self.disk.lock().newest().clone())
     }
 
     fn write(&self, batch: Batch) -> Result<(), Fault> {
-        let mut disk = self.disk.disk();
-        disk.check(self.opening)?;
+        let mut disk = self.disk.lock();
+        disk.check_usable(self.generation)?;
         if batch.is_empty() {
             return Ok(());
         }
@@ -208,35 +211,35 @@ impl Backend for MemBackend {
     }
 
     fn sync(&self) -> Result<(), Fault> {
-        let mut disk = self.disk.disk();
-        disk.check(self.opening)?;
-        disk.check_room()?;
-        disk.settle();
+        let mut disk = self.disk.lock();
+        disk.check_usable(self.generation)?;
+        disk.check_free_space()?;
+        disk.sync_all();
         Ok(())
     }
 
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
-        let mut next = State::default();
+        let mut next = MemView::default();
         while let Some((table, key, value)) = records.next()? {
             next.tables.entry(table.id).or_default().insert(key, value);
         }
-        let mut disk = self.disk.disk();
-        disk.check(self.opening)?;
-        disk.check_room()?;
+        let mut disk = self.disk.lock();
+        disk.check_usable(self.generation)?;
+        disk.check_free_space()?;
         disk.states.push_back(next);
-        disk.settle();
+        disk.sync_all();
         Ok(())
     }
 
     fn stats(&self) -> Stats {
-        let disk = self.disk.disk();
-        let bytes = disk.newest().tables.values().map(Tree::bytes).sum();
+        let disk = self.disk.lock();
+        let bytes = disk.newest().tables.values().map(CowTree::bytes).sum();
         let cramped = disk.full && disk.states.len() > 1;
         Stats { disk_bytes: bytes, live_bytes: bytes, memory_bytes: bytes, cramped }
     }
 }
 
-impl View for State {
+impl View for MemView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         Ok(self.tables.get(&table.id).and_then(|tree| tree.get(key)))
     }
@@ -253,7 +256,7 @@ impl View for State {
         let (mut low, mut high) = (bounds.0.map(<[u8]>::to_vec), bounds.1.map(<[u8]>::to_vec));
         loop {
             let within = (low.as_ref().map(Vec::as_slice), high.as_ref().map(Vec::as_slice));
-            let mut sought = None;
+            let mut seek_target = None;
             tree.visit(within, direction, &mut |key, value| {
                 let value = match projection {
                     Projection::Keys => &[],
@@ -261,28 +264,28 @@ impl View for State {
                 };
                 match visit(key, value) {
                     Step::Next => true,
-                    Step::Seek(to) => {
+                    Step::Seek(target) => {
                         let beyond = match direction {
-                            Direction::Ascending => to.as_slice() > key,
-                            Direction::Descending => to.as_slice() < key,
+                            Direction::Ascending => target.as_slice() > key,
+                            Direction::Descending => target.as_slice() < key,
                         };
                         if beyond {
-                            sought = Some(to);
+                            seek_target = Some(target);
                         }
                         !beyond
                     }
                     Step::Stop => false,
                 }
             });
-            match (sought, direction) {
-                (Some(to), Direction::Ascending) => low = Bound::Included(to),
-                (Some(to), Direction::Descending) => high = Bound::Included(to),
+            match (seek_target, direction) {
+                (Some(target), Direction::Ascending) => low = Bound::Included(target),
+                (Some(target), Direction::Descending) => high = Bound::Included(target),
                 (None, _) => return Ok(()),
             }
         }
     }
 }
 
-fn io(doing: &str, error: &str) -> Fault {
+fn io_fault(doing: &str, error: &str) -> Fault {
     Fault::Io { doing: String::from(doing), error: String::from(error) }
 }

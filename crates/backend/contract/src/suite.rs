@@ -121,7 +121,7 @@ const LEFT: Table = Table { id: 201, name: "left" };
 const RIGHT: Table = Table { id: 202, name: "right" };
 const ALL: Bounds<'static> = (Bound::Unbounded, Bound::Unbounded);
 
-type Record = (Vec<u8>, Vec<u8>);
+type KeyValuePair = (Vec<u8>, Vec<u8>);
 
 fn open(subject: &dyn Subject) -> Box<dyn Backend> {
     subject.open().expect("the engine opens")
@@ -131,7 +131,12 @@ fn get(view: &dyn View, table: Table, key: &[u8]) -> Option<Bytes> {
     view.get(table, key).expect("written records are readable")
 }
 
-fn records(view: &dyn View, table: Table, bounds: Bounds<'_>, direction: Direction) -> Vec<Record> {
+fn scan_records(
+    view: &dyn View,
+    table: Table,
+    bounds: Bounds<'_>,
+    direction: Direction,
+) -> Vec<KeyValuePair> {
     let mut found = Vec::new();
     view.scan(table, bounds, direction, Projection::Records, &mut |key, value| {
         found.push((key.to_vec(), value.to_vec()));
@@ -141,18 +146,18 @@ fn records(view: &dyn View, table: Table, bounds: Bounds<'_>, direction: Directi
     found
 }
 
-fn all(engine: &dyn Backend, table: Table) -> Vec<Record> {
-    records(&*engine.view(), table, ALL, Direction::Ascending)
+fn all_records(engine: &dyn Backend, table: Table) -> Vec<KeyValuePair> {
+    scan_records(&*engine.view(), table, ALL, Direction::Ascending)
 }
 
 /// Reads a number in big-endian order. A missing record counts as zero.
-fn number_at(view: &dyn View, table: Table, key: &[u8]) -> u32 {
+fn read_u32(view: &dyn View, table: Table, key: &[u8]) -> u32 {
     let decode = |bytes: Bytes| u32::from_be_bytes((*bytes).try_into().expect("it has four bytes"));
     get(view, table, key).map_or(0, decode)
 }
 
 /// About 100 bytes that depend on the seed. They make an engine with small limits write files.
-fn filler(seed: u32) -> Vec<u8> {
+fn filler_value(seed: u32) -> Vec<u8> {
     let mut random = fastrand::Rng::with_seed(u64::from(seed));
     format!("{seed:08} ").into_bytes().into_iter().chain((0..91).map(|_| random.u8(..))).collect()
 }

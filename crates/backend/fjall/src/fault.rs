@@ -6,11 +6,11 @@ use fjall::{Error, LsmError};
 use home::{Fault, is_damage};
 
 /// Converts an error of `fjall` about the files in a directory.
-pub(crate) fn of_fjall(doing: &str, directory: &Path, error: &Error) -> Fault {
+pub(crate) fn from_fjall(operation: &str, directory: &Path, error: &Error) -> Fault {
     let path = || directory.display().to_string();
     match error {
         Error::Io(error) | Error::Storage(LsmError::Io(error)) if !is_damage(error) => {
-            Fault::io(doing, directory, error)
+            Fault::io(operation, directory, error)
         }
         Error::InvalidVersion(version) => {
             let what = version.map_or("missing".into(), |version| format!("{version:?}"));
@@ -18,10 +18,10 @@ pub(crate) fn of_fjall(doing: &str, directory: &Path, error: &Error) -> Fault {
         }
         Error::Locked => Fault::Locked { directory: path() },
         Error::Poisoned => Fault::Io {
-            doing: format!("{doing} {}", path()),
+            doing: format!("{operation} {}", path()),
             error: "an earlier write or a thread of fjall has failed".to_string(),
         },
-        Error::Storage(error) => Fault::corrupt(directory, in_words(error)),
+        Error::Storage(error) => Fault::corrupt(directory, describe(error)),
         Error::JournalRecovery(error) => {
             Fault::corrupt(directory, format!("a batch in its journal is incomplete ({error:?})"))
         }
@@ -30,11 +30,11 @@ pub(crate) fn of_fjall(doing: &str, directory: &Path, error: &Error) -> Fault {
 }
 
 /// Describes an error of a tree, with the file as its subject.
-fn in_words(error: &LsmError) -> String {
+fn describe(error: &LsmError) -> String {
     match error {
         LsmError::ChecksumMismatch { .. } => "a checksum in it is wrong".to_string(),
         LsmError::Decompress(_) => "a block in it cannot be decompressed".to_string(),
-        LsmError::InvalidHeader(part) => format!("a header in it cannot be read ({part})"),
+        LsmError::InvalidHeader(header) => format!("a header in it cannot be read ({header})"),
         LsmError::Unrecoverable => "it cannot be read, or files of it are missing".to_string(),
         other => other.to_string(),
     }

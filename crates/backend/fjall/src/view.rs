@@ -9,35 +9,35 @@ use bytes::Bytes;
 use fjall::{Guard, Readable, Snapshot};
 use home::{BatchCounter, catch_damage};
 
-use crate::content::Content;
+use crate::content::FjallContentStore;
 use crate::fault;
 
 /// The tree up to a sequence number.
 pub(crate) struct FjallView {
     snapshot: Snapshot,
     /// Declared last, so that it is dropped after the snapshot.
-    content: Arc<Content>,
+    store: Arc<FjallContentStore>,
 }
 
 impl FjallView {
-    pub(crate) fn of(snapshot: Snapshot, content: Arc<Content>) -> Self {
-        Self { snapshot, content }
+    pub(crate) fn new(snapshot: Snapshot, store: Arc<FjallContentStore>) -> Self {
+        Self { snapshot, store }
     }
 
-    fn reading<T>(&self, read: impl FnOnce() -> fjall::Result<T>) -> Result<T, Fault> {
-        let files = &self.content.files;
-        catch_damage(files, || {
-            Ok(read().map_err(|error| fault::of_fjall("reading", files, &error))?)
+    fn guarded_read<T>(&self, read: impl FnOnce() -> fjall::Result<T>) -> Result<T, Fault> {
+        let db_path = &self.store.db_path;
+        catch_damage(db_path, || {
+            Ok(read().map_err(|error| fault::from_fjall("reading", db_path, &error))?)
         })
     }
 
     /// Returns a record's key and value. With [`Projection::Keys`], the value is not read.
-    fn record(
+    fn load_record(
         &self,
         record: Guard,
         projection: Projection,
     ) -> Result<(fjall::Slice, fjall::Slice), Fault> {
-        self.reading(|| match projection {
+        self.guarded_read(|| match projection {
             Projection::Keys => Ok((record.key()?, fjall::Slice::empty())),
             Projection::Records => record.into_inner(),
         })
@@ -46,9 +46,10 @@ impl FjallView {
 
 impl View for FjallView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let keyspace = self.content.keyspace();
-        let found = self
-            .reading(|| self.snapshot.get(keyspace, BatchCounter::RECORD_KEYS.target(table, key)));
+        let keyspace = self.store.keyspace();
+        let found = self.guarded_read(|| {
+            self.snapshot.get(keyspace, BatchCounter::RECORD_KEYS.target(table, key))
+        });
         Ok(found?.map(|value| Bytes::copy_from_slice(&value)))
     }
 
@@ -60,26 +61,27 @@ impl View for FjallView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let mut left = BatchCounter::RECORD_KEYS.within(table, bounds);
-        while let Some(within) = left.take() {
-            let keyspace = self.content.keyspace();
-            let mut range =
-                self.reading(|| Ok(self.snapshot.range::<&[u8], _>(keyspace, within.range())))?;
+        let mut remaining = BatchCounter::RECORD_KEYS.within(table, bounds);
+        while let Some(key_range) = remaining.take() {
+            let keyspace = self.store.keyspace();
+            let mut range = self.guarded_read(|| {
+                Ok(self.snapshot.range::<&[u8], _>(keyspace, key_range.range()))
+            })?;
             loop {
-                let next = self.reading(|| {
+                let next = self.guarded_read(|| {
                     Ok(match direction {
                         Direction::Ascending => range.next(),
                         Direction::Descending => range.next_back(),
                     })
                 });
                 let Some(record) = next? else { return Ok(()) };
-                let (key, value) = self.record(record, projection)?;
+                let (key, value) = self.load_record(record, projection)?;
                 let key = &key[BatchCounter::RECORD_KEYS.prefix_bytes()..];
                 match visit(key, &value) {
-                    Step::Seek(sought) if is_beyond(&sought, key, direction) => {
-                        let sought =
-                            Bound::Included(BatchCounter::RECORD_KEYS.target(table, &sought));
-                        left = within.from(sought, direction);
+                    Step::Seek(target) if is_beyond(&target, key, direction) => {
+                        let target =
+                            Bound::Included(BatchCounter::RECORD_KEYS.target(table, &target));
+                        remaining = key_range.from(target, direction);
                         break;
                     }
                     Step::Next | Step::Seek(_) => {}

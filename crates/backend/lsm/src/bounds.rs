@@ -10,31 +10,31 @@ pub(crate) const FLAT: Flat = Flat::behind(b"");
 
 /// The bounds and the direction of a scan.
 #[derive(Clone, Debug)]
-pub(crate) struct Within {
+pub(crate) struct ScanBounds {
     /// The number of the table.
     pub(crate) table: u8,
     pub(crate) direction: Direction,
     /// The bound at which the scan begins: the lower one if it ascends, the upper one if it
     /// descends.
-    pub(crate) near: Bound<Vec<u8>>,
-    far: Bound<Vec<u8>>,
+    pub(crate) start: Bound<Vec<u8>>,
+    end: Bound<Vec<u8>>,
 }
 
-impl Within {
+impl ScanBounds {
     /// Converts the bounds in a table, or returns `None` if no key can lie between them.
-    pub(crate) fn of(table: Table, bounds: Bounds<'_>, direction: Direction) -> Option<Self> {
+    pub(crate) fn new(table: Table, bounds: Bounds<'_>, direction: Direction) -> Option<Self> {
         let (low, high) = FLAT.within(table, bounds)?.into_bounds();
-        let (near, far) = match direction {
+        let (start, end) = match direction {
             Direction::Ascending => (low, high),
             Direction::Descending => (high, low),
         };
-        Some(Self { table: table.id, direction, near, far })
+        Some(Self { table: table.id, direction, start, end })
     }
 
     /// Moves the beginning to this key, which must not lie before the current beginning.
-    pub(crate) fn begin_at(&mut self, key: Vec<u8>) {
-        assert!(!self.is_before(&key), "a seek must not go back");
-        self.near = Bound::Included(key);
+    pub(crate) fn advance_start(&mut self, key: Vec<u8>) {
+        assert!(!self.is_before_start(&key), "a seek must not go back");
+        self.start = Bound::Included(key);
     }
 
     /// Whether no key can lie within the bounds.
@@ -51,7 +51,7 @@ impl Within {
 
     /// One of the bounds, for a search among the keys of the table alone. The upper bound may
     /// belong to the next table.
-    pub(crate) fn inside<'a>(&self, bound: &'a Bound<Vec<u8>>) -> Bound<&'a [u8]> {
+    pub(crate) fn clamp_to_table<'a>(&self, bound: &'a Bound<Vec<u8>>) -> Bound<&'a [u8]> {
         match bound {
             Bound::Included(key) | Bound::Excluded(key) if key[0] != self.table => Bound::Unbounded,
             _ => bound.as_ref().map(Vec::as_slice),
@@ -59,26 +59,26 @@ impl Within {
     }
 
     /// The key at which the scan begins.
-    pub(crate) fn start(&self) -> Option<&[u8]> {
-        match &self.near {
+    pub(crate) fn start_key(&self) -> Option<&[u8]> {
+        match &self.start {
             Bound::Included(key) | Bound::Excluded(key) => Some(key),
             Bound::Unbounded => None,
         }
     }
 
     /// Whether the key comes before the beginning, in the direction of the scan.
-    pub(crate) fn is_before(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_before_start(&self, key: &[u8]) -> bool {
         match self.direction {
-            Direction::Ascending => is_below(key, &self.near),
-            Direction::Descending => is_above(key, &self.near),
+            Direction::Ascending => is_below(key, &self.start),
+            Direction::Descending => is_above(key, &self.start),
         }
     }
 
     /// Whether the key comes after the end, in the direction of the scan.
-    pub(crate) fn is_beyond(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_past_end(&self, key: &[u8]) -> bool {
         match self.direction {
-            Direction::Ascending => is_above(key, &self.far),
-            Direction::Descending => is_below(key, &self.far),
+            Direction::Ascending => is_above(key, &self.end),
+            Direction::Descending => is_below(key, &self.end),
         }
     }
 
@@ -92,15 +92,15 @@ impl Within {
 
     pub(crate) fn low(&self) -> &Bound<Vec<u8>> {
         match self.direction {
-            Direction::Ascending => &self.near,
-            Direction::Descending => &self.far,
+            Direction::Ascending => &self.start,
+            Direction::Descending => &self.end,
         }
     }
 
     pub(crate) fn high(&self) -> &Bound<Vec<u8>> {
         match self.direction {
-            Direction::Ascending => &self.far,
-            Direction::Descending => &self.near,
+            Direction::Ascending => &self.end,
+            Direction::Descending => &self.start,
         }
     }
 }

@@ -13,35 +13,35 @@ use parking_lot::{Condvar, Mutex};
 use scheduler::{Pacer, Priority};
 
 use crate::fault;
-use crate::file::Folder;
+use crate::file::TreeDir;
 use crate::image;
 use crate::incoming::IncomingImage;
-use crate::merging::{MergeSpace, Merging, Stop};
-use crate::pace::Throttle;
-use crate::plan::WasteLimit;
-use crate::runs::Size;
-use crate::tree::{Merged, Tree};
+use crate::merging::{MergeContext, MergeSpace, StopFlag};
+use crate::pace::IoThrottle;
+use crate::plan::GarbageLimit;
+use crate::runs::FileStats;
+use crate::tree::{LsmTree, MergeOutcome};
 
 /// The names in the engine's directory.
-const KIND: HomeKind =
+const HOME_KIND: HomeKind =
     HomeKind { owner: "backend-lsm", format: 1, marker: "engine", content: "tree" };
 /// From this many memtables' worth of unwritten changes on, writes are delayed.
-const BACKLOG_SLOW: u64 = 2;
+const BACKLOG_SLOWDOWN: u64 = 2;
 /// From this many memtables' worth of unwritten changes on, writes wait for the flusher. This
 /// bounds memory; the flusher may hold as much again.
-const BACKLOG_MAX: u64 = 4;
+const BACKLOG_STALL: u64 = 4;
 /// Up to this many runs, flushes and merges may take their time. This is one and a half
 /// times the number that triggers a merge.
 const BACKGROUND_RUNS_MAX: u64 = 12;
 /// From this many runs on, writes are delayed, because a read may have to search a file
 /// of each run.
-const RUNS_SLOW: u64 = 20;
+const RUNS_SLOWDOWN: u64 = 20;
 /// From this many runs on, writes wait for the compactor. The tree's list of files has
 /// room for 255.
-const RUNS_BLOCKING: u64 = 64;
+const RUNS_STALL: u64 = 64;
 /// The delay for each byte of a batch, for each step that the threads are behind. One step limits
 /// writes to 100 MB/s, which a single member hardly reaches. Ten steps limit them to 10 MB/s.
-const DELAY_OF_BYTE: Duration = Duration::from_nanos(10);
+const DELAY_PER_BYTE: Duration = Duration::from_nanos(10);
 /// Shorter delays are accumulated until they are worth a sleep.
 const DELAY_MIN: Duration = Duration::from_millis(1);
 /// The longest delay of one batch, so that writes slow down but do not stop.
@@ -49,9 +49,9 @@ const DELAY_MAX: Duration = Duration::from_millis(20);
 /// Files have the size of a memtable, but at least this size, because each one costs syncs.
 const FILE_BYTES_MIN: u64 = 64 << 10;
 /// How often a thread that lacks disk space checks for it again.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const SPACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a waiting compactor checks whether views have released files and memtables.
-const FREE_EVERY: Duration = Duration::from_millis(250);
+const RELEASE_INTERVAL: Duration = Duration::from_millis(250);
 /// The index of the flusher in lists of threads.
 const FLUSHER: usize = 0;
 /// The index of the thread that merges files.
@@ -78,51 +78,51 @@ impl Options {
     /// The default options. The operating system caches files too, so this cache only has
     /// to save the decompression of frequently used blocks. After a crash, the content of the
     /// memtables is applied again from the log, so a large memtable makes starts slow.
-    pub const USUAL: Self = Self { cache_bytes: 64 << 20, memtable_bytes: 16 << 20 };
+    pub const DEFAULT: Self = Self { cache_bytes: 64 << 20, memtable_bytes: 16 << 20 };
 }
 
 /// An engine with its files in a directory.
 pub struct LsmBackend {
-    shared: Arc<Shared>,
+    shared: Arc<LsmShared>,
     threads: Vec<JoinHandle<()>>,
 }
 
-struct Shared {
+struct LsmShared {
     options: Options,
     cache: Arc<Cache>,
     /// Locked by the thread that writes a batch or replaces the content.
     home: Mutex<Home>,
     /// The tree with the current content.
-    tree: Mutex<Arc<Tree>>,
-    work: Mutex<Work>,
+    tree: Mutex<Arc<LsmTree>>,
+    workers: Mutex<WorkerState>,
     /// Notified when a thread gets something to do.
-    wanted: Condvar,
+    work_ready: Condvar,
     /// Notified when a thread has finished something.
-    done: Condvar,
-    merging: Merging,
+    work_done: Condvar,
+    merge_context: MergeContext,
     /// Locked by the `defragment` call that currently merges.
-    defragmenting: Mutex<()>,
+    defragment_lock: Mutex<()>,
 }
 
-struct Work {
+struct WorkerState {
     /// For each thread, whether it has something to do.
-    wanted: [bool; 2],
+    has_work: [bool; 2],
     /// For each thread, whether its last attempt failed for lack of disk space. The writer does not
     /// wait for such a thread.
-    no_room: [bool; 2],
+    out_of_space: [bool; 2],
     /// The remaining work for `merge_soon`.
-    asked: Asked,
+    reclaim: ReclaimRequest,
     /// Whether a call of `defragment` waits for a merge.
-    is_awaited: bool,
+    is_defragmenting: bool,
     /// The accumulated delay that the writer still has to wait.
     delay: Duration,
     /// The fault that broke the engine, if there was one.
-    broken: Option<Fault>,
+    fault: Option<Fault>,
 }
 
 /// The remaining work for a call of `merge_soon`.
 #[derive(Clone, Copy, Debug, Default)]
-struct Asked {
+struct ReclaimRequest {
     /// Whether the memtable must be written to a file, because it may contain deletions.
     flush: bool,
     /// Whether files must be merged afterwards, even if they contain fewer deletions than usual.
@@ -139,39 +139,41 @@ impl LsmBackend {
     /// [`Fault::Io`].
     pub fn open(directory: &Path, options: Options) -> Result<Self, Fault> {
         assert!(options.memtable_bytes > 0, "`memtable_bytes` must not be zero");
-        let room = Arc::new(MergeSpace::on_disk_of(directory.to_path_buf()));
-        let (stop, throttle) = (Stop::default(), Throttle::default());
+        let space = Arc::new(MergeSpace::for_path(directory.to_path_buf()));
+        let (stop, throttle) = (StopFlag::default(), IoThrottle::default());
         let file_bytes = options.memtable_bytes.max(FILE_BYTES_MIN);
-        let merging = Merging { stop, room, throttle, file_bytes };
-        let mut home = Home::open(directory, KIND)?;
+        let merge_context = MergeContext { stop, space, throttle, file_bytes };
+        let mut home = Home::open(directory, HOME_KIND)?;
         let cache = Arc::new(Cache::with_capacity_bytes(options.cache_bytes));
         let tree = match home.current() {
-            Some(place) => Tree::open(Folder::new(place, cache.clone()), merging.clone())?,
+            Some(place) => {
+                LsmTree::open(TreeDir::new(place, cache.clone()), merge_context.clone())?
+            }
             None => {
-                let folder = Folder::new(home.create_next()?, cache.clone());
-                let tree = Tree::create(folder, merging.clone())?;
+                let dir = TreeDir::new(home.create_next()?, cache.clone());
+                let tree = LsmTree::create(dir, merge_context.clone())?;
                 home.advance()?;
                 tree
             }
         };
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(LsmShared {
             options,
             cache,
             home: Mutex::new(home),
             tree: Mutex::new(Arc::new(tree)),
             // The previous run may have left files to merge, so the compactor starts at once.
-            work: Mutex::new(Work {
-                wanted: [false, true],
-                no_room: [false; 2],
-                asked: Asked::default(),
-                is_awaited: false,
+            workers: Mutex::new(WorkerState {
+                has_work: [false, true],
+                out_of_space: [false; 2],
+                reclaim: ReclaimRequest::default(),
+                is_defragmenting: false,
                 delay: Duration::ZERO,
-                broken: None,
+                fault: None,
             }),
-            wanted: Condvar::new(),
-            done: Condvar::new(),
-            merging,
-            defragmenting: Mutex::default(),
+            work_ready: Condvar::new(),
+            work_done: Condvar::new(),
+            merge_context,
+            defragment_lock: Mutex::default(),
         });
         // If the member then refuses a stale log, an older release must see the same data, too.
         if shared.tree().active_bytes() > 0 {
@@ -188,18 +190,18 @@ impl LsmBackend {
         Ok(this)
     }
 
-    fn spawn(&mut self, place: usize) -> Result<(), Fault> {
+    fn spawn(&mut self, worker: usize) -> Result<(), Fault> {
         let shared = self.shared.clone();
-        let name = if place == FLUSHER { "lsm-flush" } else { "lsm-compact" };
+        let name = if worker == FLUSHER { "lsm-flush" } else { "lsm-compact" };
         let thread = std::thread::Builder::new().name(name.to_string());
         let body = move || {
-            shared.serve(name, || {
-                if place == FLUSHER {
+            shared.run_worker(name, || {
+                if worker == FLUSHER {
                     lower_priority(FLUSH_NICE);
-                    shared.flush_forever();
+                    shared.run_flusher();
                 } else {
                     lower_priority(COMPACT_NICE);
-                    shared.compact_forever();
+                    shared.run_compactor();
                 }
             });
         };
@@ -215,11 +217,11 @@ impl LsmBackend {
 impl Drop for LsmBackend {
     /// Closes the engine without a sync. The raft log contains the unsynced batches.
     fn drop(&mut self) {
-        self.shared.merging.stop.stop();
+        self.shared.merge_context.stop.stop();
         // Once this lock was free, each thread either waits for the notification or has yet to
         // check `stop`.
-        drop(self.shared.work.lock());
-        self.shared.wanted.notify_all();
+        drop(self.shared.workers.lock());
+        self.shared.work_ready.notify_all();
         for thread in self.threads.drain(..) {
             thread.join().expect("the thread catches its own panics");
         }
@@ -232,41 +234,41 @@ impl Backend for LsmBackend {
     }
 
     fn write(&self, batch: Batch) -> Result<(), Fault> {
-        self.shared.check()?;
+        self.shared.check_not_failed()?;
         if batch.is_empty() {
             return Ok(());
         }
         let _writer = self.shared.home.lock();
         let (tree, bytes) = (self.shared.tree(), batch.bytes() as u64);
-        tree.write(batch).map_err(|fault| self.shared.break_with(fault))?;
-        self.shared.throttle(&tree, bytes)
+        tree.write(batch).map_err(|fault| self.shared.fail(fault))?;
+        self.shared.apply_backpressure(&tree, bytes)
     }
 
     fn sync(&self) -> Result<(), Fault> {
-        self.shared.check()?;
+        self.shared.check_not_failed()?;
         self.shared.flush()
     }
 
     fn sync_incrementally(&self) -> Result<(), Fault> {
-        self.shared.check()?;
+        self.shared.check_not_failed()?;
         match self.shared.tree().append_to_redo() {
             Ok(true) => Ok(()),
             // A flush that lacks disk space is retried in the background.
             Ok(false) | Err(Fault::Full { .. }) => self.shared.flush(),
-            Err(fault) => Err(self.shared.break_with(fault)),
+            Err(fault) => Err(self.shared.fail(fault)),
         }
     }
 
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
-        self.shared.check()?;
+        self.shared.check_not_failed()?;
         let mut home = self.shared.home.lock();
-        let (number, directory) = home.create_candidate()?;
-        let folder = Folder::new(directory, self.shared.cache.clone());
-        let next = Tree::create(folder, self.shared.merging.clone())?;
+        let (tree_number, directory) = home.create_candidate()?;
+        let dir = TreeDir::new(directory, self.shared.cache.clone());
+        let next = LsmTree::create(dir, self.shared.merge_context.clone())?;
         // From here on, the tree's directory is removed if this function fails.
-        next.retire();
-        next.fill(records)?;
-        self.shared.switch_to(&mut home, number, Arc::new(next))
+        next.mark_obsolete();
+        next.bulk_load(records)?;
+        self.shared.switch_to(&mut home, tree_number, Arc::new(next))
     }
 
     fn image_format(&self) -> Option<&'static str> {
@@ -275,43 +277,43 @@ impl Backend for LsmBackend {
 
     fn write_image(&self, tables: &'static [Table]) -> Result<Box<dyn ImageWriter>, Fault> {
         let shared = Arc::clone(&self.shared);
-        let (number, directory) = shared.home.lock().create_candidate()?;
-        let folder = Folder::new(directory, shared.cache.clone());
-        let image = IncomingImage::new(folder, shared.merging.clone(), tables)?;
-        Ok(Box::new(StagedImage { image, number, shared }))
+        let (tree_number, directory) = shared.home.lock().create_candidate()?;
+        let dir = TreeDir::new(directory, shared.cache.clone());
+        let image = IncomingImage::new(dir, shared.merge_context.clone(), tables)?;
+        Ok(Box::new(StagedImage { image, tree_number, shared }))
     }
 
     fn defragment(&self) -> Result<(), Fault> {
-        self.shared.check()?;
+        self.shared.check_not_failed()?;
         self.shared.defragment()
     }
 
     fn merge_soon(&self) {
-        let mut work = self.shared.work.lock();
-        work.asked.flush = true;
-        work.wanted[FLUSHER] = true;
-        drop(work);
-        self.shared.wanted.notify_all();
+        let mut workers = self.shared.workers.lock();
+        workers.reclaim.flush = true;
+        workers.has_work[FLUSHER] = true;
+        drop(workers);
+        self.shared.work_ready.notify_all();
     }
 
     fn close_soon(&self) {
-        self.shared.merging.stop.stop();
+        self.shared.merge_context.stop.stop();
     }
 
     fn set_pacer(&self, pacer: Arc<dyn Pacer>) {
         home::register_freeing_pacer(&pacer);
-        self.shared.merging.throttle.set_pacer(pacer);
+        self.shared.merge_context.throttle.set_pacer(pacer);
     }
 
     fn stats(&self) -> Stats {
         let tree = self.shared.tree();
         let state = tree.state();
-        let live_bytes = state.runs.iter().map(|run| Size::of(run).bytes).sum();
+        let live_bytes = state.runs.iter().map(|run| FileStats::total(run).bytes).sum();
         Stats {
             disk_bytes: tree.disk_bytes().max(live_bytes),
             live_bytes,
             memory_bytes: self.shared.cache.size() + state.memtable_bytes(),
-            cramped: self.shared.work.lock().is_cramped(state.runs.len() as u64),
+            cramped: self.shared.workers.lock().is_short_of_space(state.runs.len() as u64),
         }
     }
 }
@@ -319,8 +321,8 @@ impl Backend for LsmBackend {
 /// An image in the directory with this number.
 struct StagedImage {
     image: IncomingImage,
-    number: u64,
-    shared: Arc<Shared>,
+    tree_number: u64,
+    shared: Arc<LsmShared>,
 }
 
 impl ImageWriter for StagedImage {
@@ -333,36 +335,41 @@ impl ImageWriter for StagedImage {
     }
 
     fn install(mut self: Box<Self>) -> Result<(), Fault> {
-        self.shared.check()?;
+        self.shared.check_not_failed()?;
         let tree = self.image.finish()?;
-        self.shared.switch_to(&mut self.shared.home.lock(), self.number, tree)
+        self.shared.switch_to(&mut self.shared.home.lock(), self.tree_number, tree)
     }
 }
 
-impl Shared {
+impl LsmShared {
     /// Makes a durable tree the current one.
-    fn switch_to(&self, home: &mut Home, number: u64, next: Arc<Tree>) -> Result<(), Fault> {
+    fn switch_to(
+        &self,
+        home: &mut Home,
+        tree_number: u64,
+        next: Arc<LsmTree>,
+    ) -> Result<(), Fault> {
         // The directory must be kept before the marker can name it. If a crash prevents that, the
         // next opening removes the directory.
         next.keep();
-        home.advance_to(number).map_err(|fault| self.break_with(fault.into()))?;
-        let former = std::mem::replace(&mut *self.tree.lock(), next);
-        former.retire();
+        home.advance_to(tree_number).map_err(|fault| self.fail(fault.into()))?;
+        let previous = std::mem::replace(&mut *self.tree.lock(), next);
+        previous.mark_obsolete();
         self.wake_compactor();
         Ok(())
     }
 
-    fn tree(&self) -> Arc<Tree> {
+    fn tree(&self) -> Arc<LsmTree> {
         self.tree.lock().clone()
     }
 
-    fn check(&self) -> Result<(), Fault> {
-        self.work.lock().broken.clone().map_or(Ok(()), Err)
+    fn check_not_failed(&self) -> Result<(), Fault> {
+        self.workers.lock().fault.clone().map_or(Ok(()), Err)
     }
 
     /// Records the first fault. Nothing is written afterwards, because the state of the files is
     /// unknown.
-    fn break_with(&self, fault: Fault) -> Fault {
+    fn fail(&self, fault: Fault) -> Fault {
         let fault = match fault {
             // The caller of a write would take `Full` for a fault after which it can try again.
             Fault::Full { doing } => {
@@ -370,56 +377,56 @@ impl Shared {
             }
             fault => fault,
         };
-        self.work.lock().broken.get_or_insert_with(|| fault.clone());
-        self.done.notify_all();
+        self.workers.lock().fault.get_or_insert_with(|| fault.clone());
+        self.work_done.notify_all();
         fault
     }
 
     /// Runs the body of a thread. If it panics, the engine is broken: calls that write return the
     /// fault, and no writer waits for the thread.
-    fn serve(&self, thread: &str, run: impl FnOnce()) {
-        if let Err(panic) = fault::catch_damage(run) {
+    fn run_worker(&self, thread: &str, run: impl FnOnce()) {
+        if let Err(panic) = fault::catch_panic(run) {
             let doing = format!("running the thread {thread}");
-            self.break_with(Fault::Io { doing, error: panic.to_string() });
+            self.fail(Fault::Io { doing, error: panic.to_string() });
         }
     }
 
     /// Requests a flush if enough is written, and delays the writer if the threads cannot keep up.
-    fn throttle(&self, tree: &Tree, batch_bytes: u64) -> Result<(), Fault> {
-        let (backlog, runs) = self.behind(tree);
-        if backlog == 0 && runs < RUNS_SLOW {
+    fn apply_backpressure(&self, tree: &LsmTree, batch_bytes: u64) -> Result<(), Fault> {
+        let (backlog, runs) = self.backlog_and_runs(tree);
+        if backlog == 0 && runs < RUNS_SLOWDOWN {
             return Ok(());
         }
-        let mut work = self.work.lock();
-        if backlog > 0 && !work.wanted[FLUSHER] {
-            work.wanted[FLUSHER] = true;
-            self.wanted.notify_all();
+        let mut workers = self.workers.lock();
+        if backlog > 0 && !workers.has_work[FLUSHER] {
+            workers.has_work[FLUSHER] = true;
+            self.work_ready.notify_all();
         }
-        let (backlog, runs) = work.awaited((backlog, runs));
-        let late = |at: u64, slow: u64| (at + 1).saturating_sub(slow);
-        let steps = late(backlog, BACKLOG_SLOW) + late(runs, RUNS_SLOW);
+        let (backlog, runs) = workers.blocking_lag((backlog, runs));
+        let excess = |value: u64, threshold: u64| (value + 1).saturating_sub(threshold);
+        let steps = excess(backlog, BACKLOG_SLOWDOWN) + excess(runs, RUNS_SLOWDOWN);
         let bytes = u32::try_from(batch_bytes * steps).unwrap_or(u32::MAX);
-        work.delay = DELAY_MAX.min(work.delay + DELAY_OF_BYTE * bytes);
-        if work.delay >= DELAY_MIN {
-            let delay = std::mem::take(&mut work.delay);
+        workers.delay = DELAY_MAX.min(workers.delay + DELAY_PER_BYTE * bytes);
+        if workers.delay >= DELAY_MIN {
+            let delay = std::mem::take(&mut workers.delay);
             // The delay ends early if a thread finishes something, because the writer may go on
             // then.
-            self.done.wait_for(&mut work, delay);
+            self.work_done.wait_for(&mut workers, delay);
         }
         loop {
-            if let Some(fault) = &work.broken {
+            if let Some(fault) = &workers.fault {
                 return Err(fault.clone());
             }
-            let (backlog, runs) = work.awaited(self.behind(tree));
-            if backlog < BACKLOG_MAX && runs < RUNS_BLOCKING {
+            let (backlog, runs) = workers.blocking_lag(self.backlog_and_runs(tree));
+            if backlog < BACKLOG_STALL && runs < RUNS_STALL {
                 return Ok(());
             }
-            self.done.wait(&mut work);
+            self.work_done.wait(&mut workers);
         }
     }
 
     /// The number of memtables' worth of unwritten changes, and the number of runs.
-    fn behind(&self, tree: &Tree) -> (u64, u64) {
+    fn backlog_and_runs(&self, tree: &LsmTree) -> (u64, u64) {
         let backlog = tree.active_bytes() / self.options.memtable_bytes;
         (backlog, tree.state().runs.len() as u64)
     }
@@ -427,21 +434,21 @@ impl Shared {
     /// Writes all changes in memory to files.
     fn flush(&self) -> Result<(), Fault> {
         let tree = self.tree();
-        let (_, runs) = self.behind(&tree);
+        let (_, runs) = self.backlog_and_runs(&tree);
         // A flush adds a run, and their number must not grow while merges lack disk space.
-        let flushed = if runs >= RUNS_BLOCKING && self.work.lock().merges_lack_room() {
+        let flushed = if runs >= RUNS_STALL && self.workers.lock().merges_lack_space() {
             Err(Fault::Full { doing: "merging files".to_string() })
         } else {
             tree.flush()
         };
         match flushed {
             Err(fault @ Fault::Full { .. }) => {
-                self.found_room(FLUSHER, false);
+                self.record_space(FLUSHER, false);
                 Err(fault)
             }
-            Err(fault) => Err(self.break_with(fault)),
+            Err(fault) => Err(self.fail(fault)),
             Ok(()) => {
-                self.found_room(FLUSHER, true);
+                self.record_space(FLUSHER, true);
                 self.wake_compactor();
                 Ok(())
             }
@@ -449,57 +456,57 @@ impl Shared {
     }
 
     /// Records whether a thread found enough disk space for its work.
-    fn found_room(&self, place: usize, found: bool) {
+    fn record_space(&self, worker: usize, had_space: bool) {
         // A writer that has read the old state under this lock waits by now, so it gets the
         // notification.
-        let mut work = self.work.lock();
-        work.no_room[place] = !found;
-        self.update_throttle(&work);
-        if !found {
+        let mut workers = self.workers.lock();
+        workers.out_of_space[worker] = !had_space;
+        self.update_throttle(&workers);
+        if !had_space {
             // A caller of `sync` may have failed instead of the thread. The thread then tries again
             // until there is room.
-            work.wanted[place] = true;
-            self.wanted.notify_all();
+            workers.has_work[worker] = true;
+            self.work_ready.notify_all();
         }
-        drop(work);
-        self.done.notify_all();
+        drop(workers);
+        self.work_done.notify_all();
     }
 
     fn wake_compactor(&self) {
-        self.work.lock().wanted[COMPACTOR] = true;
-        self.wanted.notify_all();
-        self.done.notify_all();
+        self.workers.lock().has_work[COMPACTOR] = true;
+        self.work_ready.notify_all();
+        self.work_done.notify_all();
     }
 
     /// Waits until the thread has something to do. Returns `false` once the engine is closed or
     /// broken. A thread that lacked disk space checks again after a while. The compactor also frees
     /// the files and memtables that views have released.
-    fn awaits(&self, place: usize) -> bool {
-        let mut work = self.work.lock();
-        let look_at = work.no_room[place].then(|| Instant::now() + LOOK_EVERY);
-        let mut are_held = place == COMPACTOR;
+    fn wait_for_work(&self, worker: usize) -> bool {
+        let mut workers = self.workers.lock();
+        let retry_at = workers.out_of_space[worker].then(|| Instant::now() + SPACE_RETRY_INTERVAL);
+        let mut has_pinned_states = worker == COMPACTOR;
         loop {
-            if self.merging.stop.is_stopped() || work.broken.is_some() {
+            if self.merge_context.stop.is_stopped() || workers.fault.is_some() {
                 return false;
             }
             let now = Instant::now();
             // A thread that lacked disk space ignores requests for a while, because it would fail
             // again.
-            if look_at.map_or(work.wanted[place], |at| at <= now) {
-                work.wanted[place] = false;
+            if retry_at.map_or(workers.has_work[worker], |at| at <= now) {
+                workers.has_work[worker] = false;
                 return true;
             }
-            let free_at = are_held.then_some(now + FREE_EVERY);
-            match look_at.into_iter().chain(free_at).min() {
-                Some(at) => _ = self.wanted.wait_until(&mut work, at),
-                None => self.wanted.wait(&mut work),
+            let release_at = has_pinned_states.then_some(now + RELEASE_INTERVAL);
+            match retry_at.into_iter().chain(release_at).min() {
+                Some(at) => _ = self.work_ready.wait_until(&mut workers, at),
+                None => self.work_ready.wait(&mut workers),
             }
-            if are_held {
-                drop(work);
+            if has_pinned_states {
+                drop(workers);
                 // The lock is released meanwhile, because freeing takes long and writers need the
                 // lock.
-                are_held = self.tree().free_former();
-                work = self.work.lock();
+                has_pinned_states = self.tree().free_old_states();
+                workers = self.workers.lock();
             }
         }
     }
@@ -510,73 +517,74 @@ impl Shared {
         self.flush()?;
         // Only one call merges at a time. A call that waited here finds nothing to merge if no
         // batch was written since.
-        let _one = self.defragmenting.lock();
-        self.set_awaited(true);
+        let _guard = self.defragment_lock.lock();
+        self.set_defragmenting(true);
         let merged = self.tree().defragment();
-        self.set_awaited(false);
+        self.set_defragmenting(false);
         match merged {
-            Ok(Merged::Nothing | Merged::Some) => {
-                self.tree().settle();
+            Ok(MergeOutcome::NotNeeded | MergeOutcome::Completed) => {
+                self.tree().free_and_wait();
                 // The compactor frees the remaining old files once no view reads them.
                 self.wake_compactor();
                 Ok(())
             }
-            Ok(Merged::NoRoom) => Err(Fault::Full {
+            Ok(MergeOutcome::OutOfSpace) => Err(Fault::Full {
                 doing: "merging files to return the space of deleted records".to_string(),
             }),
-            Err(fault) => Err(self.break_with(fault)),
+            Err(fault) => Err(self.fail(fault)),
         }
     }
 
     /// Records whether a call of `defragment` waits for a merge.
-    fn set_awaited(&self, is_awaited: bool) {
-        let mut work = self.work.lock();
-        work.is_awaited = is_awaited;
-        self.update_throttle(&work);
+    fn set_defragmenting(&self, is_defragmenting: bool) {
+        let mut workers = self.workers.lock();
+        workers.is_defragmenting = is_defragmenting;
+        self.update_throttle(&workers);
     }
 
-    fn update_throttle(&self, work: &Work) {
+    fn update_throttle(&self, workers: &WorkerState) {
         let runs = self.tree().state().runs.len() as u64;
-        self.merging.throttle.set_priority(work.priority(runs));
+        self.merge_context.throttle.set_priority(workers.priority(runs));
     }
 
-    fn flush_forever(&self) {
-        while self.awaits(FLUSHER) {
-            let asked = std::mem::take(&mut self.work.lock().asked.flush);
+    fn run_flusher(&self) {
+        while self.wait_for_work(FLUSHER) {
+            let is_requested = std::mem::take(&mut self.workers.lock().reclaim.flush);
             // Since the writer's request, another flush may have replaced the full memtable.
-            let (backlog, _) = self.behind(&self.tree());
-            if asked || backlog > 0 || self.work.lock().no_room[FLUSHER] {
+            let (backlog, _) = self.backlog_and_runs(&self.tree());
+            if is_requested || backlog > 0 || self.workers.lock().out_of_space[FLUSHER] {
                 // The next write returns the fault, if there is one.
                 drop(self.flush());
             }
-            if asked {
-                self.work.lock().asked.merge = true;
+            if is_requested {
+                self.workers.lock().reclaim.merge = true;
                 self.wake_compactor();
             }
         }
     }
 
-    fn compact_forever(&self) {
-        while self.awaits(COMPACTOR) {
-            let is_asked = std::mem::take(&mut self.work.lock().asked.merge);
-            let waste_limit = if is_asked { WasteLimit::Reduced } else { WasteLimit::Normal };
+    fn run_compactor(&self) {
+        while self.wait_for_work(COMPACTOR) {
+            let is_requested = std::mem::take(&mut self.workers.lock().reclaim.merge);
+            let waste_limit =
+                if is_requested { GarbageLimit::Reduced } else { GarbageLimit::Normal };
             loop {
                 match self.tree().merge(waste_limit) {
-                    Ok(Merged::Some) => self.found_room(COMPACTOR, true),
-                    Ok(Merged::Nothing) => {
-                        self.found_room(COMPACTOR, true);
+                    Ok(MergeOutcome::Completed) => self.record_space(COMPACTOR, true),
+                    Ok(MergeOutcome::NotNeeded) => {
+                        self.record_space(COMPACTOR, true);
                         break;
                     }
-                    Ok(Merged::NoRoom) => {
+                    Ok(MergeOutcome::OutOfSpace) => {
                         // The next attempt must know that `merge_soon` has asked for it.
-                        self.work.lock().asked.merge |= waste_limit != WasteLimit::Normal;
-                        self.found_room(COMPACTOR, false);
+                        self.workers.lock().reclaim.merge |= waste_limit != GarbageLimit::Normal;
+                        self.record_space(COMPACTOR, false);
                         break;
                     }
                     // Closing the engine ends a running merge with an error.
-                    Err(_) if self.merging.stop.is_stopped() => return,
+                    Err(_) if self.merge_context.stop.is_stopped() => return,
                     Err(fault) => {
-                        self.break_with(fault);
+                        self.fail(fault);
                         return;
                     }
                 }
@@ -585,22 +593,22 @@ impl Shared {
     }
 }
 
-impl Work {
-    fn merges_lack_room(&self) -> bool {
-        self.no_room[COMPACTOR]
+impl WorkerState {
+    fn merges_lack_space(&self) -> bool {
+        self.out_of_space[COMPACTOR]
     }
 
     /// Whether the lack of disk space concerns writers.
-    fn is_cramped(&self, runs: u64) -> bool {
-        self.no_room[FLUSHER] || self.merges_lack_room() && runs >= RUNS_SLOW
+    fn is_short_of_space(&self, runs: u64) -> bool {
+        self.out_of_space[FLUSHER] || self.merges_lack_space() && runs >= RUNS_SLOWDOWN
     }
 
     /// Flushes and merges may take their time if there is little to merge, no call waits for a
     /// merge, and no thread lacks the disk space that merges free.
     fn priority(&self, runs: u64) -> Priority {
-        if runs > BACKGROUND_RUNS_MAX || self.no_room.contains(&true) {
+        if runs > BACKGROUND_RUNS_MAX || self.out_of_space.contains(&true) {
             Priority::Urgent
-        } else if self.is_awaited {
+        } else if self.is_defragmenting {
             Priority::Awaited
         } else {
             Priority::Background
@@ -610,9 +618,9 @@ impl Work {
     /// The backlog and the number of runs that the writer may have to wait for. A thread
     /// without disk space makes no progress, so the writer does not wait for it, and the changes
     /// stay in memory.
-    fn awaited(&self, (backlog, runs): (u64, u64)) -> (u64, u64) {
-        let backlog = if self.no_room[FLUSHER] { 0 } else { backlog };
-        (backlog, if self.merges_lack_room() { 0 } else { runs })
+    fn blocking_lag(&self, (backlog, runs): (u64, u64)) -> (u64, u64) {
+        let backlog = if self.out_of_space[FLUSHER] { 0 } else { backlog };
+        (backlog, if self.merges_lack_space() { 0 } else { runs })
     }
 }
 

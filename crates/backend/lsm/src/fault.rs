@@ -10,13 +10,13 @@ use backend::Fault;
 use lsm_tree::Error;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::file::File;
+use crate::file::SstFile;
 
 /// Bytes read at once when a file's checksum is computed.
 const CHUNK_BYTES: usize = 256 << 10;
 
-pub(crate) fn io(doing: &str, path: &Path, error: &io::Error) -> Fault {
-    home::Fault::io(doing, path, error).into()
+pub(crate) fn io(operation: &str, path: &Path, error: &io::Error) -> Fault {
+    home::Fault::io(operation, path, error).into()
 }
 
 pub(crate) fn corrupt(file: &Path, what: impl Display) -> Fault {
@@ -24,11 +24,11 @@ pub(crate) fn corrupt(file: &Path, what: impl Display) -> Fault {
 }
 
 /// Describes an error of the tree, with the file as its subject.
-pub(crate) fn in_words(error: &Error) -> String {
+pub(crate) fn describe(error: &Error) -> String {
     match error {
         Error::ChecksumMismatch { .. } => "its checksum is wrong".to_string(),
         Error::Decompress(_) => "a block in it cannot be decompressed".to_string(),
-        Error::InvalidHeader(part) => format!("a header in it cannot be read ({part})"),
+        Error::InvalidHeader(header) => format!("a header in it cannot be read ({header})"),
         Error::InvalidTag((kind, tag)) => format!("it contains {tag}, which is not a valid {kind}"),
         Error::InvalidTrailer => "the end of a block in it cannot be read".to_string(),
         Error::InvalidVersion(version) => format!("its format {version} is unknown"),
@@ -41,18 +41,23 @@ pub(crate) fn in_words(error: &Error) -> String {
 
 /// Converts an error into a fault that names the damaged file. This may read all files, which is
 /// acceptable because the member stops afterwards.
-pub(crate) fn of_files(doing: &str, directory: &Path, files: &[File], error: &Error) -> Fault {
+pub(crate) fn from_tree_error(
+    operation: &str,
+    directory: &Path,
+    files: &[SstFile],
+    error: &Error,
+) -> Fault {
     // A file that ends too early is damaged, although the tree reports it as an I/O error.
     if let Error::Io(error) = error
         && error.kind() != io::ErrorKind::UnexpectedEof
     {
-        return io(doing, directory, error);
+        return io(operation, directory, error);
     }
     let damaged = files.iter().find(|file| {
-        let sum = checksum(&file.path);
-        sum.is_none_or(|sum| sum != file.checksum().into_u128())
+        let checksum = file_checksum(&file.path);
+        checksum.is_none_or(|checksum| checksum != file.checksum().into_u128())
     });
-    corrupt(damaged.map_or(directory, |file| &**file.path), in_words(error))
+    corrupt(damaged.map_or(directory, |file| &**file.path), describe(error))
 }
 
 /// The message of a panic in `lsm-tree`, which panics on some kinds of damaged files.
@@ -61,7 +66,7 @@ pub(crate) fn of_files(doing: &str, directory: &Path, files: &[File], error: &Er
 pub(crate) struct TreePanic(String);
 
 /// Runs a function that may panic because of damaged files, and returns the text of the panic.
-pub(crate) fn catch_damage<T>(run: impl FnOnce() -> T) -> Result<T, TreePanic> {
+pub(crate) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, TreePanic> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
@@ -71,14 +76,14 @@ pub(crate) fn catch_damage<T>(run: impl FnOnce() -> T) -> Result<T, TreePanic> {
 
 /// Computes the checksum of a file in the way the tree does. Returns `None` if the file cannot be
 /// read.
-pub(crate) fn checksum(path: &Path) -> Option<u128> {
+pub(crate) fn file_checksum(path: &Path) -> Option<u128> {
     let mut file = fs::File::open(path).ok()?;
-    let mut sum = Xxh3Default::new();
+    let mut hasher = Xxh3Default::new();
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         match file.read(&mut chunk).ok()? {
-            0 => return Some(sum.digest128()),
-            read => sum.update(&chunk[..read]),
+            0 => return Some(hasher.digest128()),
+            read => hasher.update(&chunk[..read]),
         }
     }
 }

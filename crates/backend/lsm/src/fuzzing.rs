@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use crate::memtable::Record;
+use crate::memtable::RecordRef;
 use crate::redo::{decode, encode, next_record};
 
 /// Encodes one change of a redo record. The first byte of the key is its table.
 #[must_use]
 pub fn encode_change(key: &[u8], value: Option<&[u8]>) -> Bytes {
-    let record = encode(&[Record { key, seqno: 0, value }], &mut 0);
+    let record = encode(&[RecordRef { key, seqno: 0, value }], &mut 0);
     next_record(&mut record.into(), &mut 0).expect("a new record is valid")
 }
 

@@ -18,17 +18,17 @@ use bytes::{BufMut, Bytes};
 use lsm_tree::SeqNo;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::file::File;
+use crate::file::SstFile;
 use crate::memtable::Memtable;
-use crate::runs::Size;
+use crate::runs::FileStats;
 use crate::{fault, redo};
 
 /// Changes whenever the chunks or the format of the files change.
 pub(crate) const FORMAT: &str = "lsm/1";
 
-pub(crate) const FILE: u8 = 0;
-pub(crate) const DATA: u8 = 1;
-pub(crate) const CHANGES: u8 = 2;
+pub(crate) const FILE_TAG: u8 = 0;
+pub(crate) const DATA_TAG: u8 = 1;
+pub(crate) const CHANGES_TAG: u8 = 2;
 
 /// A chunk of this size stays in the processor's cache while it is checked and sent.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -36,8 +36,8 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// Reads the image of a view. It releases each file once that is read.
 pub(crate) struct OutgoingImage {
     bytes: u64,
-    files: vec::IntoIter<File>,
-    open: Option<(File, io::Take<fs::File>, Box<Xxh3Default>)>,
+    files: vec::IntoIter<SstFile>,
+    current_file: Option<(SstFile, io::Take<fs::File>, Box<Xxh3Default>)>,
     /// The oldest one is last.
     memtables: Vec<Arc<Memtable>>,
     /// The number of the oldest memtable's next version.
@@ -47,35 +47,45 @@ pub(crate) struct OutgoingImage {
 }
 
 impl OutgoingImage {
-    pub(crate) fn new(files: Vec<File>, memtables: Vec<Arc<Memtable>>, seqno: SeqNo) -> Self {
-        let bytes = Size::of(&files).bytes + memtables.iter().map(|it| it.size()).sum::<u64>();
-        Self { bytes, files: files.into_iter(), open: None, memtables, next_version: 0, seqno }
+    pub(crate) fn new(files: Vec<SstFile>, memtables: Vec<Arc<Memtable>>, seqno: SeqNo) -> Self {
+        let bytes =
+            FileStats::total(&files).bytes + memtables.iter().map(|it| it.size()).sum::<u64>();
+        Self {
+            bytes,
+            files: files.into_iter(),
+            current_file: None,
+            memtables,
+            next_version: 0,
+            seqno,
+        }
     }
 
-    fn begin_file(&mut self, file: &File) -> io::Result<Bytes> {
+    fn start_file(&mut self, file: &SstFile) -> io::Result<Bytes> {
         let handle = fs::File::open(&*file.path)?;
-        let (length, listed) = (handle.metadata()?.len(), file.listed());
-        let mut chunk = vec![FILE];
-        chunk.put_u64_le(listed.id);
-        chunk.put_u128_le(listed.checksum.into_u128());
-        chunk.put_u64_le(listed.base);
+        let (length, entry) = (handle.metadata()?.len(), file.manifest_entry());
+        let mut chunk = vec![FILE_TAG];
+        chunk.put_u64_le(entry.id);
+        chunk.put_u128_le(entry.checksum.into_u128());
+        chunk.put_u64_le(entry.base_seqno);
         chunk.put_u64_le(length);
-        self.open = Some((file.clone(), handle.take(length), Box::default()));
+        self.current_file = Some((file.clone(), handle.take(length), Box::default()));
         Ok(chunk.into())
     }
 
-    fn next_changes(&mut self) -> Option<Bytes> {
+    fn next_memtable_chunk(&mut self) -> Option<Bytes> {
         loop {
             let mut bytes = 0;
             let versions = self.memtables.last()?.versions_from(self.next_version);
             let versions = Vec::from_iter(versions.take_while(|version| {
-                let has_room = bytes < CHUNK_BYTES;
+                let fits = bytes < CHUNK_BYTES;
                 bytes += version.key.len() + version.value.map_or(0, <[u8]>::len);
-                has_room && version.seqno < self.seqno
+                fits && version.seqno < self.seqno
             }));
             if !versions.is_empty() {
                 self.next_version += versions.len();
-                return Some([&[CHANGES], &redo::encode(&versions, &mut 0)[..]].concat().into());
+                return Some(
+                    [&[CHANGES_TAG], &redo::encode(&versions, &mut 0)[..]].concat().into(),
+                );
             }
             self.memtables.pop();
             self.next_version = 0;
@@ -89,9 +99,9 @@ impl ImageReader for OutgoingImage {
     }
 
     fn next(&mut self) -> Result<Option<Bytes>, Fault> {
-        if let Some((file, unread, checksum)) = &mut self.open {
+        if let Some((file, unread, checksum)) = &mut self.current_file {
             let length = usize::try_from(unread.limit()).unwrap_or(usize::MAX).min(CHUNK_BYTES);
-            let mut chunk = vec![DATA; 1 + length];
+            let mut chunk = vec![DATA_TAG; 1 + length];
             let read = unread.read_exact(&mut chunk[1..]);
             read.map_err(|error| fault::io("reading", &file.path, &error))?;
             checksum.update(&chunk[1..]);
@@ -99,11 +109,11 @@ impl ImageReader for OutgoingImage {
                 if checksum.digest128() != file.checksum().into_u128() {
                     return Err(fault::corrupt(&file.path, "its checksum is wrong"));
                 }
-                self.open = None;
+                self.current_file = None;
             }
             return Ok(Some(chunk.into()));
         }
-        let Some(file) = self.files.next() else { return Ok(self.next_changes()) };
-        self.begin_file(&file).map(Some).map_err(|error| fault::io("reading", &file.path, &error))
+        let Some(file) = self.files.next() else { return Ok(self.next_memtable_chunk()) };
+        self.start_file(&file).map(Some).map_err(|error| fault::io("reading", &file.path, &error))
     }
 }

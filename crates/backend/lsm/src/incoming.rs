@@ -9,13 +9,13 @@ use bytes::{Buf, Bytes};
 use lsm_tree::Checksum;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::file::{File, Folder, Name};
-use crate::image::{CHANGES, DATA, FILE};
-use crate::manifest::Listed;
-use crate::merging::Merging;
-use crate::output::begin_writeback;
-use crate::runs::{Extent, stack};
-use crate::tree::Tree;
+use crate::file::{FileGuard, SstFile, TreeDir};
+use crate::image::{CHANGES_TAG, DATA_TAG, FILE_TAG};
+use crate::manifest::ManifestEntry;
+use crate::merging::MergeContext;
+use crate::runs::{FileSummary, build_runs};
+use crate::sst_writer::start_writeback;
+use crate::tree::LsmTree;
 use crate::{fault, redo};
 
 /// Twice the runs at which a sender's writes wait. The manifest has room for 255.
@@ -23,127 +23,140 @@ const RUNS_MAX: usize = 128;
 
 /// Builds a tree from an image.
 pub(crate) struct IncomingImage {
-    open: Option<IncomingFile>,
-    files: Vec<File>,
+    current_file: Option<IncomingFile>,
+    files: Vec<SstFile>,
     /// Exists once all files have arrived.
-    tree: Option<Arc<Tree>>,
+    ensure_tree: Option<Arc<LsmTree>>,
     tables: &'static [Table],
-    merging: Merging,
-    folder: Arc<Folder>,
+    merge_context: MergeContext,
+    dir: Arc<TreeDir>,
 }
 
 struct IncomingFile {
     handle: fs::File,
-    name: Name,
-    listed: Listed,
+    guard: FileGuard,
+    entry: ManifestEntry,
     length: u64,
     written: u64,
     checksum: Box<Xxh3Default>,
 }
 
 impl IncomingImage {
-    /// `folder` is a new directory. It is removed unless the caller keeps the finished tree.
+    /// `dir` is a new directory. It is removed unless the caller keeps the finished tree.
     pub(crate) fn new(
-        folder: Arc<Folder>,
-        merging: Merging,
+        dir: Arc<TreeDir>,
+        merge_context: MergeContext,
         tables: &'static [Table],
     ) -> Result<Self, Fault> {
-        folder.place.retire();
-        let files = folder.files();
-        fs::create_dir(&files).map_err(|error| fault::io("creating", &files, &error))?;
-        Ok(Self { open: None, files: Vec::new(), tree: None, tables, merging, folder })
+        dir.content_dir.retire();
+        let sst_dir = dir.sst_dir();
+        fs::create_dir(&sst_dir).map_err(|error| fault::io("creating", &sst_dir, &error))?;
+        Ok(Self {
+            current_file: None,
+            files: Vec::new(),
+            ensure_tree: None,
+            tables,
+            merge_context,
+            dir,
+        })
     }
 
     pub(crate) fn write(&mut self, mut chunk: Bytes) -> Result<(), Fault> {
-        match (chunk.try_get_u8(), self.open.take()) {
-            (Ok(FILE), None) if self.tree.is_none() => self.begin_file(chunk),
-            (Ok(DATA), Some(file)) => self.append(file, &chunk),
-            (Ok(CHANGES), None) => self.insert(chunk),
-            _ => Err(damaged("a chunk is out of place")),
+        match (chunk.try_get_u8(), self.current_file.take()) {
+            (Ok(FILE_TAG), None) if self.ensure_tree.is_none() => self.start_file(chunk),
+            (Ok(DATA_TAG), Some(file)) => self.append(file, &chunk),
+            (Ok(CHANGES_TAG), None) => self.apply_changes(chunk),
+            _ => Err(corrupt_image("a chunk is out of place")),
         }
     }
 
     /// Returns the tree, which is durable.
-    pub(crate) fn finish(&mut self) -> Result<Arc<Tree>, Fault> {
-        if self.open.is_some() {
-            return Err(damaged("its last file is incomplete"));
+    pub(crate) fn finish(&mut self) -> Result<Arc<LsmTree>, Fault> {
+        if self.current_file.is_some() {
+            return Err(corrupt_image("its last file is incomplete"));
         }
-        let tree = self.tree()?;
+        let tree = self.ensure_tree()?;
         tree.flush().map(|()| tree)
     }
 
-    fn begin_file(&mut self, mut chunk: Bytes) -> Result<(), Fault> {
+    fn start_file(&mut self, mut chunk: Bytes) -> Result<(), Fault> {
         if chunk.len() != 3 * size_of::<u64>() + size_of::<u128>() {
-            return Err(damaged("the header of a file is malformed"));
+            return Err(corrupt_image("the header of a file is malformed"));
         }
         let (id, checksum) = (chunk.get_u64_le(), Checksum::from_raw(chunk.get_u128_le()));
-        let listed = Listed { id, checksum, base: chunk.get_u64_le() };
+        let entry = ManifestEntry { id, checksum, base_seqno: chunk.get_u64_le() };
         // A file contains its own ID, so it keeps the sender's name.
-        let name = self.folder.name_with_id(id);
-        let handle = fs::File::create_new(name.path());
-        let handle = handle.map_err(|error| fault::io("creating", &name.path(), &error))?;
+        let guard = self.dir.new_file_with_id(id);
+        let handle = fs::File::create_new(guard.path());
+        let handle = handle.map_err(|error| fault::io("creating", &guard.path(), &error))?;
         let (length, checksum) = (chunk.get_u64_le(), Box::default());
-        self.open = Some(IncomingFile { handle, name, listed, length, written: 0, checksum });
+        self.current_file =
+            Some(IncomingFile { handle, guard, entry, length, written: 0, checksum });
         Ok(())
     }
 
     fn append(&mut self, mut file: IncomingFile, data: &[u8]) -> Result<(), Fault> {
-        let failed = |error: io::Error| fault::io("writing", &file.name.path(), &error);
+        let failed = |error: io::Error| fault::io("writing", &file.guard.path(), &error);
         file.handle.write_all(data).map_err(failed)?;
-        begin_writeback(&file.handle, file.written);
+        start_writeback(&file.handle, file.written);
         file.checksum.update(data);
         file.written += data.len() as u64;
         if file.written < file.length {
-            self.open = Some(file);
+            self.current_file = Some(file);
             return Ok(());
         }
-        let Listed { id, checksum, base } = file.listed;
+        let ManifestEntry { id, checksum, base_seqno } = file.entry;
         if file.checksum.digest128() != checksum.into_u128() {
-            return Err(damaged(&format!("the sender's file {id} does not match its checksum")));
+            return Err(corrupt_image(&format!(
+                "the sender's file {id} does not match its checksum"
+            )));
         }
         file.handle.sync_all().map_err(failed)?;
-        let file = file.name.open(checksum, base)?;
-        if ![file.first(), file.last()].iter().all(|key| self.is_table(key.first())) {
-            return Err(damaged("a file belongs to an unknown table"));
+        let file = file.guard.open(checksum, base_seqno)?;
+        if ![file.first_key(), file.last_key()].iter().all(|key| self.is_known_table(key.first())) {
+            return Err(corrupt_image("a file belongs to an unknown table"));
         }
         self.files.push(file);
         Ok(())
     }
 
-    fn insert(&mut self, mut chunk: Bytes) -> Result<(), Fault> {
+    fn apply_changes(&mut self, mut chunk: Bytes) -> Result<(), Fault> {
         let changes = redo::next_record(&mut chunk, &mut 0).and_then(redo::decode);
-        let changes = changes.ok_or_else(|| damaged("its changes are malformed"))?;
-        if !changes.iter().all(|it| self.is_table(Some(&it.0.id)) && it.1.len() <= KEY_BYTES_MAX) {
-            return Err(damaged("a change has an unknown table, or too long a key"));
+        let changes = changes.ok_or_else(|| corrupt_image("its changes are malformed"))?;
+        if !changes
+            .iter()
+            .all(|it| self.is_known_table(Some(&it.0.id)) && it.1.len() <= KEY_BYTES_MAX)
+        {
+            return Err(corrupt_image("a change has an unknown table, or too long a key"));
         }
-        let tree = self.tree()?;
+        let tree = self.ensure_tree()?;
         tree.insert(changes);
-        if tree.active_bytes() >= self.merging.file_bytes {
+        if tree.active_bytes() >= self.merge_context.file_bytes {
             tree.flush()?;
         }
-        check_runs(&tree.state().runs)
+        check_run_count(&tree.state().runs)
     }
 
-    fn tree(&mut self) -> Result<Arc<Tree>, Fault> {
-        if let Some(tree) = &self.tree {
+    fn ensure_tree(&mut self) -> Result<Arc<LsmTree>, Fault> {
+        if let Some(tree) = &self.ensure_tree {
             return Ok(Arc::clone(tree));
         }
-        let runs = stack(mem::take(&mut self.files));
-        check_runs(&runs)?;
-        home::sync_directory(&self.folder.files())?;
-        let tree = Tree::of_runs(Arc::clone(&self.folder), runs, self.merging.clone())?;
-        Ok(Arc::clone(self.tree.insert(Arc::new(tree))))
+        let runs = build_runs(mem::take(&mut self.files));
+        check_run_count(&runs)?;
+        home::sync_directory(&self.dir.sst_dir())?;
+        let tree = LsmTree::from_runs(Arc::clone(&self.dir), runs, self.merge_context.clone())?;
+        Ok(Arc::clone(self.ensure_tree.insert(Arc::new(tree))))
     }
 
-    fn is_table(&self, id: Option<&u8>) -> bool {
+    fn is_known_table(&self, id: Option<&u8>) -> bool {
         self.tables.iter().any(|table| Some(&table.id) == id)
     }
 }
 
-fn check_runs(runs: &[Vec<File>]) -> Result<(), Fault> {
-    if runs.len() > RUNS_MAX { Err(damaged("too many of its files overlap")) } else { Ok(()) }
+fn check_run_count(runs: &[Vec<SstFile>]) -> Result<(), Fault> {
+    if runs.len() > RUNS_MAX { Err(corrupt_image("too many of its files overlap")) } else { Ok(()) }
 }
 
-fn damaged(what: &str) -> Fault {
+fn corrupt_image(what: &str) -> Fault {
     Fault::Corrupt { file: "the received image".into(), what: what.into() }
 }

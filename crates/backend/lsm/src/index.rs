@@ -14,54 +14,56 @@ const LEAF_KEYS: usize = 32;
 /// Maps keys to numbers. The caller stores the keys: each method gets a function `key_of` that
 /// returns the key for a number. All keys begin with the same byte.
 #[derive(Default)]
-pub(crate) struct Index {
+pub(crate) struct MemtableIndex {
     /// The leaves in ascending order, each with the place of its lower bound in `bounds`. The first
     /// bound is empty. No leaf is empty.
-    leaves: Vec<(Range<usize>, Box<Leaf>)>,
+    leaves: Vec<(Range<usize>, Box<IndexLeaf>)>,
     bounds: Vec<u8>,
 }
 
 #[derive(Clone)]
-struct Leaf {
+struct IndexLeaf {
     len: usize,
     /// All possible keys within the leaf's bounds agree in so many first bytes.
-    common: usize,
-    /// The [`excerpt`] of each key after these bytes.
-    excerpts: [u64; LEAF_KEYS],
-    numbers: [u32; LEAF_KEYS],
+    prefix_len: usize,
+    /// The [`abbreviate`] of each key after these bytes.
+    abbreviations: [u64; LEAF_KEYS],
+    ids: [u32; LEAF_KEYS],
 }
 
-impl Index {
+impl MemtableIndex {
     /// The number of a key.
     pub(crate) fn get<'a>(&self, key: &[u8], key_of: impl Fn(u32) -> &'a [u8]) -> Option<u32> {
-        let (_, leaf) = self.leaves.get(self.leaf_of(key))?;
-        leaf.search(key, key_of).ok().map(|at| leaf.numbers[at])
+        let (_, leaf) = self.leaves.get(self.find_leaf(key))?;
+        leaf.search(key, key_of).ok().map(|at| leaf.ids[at])
     }
 
-    /// Sets the number of a key to the result of `number`, which receives the previous one.
+    /// Sets the number of a key to the result of `update`, which receives the previous one.
     pub(crate) fn set<'a>(
         &mut self,
         key: &[u8],
         key_of: impl Fn(u32) -> &'a [u8],
-        number: impl FnOnce(Option<u32>) -> u32,
+        update: impl FnOnce(Option<u32>) -> u32,
     ) {
         if self.leaves.is_empty() {
-            let (excerpts, numbers) = Default::default();
-            self.leaves.push((0..0, Box::new(Leaf { len: 0, common: 1, excerpts, numbers })));
+            let (abbreviations, ids) = Default::default();
+            self.leaves
+                .push((0..0, Box::new(IndexLeaf { len: 0, prefix_len: 1, abbreviations, ids })));
         }
-        let place = self.leaf_of(key);
-        let leaf = &mut *self.leaves[place].1;
+        let leaf_index = self.find_leaf(key);
+        let leaf = &mut *self.leaves[leaf_index].1;
         match leaf.search(key, &key_of) {
-            Ok(at) => leaf.numbers[at] = number(Some(leaf.numbers[at])),
+            Ok(at) => leaf.ids[at] = update(Some(leaf.ids[at])),
             Err(at) => {
-                leaf.excerpts.copy_within(at..leaf.len, at + 1);
-                leaf.numbers.copy_within(at..leaf.len, at + 1);
-                (leaf.excerpts[at], leaf.numbers[at]) = (excerpt(key, leaf.common), number(None));
+                leaf.abbreviations.copy_within(at..leaf.len, at + 1);
+                leaf.ids.copy_within(at..leaf.len, at + 1);
+                (leaf.abbreviations[at], leaf.ids[at]) =
+                    (abbreviate(key, leaf.prefix_len), update(None));
                 leaf.len += 1;
                 if leaf.len == LEAF_KEYS {
                     // A table that grows at its end would leave each lower half unfilled.
-                    let is_last = at + 1 == LEAF_KEYS && place + 1 == self.leaves.len();
-                    self.split(place, if is_last { at } else { LEAF_KEYS / 2 }, key_of);
+                    let is_last = at + 1 == LEAF_KEYS && leaf_index + 1 == self.leaves.len();
+                    self.split(leaf_index, if is_last { at } else { LEAF_KEYS / 2 }, key_of);
                 }
             }
         }
@@ -69,89 +71,95 @@ impl Index {
 
     /// The numbers of the next few keys from a bound on, in ascending order of keys. The result is
     /// empty only if no key follows in this direction.
-    pub(crate) fn from<'a>(
+    pub(crate) fn ids_from<'a>(
         &self,
         bound: Bound<&[u8]>,
         direction: Direction,
         key_of: impl Fn(u32) -> &'a [u8],
     ) -> &[u32] {
         let ascends = direction == Direction::Ascending;
-        let whole = |place: usize| {
-            self.leaves.get(place).map_or(&[][..], |(_, leaf)| &leaf.numbers[..leaf.len])
+        let leaf_ids = |leaf_index: usize| {
+            self.leaves.get(leaf_index).map_or(&[][..], |(_, leaf)| &leaf.ids[..leaf.len])
         };
         let (Bound::Included(key) | Bound::Excluded(key)) = bound else {
-            return whole(if ascends { 0 } else { self.leaves.len().wrapping_sub(1) });
+            return leaf_ids(if ascends { 0 } else { self.leaves.len().wrapping_sub(1) });
         };
-        let place = self.leaf_of(key);
-        let Some((_, leaf)) = self.leaves.get(place) else { return &[] };
-        let cut = match leaf.search(key, key_of) {
+        let leaf_index = self.find_leaf(key);
+        let Some((_, leaf)) = self.leaves.get(leaf_index) else { return &[] };
+        let split_at = match leaf.search(key, key_of) {
             Ok(at) if matches!(bound, Bound::Excluded(_)) == ascends => at + 1,
             Ok(at) | Err(at) => at,
         };
-        match (direction, whole(place).split_at(cut)) {
-            (Direction::Ascending, (_, [])) => whole(place + 1),
-            (Direction::Descending, ([], _)) => whole(place.wrapping_sub(1)),
+        match (direction, leaf_ids(leaf_index).split_at(split_at)) {
+            (Direction::Ascending, (_, [])) => leaf_ids(leaf_index + 1),
+            (Direction::Descending, ([], _)) => leaf_ids(leaf_index.wrapping_sub(1)),
             (Direction::Ascending, (_, rest)) | (Direction::Descending, (rest, _)) => rest,
         }
     }
 
     /// The place of the leaf whose bounds contain the key; 0 if there is no leaf.
-    fn leaf_of(&self, key: &[u8]) -> usize {
-        let is_passed = |(bound, _): &(Range<usize>, _)| self.bounds[bound.clone()] <= *key;
+    fn find_leaf(&self, key: &[u8]) -> usize {
+        let starts_at_or_before =
+            |(bound, _): &(Range<usize>, _)| self.bounds[bound.clone()] <= *key;
         // Many tables grow at their end.
-        if self.leaves.len() < 2 || self.leaves.last().is_some_and(is_passed) {
+        if self.leaves.len() < 2 || self.leaves.last().is_some_and(starts_at_or_before) {
             return self.leaves.len().saturating_sub(1);
         }
-        self.leaves.partition_point(is_passed) - 1
+        self.leaves.partition_point(starts_at_or_before) - 1
     }
 
-    /// Moves the keys of a full leaf from position `cut` on to a new one.
-    fn split<'a>(&mut self, place: usize, cut: usize, key_of: impl Fn(u32) -> &'a [u8]) {
-        assert!(0 < cut && cut < LEAF_KEYS, "a split at {} leaves an empty leaf", cut);
-        let lower = &mut self.leaves[place].1;
-        lower.len = cut;
+    /// Moves the keys of a full leaf from position `split_at` on to a new one.
+    fn split<'a>(&mut self, leaf_index: usize, split_at: usize, key_of: impl Fn(u32) -> &'a [u8]) {
+        assert!(
+            0 < split_at && split_at < LEAF_KEYS,
+            "a split at {} leaves an empty leaf",
+            split_at
+        );
+        let lower = &mut self.leaves[leaf_index].1;
+        lower.len = split_at;
         let mut upper = lower.clone();
-        upper.len = LEAF_KEYS - cut;
-        upper.excerpts.copy_within(cut.., 0);
-        upper.numbers.copy_within(cut.., 0);
-        let (below, first) = (key_of(lower.numbers[cut - 1]), key_of(upper.numbers[0]));
+        upper.len = LEAF_KEYS - split_at;
+        upper.abbreviations.copy_within(split_at.., 0);
+        upper.ids.copy_within(split_at.., 0);
+        let (below, first) = (key_of(lower.ids[split_at - 1]), key_of(upper.ids[0]));
         let start = self.bounds.len();
-        self.bounds.extend_from_slice(&first[..=common_bytes(below, first)]);
-        self.leaves.insert(place + 1, (start..self.bounds.len(), upper));
-        for place in [place, place + 1] {
-            if let [(low, leaf), (high, _), ..] = &mut self.leaves[place..] {
-                let common = common_bytes(&self.bounds[low.clone()], &self.bounds[high.clone()]);
-                leaf.narrow(common, &key_of);
+        self.bounds.extend_from_slice(&first[..=common_prefix_len(below, first)]);
+        self.leaves.insert(leaf_index + 1, (start..self.bounds.len(), upper));
+        for leaf_index in [leaf_index, leaf_index + 1] {
+            if let [(low, leaf), (high, _), ..] = &mut self.leaves[leaf_index..] {
+                let prefix_len =
+                    common_prefix_len(&self.bounds[low.clone()], &self.bounds[high.clone()]);
+                leaf.extend_prefix(prefix_len, &key_of);
             }
         }
     }
 }
 
-impl Leaf {
+impl IndexLeaf {
     /// The position of a key that lies within the leaf's bounds, or where it would be inserted.
     fn search<'a>(&self, key: &[u8], key_of: impl Fn(u32) -> &'a [u8]) -> Result<usize, usize> {
-        let (wanted, excerpts) = (excerpt(key, self.common), &self.excerpts[..self.len]);
+        let (target, abbreviations) =
+            (abbreviate(key, self.prefix_len), &self.abbreviations[..self.len]);
         // Many tables grow at their end.
-        let is_below = |last: &u64| {
-            *last < wanted || *last == wanted && key_of(self.numbers[self.len - 1]) < key
-        };
-        if excerpts.last().is_some_and(is_below) {
+        let is_below =
+            |last: &u64| *last < target || *last == target && key_of(self.ids[self.len - 1]) < key;
+        if abbreviations.last().is_some_and(is_below) {
             return Err(self.len);
         }
         // Unlike a binary search, counting lets the processor load all lines at once.
-        let start = excerpts.iter().filter(|other| **other < wanted).count();
-        let equal = excerpts[start..].iter().take_while(|other| **other == wanted).count();
-        let found = self.numbers[start..start + equal].binary_search_by(|at| key_of(*at).cmp(key));
+        let start = abbreviations.iter().filter(|other| **other < target).count();
+        let equal = abbreviations[start..].iter().take_while(|other| **other == target).count();
+        let found = self.ids[start..start + equal].binary_search_by(|at| key_of(*at).cmp(key));
         found.map(|at| start + at).map_err(|at| start + at)
     }
 
     /// Takes the excerpts after a longer common beginning, if they do not tell all keys apart.
-    fn narrow<'a>(&mut self, common: usize, key_of: impl Fn(u32) -> &'a [u8]) {
-        let excerpts = &mut self.excerpts[..self.len];
-        if common > self.common && excerpts.windows(2).any(|pair| pair[0] == pair[1]) {
-            self.common = common;
-            for (own, number) in excerpts.iter_mut().zip(self.numbers) {
-                *own = excerpt(key_of(number), common);
+    fn extend_prefix<'a>(&mut self, prefix_len: usize, key_of: impl Fn(u32) -> &'a [u8]) {
+        let abbreviations = &mut self.abbreviations[..self.len];
+        if prefix_len > self.prefix_len && abbreviations.windows(2).any(|pair| pair[0] == pair[1]) {
+            self.prefix_len = prefix_len;
+            for (abbreviation, id) in abbreviations.iter_mut().zip(self.ids) {
+                *abbreviation = abbreviate(key_of(id), prefix_len);
             }
         }
     }
@@ -159,7 +167,7 @@ impl Leaf {
 
 /// Eight bytes of a key from `start` on. If keys agree before `start`, their excerpts sort like
 /// them, or are equal.
-pub(crate) fn excerpt(key: &[u8], start: usize) -> u64 {
+pub(crate) fn abbreviate(key: &[u8], start: usize) -> u64 {
     let rest = &key[start..];
     u64::from_be_bytes(match rest.first_chunk() {
         Some(bytes) => *bytes,
@@ -167,7 +175,7 @@ pub(crate) fn excerpt(key: &[u8], start: usize) -> u64 {
     })
 }
 
-fn common_bytes(one: &[u8], other: &[u8]) -> usize {
+fn common_prefix_len(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }
 
@@ -180,13 +188,13 @@ mod tests {
 
     /// Keys with long common beginnings, with zeros at their end, and beginnings of other keys.
     fn key(rng: &mut fastrand::Rng) -> Vec<u8> {
-        const PARTS: [&[u8]; 5] = [b"\0", b"a", b"\xff", b"/registry/", &[0; 9]];
-        let parts = (0..rng.usize(..7)).flat_map(|_| PARTS[rng.usize(..PARTS.len())]);
-        [&7].into_iter().chain(parts).copied().collect()
+        const SEGMENTS: [&[u8]; 5] = [b"\0", b"a", b"\xff", b"/registry/", &[0; 9]];
+        let segments = (0..rng.usize(..7)).flat_map(|_| SEGMENTS[rng.usize(..SEGMENTS.len())]);
+        [&7].into_iter().chain(segments).copied().collect()
     }
 
     #[test]
-    fn an_index_answers_like_a_map() {
+    fn an_index_behaves_like_a_btree_map() {
         for seed in 0..6 {
             let mut rng = fastrand::Rng::with_seed(seed);
             let mut keys: Vec<_> = (0..3000).map(|_| key(&mut rng)).collect();
@@ -196,15 +204,15 @@ mod tests {
                 _ => {}
             }
             let key_of = |at: u32| &keys[at as usize][..];
-            let (mut index, mut map) = (Index::default(), BTreeMap::<Vec<u8>, u32>::new());
+            let (mut index, mut map) = (MemtableIndex::default(), BTreeMap::<Vec<u8>, u32>::new());
             for (number, new) in (0..).zip(&keys) {
-                let asked = &key(&mut rng)[..];
-                assert_eq!(index.get(asked, key_of), map.get(asked).copied());
-                for bound in [Included(asked), Excluded(asked), Unbounded] {
-                    let up = index.from(bound, Direction::Ascending, key_of);
+                let probe = &key(&mut rng)[..];
+                assert_eq!(index.get(probe, key_of), map.get(probe).copied());
+                for bound in [Included(probe), Excluded(probe), Unbounded] {
+                    let up = index.ids_from(bound, Direction::Ascending, key_of);
                     let above = map.range::<[u8], _>((bound, Unbounded)).map(|(_, at)| at);
                     assert!(above.take(up.len().max(1)).eq(up), "{seed}: above {bound:?}");
-                    let down = index.from(bound, Direction::Descending, key_of).iter().rev();
+                    let down = index.ids_from(bound, Direction::Descending, key_of).iter().rev();
                     let below = map.range::<[u8], _>((Unbounded, bound)).map(|(_, at)| at).rev();
                     assert!(below.take(down.len().max(1)).eq(down), "{seed}: below {bound:?}");
                 }
@@ -213,7 +221,7 @@ mod tests {
                     number
                 });
             }
-            assert!(index.leaves.iter().any(|(_, leaf)| leaf.common > 1));
+            assert!(index.leaves.iter().any(|(_, leaf)| leaf.prefix_len > 1));
         }
     }
 }

@@ -87,11 +87,11 @@
 //! [`LsmBackend`], then `tree.rs` and `runs.rs`.
 
 mod bounds;
+mod bulk_load;
 mod changes;
 mod engine;
 mod fault;
 mod file;
-mod fill;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod image;
@@ -100,14 +100,14 @@ mod index;
 mod manifest;
 mod memtable;
 mod merging;
-mod output;
 mod pace;
+mod placeholders;
 mod plan;
 mod redo;
 mod runs;
 mod scan;
+mod sst_writer;
 mod tree;
-mod vacated;
 mod value;
 mod view;
 

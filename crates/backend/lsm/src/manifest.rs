@@ -21,19 +21,19 @@ use lsm_tree::{Checksum, SeqNo, TableId};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
 use crate::fault::{self, corrupt};
-use crate::file::File;
-use crate::vacated::Vacated;
+use crate::file::SstFile;
+use crate::placeholders::EmptyPlaceholders;
 
 /// The name of `current` while it is written.
-const NEXT: &str = "next";
+const TEMP_NAME: &str = "next";
 /// The number of levels that the format demands.
 const LEVELS: u8 = 7;
 /// The mark of a checksum by XXH3.
 const XXH3: u8 = 0;
 /// The sections that tell the format.
-const FORMAT: [(&str, &[u8]); 2] = [("format_version", &[3]), ("tree_type", &[0])];
+const FORMAT_SECTIONS: [(&str, &[u8]); 2] = [("format_version", &[3]), ("tree_type", &[0])];
 /// The other sections that never change. The engine uses no blob files.
-const FIXED: [(&str, &[u8]); 4] = [
+const FIXED_SECTIONS: [(&str, &[u8]); 4] = [
     ("level_count", &[LEVELS]),
     ("filter_hash_type", &[XXH3]),
     ("blob_files", &[0; 4]),
@@ -41,84 +41,88 @@ const FIXED: [(&str, &[u8]); 4] = [
 ];
 
 /// A file in the list.
-pub(crate) struct Listed {
+pub(crate) struct ManifestEntry {
     pub(crate) id: TableId,
     pub(crate) checksum: Checksum,
     /// Added to the sequence numbers in the file.
-    pub(crate) base: SeqNo,
+    pub(crate) base_seqno: SeqNo,
 }
 
 /// The list on the disk.
-pub(crate) struct Manifest {
-    tree: PathBuf,
+pub(crate) struct TreeManifest {
+    tree_dir: PathBuf,
     /// The number that `current` names; `None` before the first list.
-    number: Option<u64>,
+    version: Option<u64>,
     /// Identifies the content of the files. A flush changes it, and a merge does not.
     pub(crate) flush_id: Option<u64>,
-    vacated: Vacated,
+    placeholders: EmptyPlaceholders,
 }
 
-impl Manifest {
+impl TreeManifest {
     /// A manifest that is not written yet.
-    pub(crate) fn new(tree: &Path) -> Self {
+    pub(crate) fn new(tree_dir: &Path) -> Self {
         Self {
-            tree: tree.to_path_buf(),
-            number: None,
+            tree_dir: tree_dir.to_path_buf(),
+            version: None,
             flush_id: None,
-            vacated: Vacated::new(tree.join("empty-list")),
+            placeholders: EmptyPlaceholders::new(tree_dir.join("empty-list")),
         }
     }
 
     /// Reads the list. Returns the files from old to new.
-    pub(crate) fn open(tree: &Path) -> Result<(Self, Vec<Listed>), Fault> {
+    pub(crate) fn open(tree_dir: &Path) -> Result<(Self, Vec<ManifestEntry>), Fault> {
         let read = |path: &Path| fs::read(path).map_err(|error| home::Fault::reading(path, &error));
-        let current = tree.join("current");
+        let current = tree_dir.join("current");
         let pointer = read(&current)?;
         let mut pointer = &pointer[..];
-        let (Ok(number), Ok(sum)) = (pointer.try_get_u64_le(), pointer.try_get_u128_le()) else {
+        let (Ok(version), Ok(checksum)) = (pointer.try_get_u64_le(), pointer.try_get_u128_le())
+        else {
             return Err(corrupt(&current, "it is too short"));
         };
-        let mut this = Self::new(tree);
-        this.number = Some(number);
-        let list = read(&this.list(number))?;
-        if xxh3_128(&list) != sum {
-            return Err(corrupt(&this.list(number), "its checksum is wrong"));
+        let mut this = Self::new(tree_dir);
+        this.version = Some(version);
+        let encoded = read(&this.version_path(version))?;
+        if xxh3_128(&encoded) != checksum {
+            return Err(corrupt(&this.version_path(version), "its checksum is wrong"));
         }
-        let unknown = || corrupt(&this.list(number), "its format is unknown");
+        let unknown = || corrupt(&this.version_path(version), "its format is unknown");
         let files;
-        (files, this.flush_id) = decode(&list).ok_or_else(unknown)?;
+        (files, this.flush_id) = decode(&encoded).ok_or_else(unknown)?;
         // The last process may have ended before this list was durable. It must be, before the
         // files of an older one are removed.
-        sync_directory(tree)?;
-        this.remove_other_lists(number).map_err(|error| fault::io("cleaning", tree, &error))?;
+        sync_directory(tree_dir)?;
+        this.remove_other_versions(version)
+            .map_err(|error| fault::io("cleaning", tree_dir, &error))?;
         Ok((this, files))
     }
 
     /// Replaces the list atomically and durably, and keeps its files. After [`Fault::Full`], the
     /// old list is valid. After any other fault, it is unknown which of them is.
-    pub(crate) fn write(&mut self, runs: &[Vec<File>]) -> Result<(), Fault> {
+    pub(crate) fn write(&mut self, runs: &[Vec<SstFile>]) -> Result<(), Fault> {
         self.write_with(runs, self.flush_id)
     }
 
     /// Like [`write`](Self::write), for files with new content.
-    pub(crate) fn write_flushed(&mut self, runs: &[Vec<File>]) -> Result<(), Fault> {
+    pub(crate) fn write_flushed(&mut self, runs: &[Vec<SstFile>]) -> Result<(), Fault> {
         // The number alone would repeat if an older copy of the directory were restored over it.
-        let sums = runs.iter().flatten().flat_map(|file| file.checksum().into_u128().to_le_bytes());
-        let id = xxh3_64_with_seed(&Vec::from_iter(sums), self.number.unwrap_or_default());
+        let checksums =
+            runs.iter().flatten().flat_map(|file| file.checksum().into_u128().to_le_bytes());
+        let id = xxh3_64_with_seed(&Vec::from_iter(checksums), self.version.unwrap_or_default());
         self.write_with(runs, Some(id))
     }
 
-    fn write_with(&mut self, runs: &[Vec<File>], flush_id: Option<u64>) -> Result<(), Fault> {
-        let number = self.number.map_or(0, |number| number + 1);
-        let list = encode(runs, flush_id).expect("writing to memory succeeds");
-        let pointer = [&number.to_le_bytes()[..], &xxh3_128(&list).to_le_bytes(), &[XXH3]].concat();
-        let (next, current) = (self.tree.join(NEXT), self.tree.join("current"));
-        for (path, bytes) in [(&self.list(number), &list), (&next, &pointer)] {
+    fn write_with(&mut self, runs: &[Vec<SstFile>], flush_id: Option<u64>) -> Result<(), Fault> {
+        let version = self.version.map_or(0, |version| version + 1);
+        let encoded = encode(runs, flush_id).expect("writing to memory succeeds");
+        let pointer =
+            [&version.to_le_bytes()[..], &xxh3_128(&encoded).to_le_bytes(), &[XXH3]].concat();
+        let (next, current) = (self.tree_dir.join(TEMP_NAME), self.tree_dir.join("current"));
+        for (path, bytes) in [(&self.version_path(version), &encoded), (&next, &pointer)] {
             let write = |mut file: fs::File| file.write_all(bytes).and_then(|()| file.sync_all());
             let written = fs::File::create(path).and_then(write);
             written.map_err(|error| fault::io("writing", path, &error))?;
         }
-        sync_directory(&self.tree)?;
+        sync_directory(&self.tree_dir)?;
         let renamed = fs::rename(&next, &current);
         let renamed = renamed.map_err(|error| home::Fault::io("replacing", &current, &error));
         if let Err(full @ home::Fault::Full { .. }) = renamed {
@@ -127,58 +131,65 @@ impl Manifest {
         // A program that copies the directory may have listed this name, and fails if it is gone.
         // The engine does not need the empty file, so an error does not matter.
         let _ = fs::File::create(&next);
-        runs.iter().flatten().for_each(File::keep);
-        let former = self.number.replace(number);
+        runs.iter().flatten().for_each(SstFile::keep);
+        let previous = self.version.replace(version);
         self.flush_id = flush_id;
-        renamed.and_then(|()| sync_directory(&self.tree)).map_err(home::Fault::into_permanent)?;
-        if let Some(former) = former {
-            self.vacated.vacate(&self.list(former));
+        renamed
+            .and_then(|()| sync_directory(&self.tree_dir))
+            .map_err(home::Fault::into_permanent)?;
+        if let Some(previous) = previous {
+            self.placeholders.replace_with_empty(&self.version_path(previous));
         }
         Ok(())
     }
 
-    fn list(&self, number: u64) -> PathBuf {
-        self.tree.join(format!("v{number}"))
+    fn version_path(&self, version: u64) -> PathBuf {
+        self.tree_dir.join(format!("v{version}"))
     }
 
-    fn remove_other_lists(&self, kept: u64) -> io::Result<()> {
-        for entry in fs::read_dir(&self.tree)? {
+    fn remove_other_versions(&self, current_version: u64) -> io::Result<()> {
+        for entry in fs::read_dir(&self.tree_dir)? {
             let name = entry?.file_name();
-            let number = name.to_str().and_then(|name| name.strip_prefix('v')?.parse::<u64>().ok());
+            let version =
+                name.to_str().and_then(|name| name.strip_prefix('v')?.parse::<u64>().ok());
             // In a copy of hard links, `next` may be the file that the original uses as `current`.
-            if name == NEXT || number.is_some_and(|number| number != kept) {
-                fs::remove_file(self.tree.join(name))?;
+            if name == TEMP_NAME || version.is_some_and(|version| version != current_version) {
+                fs::remove_file(self.tree_dir.join(name))?;
             }
         }
         Ok(())
     }
 }
 
-impl Drop for Manifest {
+impl Drop for TreeManifest {
     fn drop(&mut self) {
         // If this fails, the next opening removes the file.
-        let _ = fs::remove_file(self.tree.join(NEXT));
+        let _ = fs::remove_file(self.tree_dir.join(TEMP_NAME));
     }
 }
 
-fn encode(runs: &[Vec<File>], flush_id: Option<u64>) -> Result<Vec<u8>, sfa::Error> {
-    let mut levels: [&[Vec<File>]; LEVELS as usize] = Default::default();
+fn encode(runs: &[Vec<SstFile>], flush_id: Option<u64>) -> Result<Vec<u8>, sfa::Error> {
+    let mut levels: [&[Vec<SstFile>]; LEVELS as usize] = Default::default();
     (levels[LEVELS as usize - 1], levels[0]) = runs.split_at(runs.len().min(1));
     let mut tables = vec![LEVELS];
     for level in levels {
         tables.put_u8(u8::try_from(level.len()).expect("writes wait before there are 255 runs"));
         for run in level.iter().rev() {
             tables.put_u32_le(u32::try_from(run.len()).expect("the files fit into memory"));
-            for Listed { id, checksum, base } in run.iter().map(File::listed) {
+            for ManifestEntry { id, checksum, base_seqno } in
+                run.iter().map(SstFile::manifest_entry)
+            {
                 tables.put_u64_le(id);
                 tables.put_u8(XXH3);
                 tables.put_u128_le(checksum.into_u128());
-                tables.put_u64_le(base);
+                tables.put_u64_le(base_seqno);
             }
         }
     }
     let mut archive = sfa::Writer::from_writer(Cursor::new(Vec::new()));
-    for (name, bytes) in FORMAT.into_iter().chain(FIXED).chain([("tables", &tables[..])]) {
+    for (name, bytes) in
+        FORMAT_SECTIONS.into_iter().chain(FIXED_SECTIONS).chain([("tables", &tables[..])])
+    {
         archive.start(name)?;
         archive.write_all(bytes)?;
     }
@@ -190,25 +201,25 @@ fn encode(runs: &[Vec<File>], flush_id: Option<u64>) -> Result<Vec<u8>, sfa::Err
 }
 
 /// Returns the files, and the ID of the last flush.
-fn decode(list: &[u8]) -> Option<(Vec<Listed>, Option<u64>)> {
-    let archive = sfa::Reader::from_reader(&mut Cursor::new(list)).ok()?;
+fn decode(encoded: &[u8]) -> Option<(Vec<ManifestEntry>, Option<u64>)> {
+    let archive = sfa::Reader::from_reader(&mut Cursor::new(encoded)).ok()?;
     let section = |name: &str| {
         let entry = archive.toc().section(name.as_bytes())?;
-        list.get(usize::try_from(entry.pos()).ok()?..)?.get(..usize::try_from(entry.len()).ok()?)
+        encoded.get(usize::try_from(entry.pos()).ok()?..)?.get(..usize::try_from(entry.len()).ok()?)
     };
-    let is_known = FORMAT.into_iter().all(|(name, bytes)| section(name) == Some(bytes));
+    let is_known = FORMAT_SECTIONS.into_iter().all(|(name, bytes)| section(name) == Some(bytes));
     let flush_id = section("flush_id").and_then(|mut id| id.try_get_u64_le().ok());
     Some((decode_files(section("tables").filter(|_| is_known)?).ok()?, flush_id))
 }
 
-fn decode_files(mut bytes: &[u8]) -> Result<Vec<Listed>, TryGetError> {
+fn decode_files(mut bytes: &[u8]) -> Result<Vec<ManifestEntry>, TryGetError> {
     let mut files = Vec::new();
     for _level in 0..bytes.try_get_u8()? {
         for _run in 0..bytes.try_get_u8()? {
             for _ in 0..bytes.try_get_u32_le()? {
                 let (id, _kind) = (bytes.try_get_u64_le()?, bytes.try_get_u8()?);
                 let checksum = Checksum::from_raw(bytes.try_get_u128_le()?);
-                files.push(Listed { id, checksum, base: bytes.try_get_u64_le()? });
+                files.push(ManifestEntry { id, checksum, base_seqno: bytes.try_get_u64_le()? });
             }
         }
     }

@@ -19,58 +19,58 @@ use bytes::Bytes;
 use lsm_tree::{InternalValue, SeqNo, ValueType};
 use parking_lot::{RwLock, RwLockReadGuard};
 
-use crate::bounds::Within;
-use crate::index::{Index, excerpt};
-use crate::value::{COPIED_BYTES_MAX, copied};
+use crate::bounds::ScanBounds;
+use crate::index::{MemtableIndex, abbreviate};
+use crate::value::{COPIED_BYTES_MAX, copy_value};
 
 /// The number of possible table numbers.
-const TABLES: usize = 1 << u8::BITS;
+const TABLE_COUNT: usize = 1 << u8::BITS;
 /// The most changes in a chunk. Inserting them locks an index for some ten microseconds.
-const CHUNK_CHANGES: usize = 48;
+const CHUNK_CHANGES_MAX: usize = 48;
 /// The memory for a change besides its key and value: its version, and its share of an index.
-const CHANGE_BYTES: usize = size_of::<Version>() + 24;
+const CHANGE_OVERHEAD_BYTES: usize = size_of::<KeyVersion>() + 24;
 /// The size of a line in the processor's cache.
-pub(crate) const LINE_BYTES: usize = 64;
+pub(crate) const CACHE_LINE_BYTES: usize = 64;
 /// The lines of a change that are loaded in advance. The processor foresees the others.
-const LINES_MAX: usize = 8;
+const PREFETCH_LINES_MAX: usize = 8;
 
 /// A key of a table with its new value; `None` deletes it.
-pub(crate) type Change = (Table, Bytes, Option<Bytes>);
+pub(crate) type KeyWrite = (Table, Bytes, Option<Bytes>);
 
 /// Changes in the order of their keys.
 pub(crate) struct Memtable {
     chunks: boxcar::Vec<Bytes>,
-    versions: boxcar::Vec<Version>,
+    versions: boxcar::Vec<KeyVersion>,
     /// The keys, by table number. The span saves the search for keys outside of it, which are
     /// common in tables that grow at one end.
-    tables: Box<[(Span, RwLock<Index>)]>,
+    tables: Box<[(KeySpan, RwLock<MemtableIndex>)]>,
     bytes: AtomicU64,
 }
 
 /// A value of a key, or its deletion.
-pub(crate) struct Version {
+pub(crate) struct KeyVersion {
     seqno: SeqNo,
     chunk: u32,
     /// Where the key begins in the chunk, and where it ends.
     key: [u32; 2],
-    value: Value,
+    value: ValueLocation,
     /// The key's previous version, or this one if there is none.
     older: u32,
 }
 
 /// The place of a value.
 #[derive(Clone, Copy)]
-enum Value {
+enum ValueLocation {
     Deleted,
     /// It follows the key, and ends here.
-    Until(u32),
+    InlineUntil(u32),
     /// It is the chunk with this number. Readers keep it without a copy.
     Chunk(u32),
 }
 
 /// A version of a key.
 #[derive(Clone, Copy)]
-pub(crate) struct Record<'a> {
+pub(crate) struct RecordRef<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) seqno: SeqNo,
     /// `None` for a deletion.
@@ -78,128 +78,134 @@ pub(crate) struct Record<'a> {
 }
 
 /// The lowest and the highest beginning of a table's keys.
-struct Span {
-    first: AtomicU64,
-    last: AtomicU64,
+struct KeySpan {
+    min: AtomicU64,
+    max: AtomicU64,
 }
 
 impl Memtable {
     pub(crate) fn new() -> Self {
-        let none = || Span { first: AtomicU64::new(u64::MAX), last: AtomicU64::new(0) };
+        let empty_span = || KeySpan { min: AtomicU64::new(u64::MAX), max: AtomicU64::new(0) };
         Self {
             chunks: boxcar::Vec::new(),
             versions: boxcar::Vec::new(),
-            tables: (0..TABLES).map(|_| (none(), RwLock::default())).collect(),
+            tables: (0..TABLE_COUNT).map(|_| (empty_span(), RwLock::default())).collect(),
             bytes: AtomicU64::new(0),
         }
     }
 
     /// Inserts the changes of a batch. The last change of a key counts. Must not be called
     /// concurrently.
-    pub(crate) fn insert(&self, mut changes: Vec<Change>, seqno: SeqNo) {
-        let mut places = Vec::with_capacity(changes.len().min(CHUNK_CHANGES));
-        for alike in changes.chunk_by_mut(|one, next| one.0.id == next.0.id) {
-            for chunk in alike.chunks_mut(CHUNK_CHANGES) {
-                self.insert_chunk(chunk, seqno, &mut places);
+    pub(crate) fn insert(&self, mut changes: Vec<KeyWrite>, seqno: SeqNo) {
+        let mut locations = Vec::with_capacity(changes.len().min(CHUNK_CHANGES_MAX));
+        for same_table in changes.chunk_by_mut(|one, next| one.0.id == next.0.id) {
+            for chunk in same_table.chunks_mut(CHUNK_CHANGES_MAX) {
+                self.insert_chunk(chunk, seqno, &mut locations);
             }
         }
     }
 
     /// Returns the newest version of the key below the sequence number.
-    pub(crate) fn get(&self, key: &[u8], seqno: SeqNo) -> Option<&Version> {
-        let beginning = beginning(key);
-        if !self.tables[usize::from(key[0])].0.meets(beginning, beginning) {
+    pub(crate) fn get(&self, key: &[u8], seqno: SeqNo) -> Option<&KeyVersion> {
+        let prefix = key_prefix(key);
+        if !self.tables[usize::from(key[0])].0.overlaps(prefix, prefix) {
             return None;
         }
-        let newest = self.index(key[0]).get(key, |at| self.key(at))?;
-        self.visible(newest, seqno)
+        let newest = self.index(key[0]).get(key, |id| self.key(id))?;
+        self.visible_version(newest, seqno)
     }
 
     /// The value of a version, which may outlive the memtable. `None` for a deletion.
-    pub(crate) fn value(&self, version: &Version) -> Option<Bytes> {
+    pub(crate) fn value(&self, version: &KeyVersion) -> Option<Bytes> {
         match version.value {
-            Value::Chunk(own) => Some(self.chunks[own as usize].clone()),
-            Value::Deleted | Value::Until(_) => {
+            ValueLocation::Chunk(value_chunk) => Some(self.chunks[value_chunk as usize].clone()),
+            ValueLocation::Deleted | ValueLocation::InlineUntil(_) => {
                 self.record(version).value.map(Bytes::copy_from_slice)
             }
         }
     }
 
     /// Whether the memtable may contain records within the bounds.
-    pub(crate) fn meets(&self, within: &Within) -> bool {
-        let edge = |bound, open| match within.inside(bound) {
-            Bound::Included(key) | Bound::Excluded(key) => beginning(key),
-            Bound::Unbounded => open,
+    pub(crate) fn may_overlap(&self, within: &ScanBounds) -> bool {
+        let prefix_of = |bound, unbounded| match within.clamp_to_table(bound) {
+            Bound::Included(key) | Bound::Excluded(key) => key_prefix(key),
+            Bound::Unbounded => unbounded,
         };
         let (span, _) = &self.tables[usize::from(within.table)];
-        span.meets(edge(within.low(), 0), edge(within.high(), u64::MAX))
+        span.overlaps(prefix_of(within.low(), 0), prefix_of(within.high(), u64::MAX))
     }
 
-    /// The numbers of the newest versions of the next few keys of a table, as [`Index::from`].
-    pub(crate) fn from(&self, table: u8, bound: Bound<&[u8]>, direction: Direction) -> Vec<u32> {
-        self.index(table).from(bound, direction, |at| self.key(at)).to_vec()
+    /// The numbers of the newest versions of the next few keys of a table, as [`MemtableIndex::ids_from`].
+    pub(crate) fn ids_from(
+        &self,
+        table: u8,
+        bound: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Vec<u32> {
+        self.index(table).ids_from(bound, direction, |id| self.key(id)).to_vec()
     }
 
     /// Loads versions into the processor's cache. They are scattered, and the processor waits for
     /// all of them at once here.
-    pub(crate) fn prefetch(&self, numbers: &[u32]) {
-        let versions = || numbers.iter().map(|at| &self.versions[*at as usize]);
+    pub(crate) fn prefetch(&self, ids: &[u32]) {
+        let versions = || ids.iter().map(|id| &self.versions[*id as usize]);
         black_box(versions().fold(0, |all, version| all | version.chunk));
         let lines = versions().flat_map(|version| {
             let [start, key_end] = version.key;
-            let end = if let Value::Until(end) = version.value { end } else { key_end };
+            let end =
+                if let ValueLocation::InlineUntil(end) = version.value { end } else { key_end };
             let bytes = &self.chunks[version.chunk as usize][start as usize..end as usize];
-            bytes.iter().step_by(LINE_BYTES).take(LINES_MAX).chain(bytes.last())
+            bytes.iter().step_by(CACHE_LINE_BYTES).take(PREFETCH_LINES_MAX).chain(bytes.last())
         });
         black_box(lines.fold(0, |all, byte| all | byte));
     }
 
     /// The version with this number or the next older one that is below the sequence number.
-    pub(crate) fn visible(&self, mut at: u32, seqno: SeqNo) -> Option<&Version> {
+    pub(crate) fn visible_version(&self, mut id: u32, seqno: SeqNo) -> Option<&KeyVersion> {
         loop {
-            let version = &self.versions[at as usize];
+            let version = &self.versions[id as usize];
             if version.seqno < seqno {
                 return Some(version);
             }
-            at = Some(version.older).filter(|older| *older != at)?;
+            id = Some(version.older).filter(|older| *older != id)?;
         }
     }
 
     /// The key of the version with this number.
-    pub(crate) fn key(&self, at: u32) -> &[u8] {
-        let Version { chunk, key: [start, end], .. } = self.versions[at as usize];
+    pub(crate) fn key(&self, id: u32) -> &[u8] {
+        let KeyVersion { chunk, key: [start, end], .. } = self.versions[id as usize];
         &self.chunks[chunk as usize][start as usize..end as usize]
     }
 
-    pub(crate) fn record(&self, version: &Version) -> Record<'_> {
+    pub(crate) fn record(&self, version: &KeyVersion) -> RecordRef<'_> {
         let chunk = &self.chunks[version.chunk as usize];
-        let [start, key_end] = version.key.map(|place| place as usize);
+        let [start, key_end] = version.key.map(|offset| offset as usize);
         let value = match version.value {
-            Value::Deleted => None,
-            Value::Until(end) => Some(&chunk[key_end..end as usize]),
-            Value::Chunk(own) => Some(&self.chunks[own as usize][..]),
+            ValueLocation::Deleted => None,
+            ValueLocation::InlineUntil(end) => Some(&chunk[key_end..end as usize]),
+            ValueLocation::Chunk(value_chunk) => Some(&self.chunks[value_chunk as usize][..]),
         };
-        Record { key: &chunk[start..key_end], seqno: version.seqno, value }
+        RecordRef { key: &chunk[start..key_end], seqno: version.seqno, value }
     }
 
     /// Returns the newest version of each key, to be written to a file. Views that need older
     /// versions hold the memtable itself.
-    pub(crate) fn newest(&self) -> impl Iterator<Item = InternalValue> + '_ {
+    pub(crate) fn latest_records(&self) -> impl Iterator<Item = InternalValue> + '_ {
         let leaves = (0..=u8::MAX).flat_map(move |table| {
-            let from = move |bound| Some(self.from(table, bound, Direction::Ascending));
+            let from = move |bound| Some(self.ids_from(table, bound, Direction::Ascending));
             let after = move |leaf: &Vec<u32>| from(Bound::Excluded(self.key(*leaf.last()?)));
             successors(from(Bound::Unbounded), after)
         });
-        leaves.inspect(|leaf| self.prefetch(leaf)).flatten().map(|at| {
-            let Record { key, seqno, value } = self.record(&self.versions[at as usize]);
+        leaves.inspect(|leaf| self.prefetch(leaf)).flatten().map(|id| {
+            let RecordRef { key, seqno, value } = self.record(&self.versions[id as usize]);
             let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
-            InternalValue::from_components(key, copied(value.unwrap_or_default()), seqno, kind)
+            InternalValue::from_components(key, copy_value(value.unwrap_or_default()), seqno, kind)
         })
     }
 
     /// The versions from this number on, in the order of their insertion.
-    pub(crate) fn versions_from(&self, first: usize) -> impl Iterator<Item = Record<'_>> {
-        (first..).map_while(|at| Some(self.record(self.versions.get(at)?)))
+    pub(crate) fn versions_from(&self, first: usize) -> impl Iterator<Item = RecordRef<'_>> {
+        (first..).map_while(|id| Some(self.record(self.versions.get(id)?)))
     }
 
     /// The memory that the memtable takes, in bytes; 0 if it is empty.
@@ -207,62 +213,68 @@ impl Memtable {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Inserts up to [`CHUNK_CHANGES`] changes of one table, and takes their values. `places` is
+    /// Inserts up to [`CHUNK_CHANGES_MAX`] changes of one table, and takes their values. `locations` is
     /// an empty buffer.
     fn insert_chunk(
         &self,
-        changes: &mut [Change],
+        changes: &mut [KeyWrite],
         seqno: SeqNo,
-        places: &mut Vec<([u32; 2], Value)>,
+        locations: &mut Vec<([u32; 2], ValueLocation)>,
     ) {
-        assert!(places.is_empty(), "{} locations are left from the previous chunk", places.len());
-        let mut bytes = Vec::with_capacity(changes.iter().map(length).sum());
+        assert!(
+            locations.is_empty(),
+            "{} locations are left from the previous chunk",
+            locations.len()
+        );
+        let mut bytes = Vec::with_capacity(changes.iter().map(inline_len).sum());
         for (table, key, value) in &mut *changes {
             let start = bytes.len();
             bytes.push(table.id);
             bytes.extend_from_slice(key);
-            let key = [start, bytes.len()].map(small);
+            let key = [start, bytes.len()].map(to_u32);
             let value = match value.take() {
-                None => Value::Deleted,
-                Some(value) if is_large(&value) => Value::Chunk(self.push(alone(value))),
+                None => ValueLocation::Deleted,
+                Some(value) if is_large(&value) => {
+                    ValueLocation::Chunk(self.push_chunk(into_exact_buffer(value)))
+                }
                 Some(value) => {
                     bytes.extend_from_slice(&value);
-                    Value::Until(small(bytes.len()))
+                    ValueLocation::InlineUntil(to_u32(bytes.len()))
                 }
             };
-            places.push((key, value));
+            locations.push((key, value));
         }
-        self.bytes.fetch_add((changes.len() * CHANGE_BYTES) as u64, Ordering::Relaxed);
-        let chunk = self.push(bytes.into());
+        self.bytes.fetch_add((changes.len() * CHANGE_OVERHEAD_BYTES) as u64, Ordering::Relaxed);
+        let chunk = self.push_chunk(bytes.into());
         let (span, index) = &self.tables[usize::from(changes[0].0.id)];
         let mut index = index.write();
         let bytes = &self.chunks[chunk as usize][..];
-        for (key, value) in places.drain(..) {
+        for (key, value) in locations.drain(..) {
             let add = |older: Option<u32>| {
-                small(self.versions.push_with(|own| {
-                    let older = older.unwrap_or(small(own));
-                    Version { seqno, chunk, key, value, older }
+                to_u32(self.versions.push_with(|own_id| {
+                    let older = older.unwrap_or(to_u32(own_id));
+                    KeyVersion { seqno, chunk, key, value, older }
                 }))
             };
             let key = &bytes[key[0] as usize..key[1] as usize];
-            span.include(beginning(key));
-            index.set(key, |at| self.key(at), add);
+            span.include(key_prefix(key));
+            index.set(key, |id| self.key(id), add);
         }
     }
 
     /// Adds a chunk, and returns its number.
-    fn push(&self, chunk: Bytes) -> u32 {
+    fn push_chunk(&self, chunk: Bytes) -> u32 {
         self.bytes.fetch_add((size_of::<Bytes>() + chunk.len()) as u64, Ordering::Relaxed);
-        small(self.chunks.push(chunk))
+        to_u32(self.chunks.push(chunk))
     }
 
-    fn index(&self, table: u8) -> RwLockReadGuard<'_, Index> {
+    fn index(&self, table: u8) -> RwLockReadGuard<'_, MemtableIndex> {
         self.tables[usize::from(table)].1.read()
     }
 }
 
 /// The bytes of a change in its shared chunk.
-fn length((_, key, value): &Change) -> usize {
+fn inline_len((_, key, value): &KeyWrite) -> usize {
     1 + key.len() + value.as_deref().filter(|value| !is_large(value)).map_or(0, <[u8]>::len)
 }
 
@@ -272,32 +284,32 @@ fn is_large(value: &[u8]) -> bool {
 
 /// The value in a buffer of its own size, so that it keeps no other memory alive. It is not copied
 /// if it has such a buffer and does not share it.
-fn alone(value: Bytes) -> Bytes {
+fn into_exact_buffer(value: Bytes) -> Bytes {
     Vec::from(value).into_boxed_slice().into()
 }
 
-fn small(number: usize) -> u32 {
+fn to_u32(number: usize) -> u32 {
     u32::try_from(number).expect("a value has fewer than 2^32 bytes, and a memtable fewer changes")
 }
 
-impl Span {
+impl KeySpan {
     /// Relaxed ordering suffices: one thread writes, and a reader that may see the key has read a
     /// sequence number that is published later.
-    fn include(&self, beginning: u64) {
-        if !self.meets(beginning, beginning) {
-            self.first.fetch_min(beginning, Ordering::Relaxed);
-            self.last.fetch_max(beginning, Ordering::Relaxed);
+    fn include(&self, prefix: u64) {
+        if !self.overlaps(prefix, prefix) {
+            self.min.fetch_min(prefix, Ordering::Relaxed);
+            self.max.fetch_max(prefix, Ordering::Relaxed);
         }
     }
 
-    fn meets(&self, low: u64, high: u64) -> bool {
-        self.first.load(Ordering::Relaxed) <= high && low <= self.last.load(Ordering::Relaxed)
+    fn overlaps(&self, low: u64, high: u64) -> bool {
+        self.min.load(Ordering::Relaxed) <= high && low <= self.max.load(Ordering::Relaxed)
     }
 }
 
 /// The first eight bytes of a key after its table's number.
-fn beginning(key: &[u8]) -> u64 {
-    excerpt(key, 1)
+fn key_prefix(key: &[u8]) -> u64 {
+    abbreviate(key, 1)
 }
 
 #[cfg(test)]
@@ -311,13 +323,13 @@ mod tests {
     }
 
     #[test]
-    fn large_values_lie_between_small_ones_and_deletions() {
+    fn large_values_small_values_and_tombstones_are_read_back() {
         let lengths = [None, Some(0), Some(COPIED_BYTES_MAX), Some(COPIED_BYTES_MAX + 1), Some(9)];
         let value = |key: u8| lengths[usize::from(key) % 5].map(|len| Bytes::from(vec![key; len]));
         let memtable = Memtable::new();
         memtable.insert((0..200).map(|key| (TABLE, vec![key].into(), value(key))).collect(), 1);
-        assert_eq!(memtable.newest().count(), 200);
-        for (key, flushed) in (0..200).zip(memtable.newest()) {
+        assert_eq!(memtable.latest_records().count(), 200);
+        for (key, flushed) in (0..200).zip(memtable.latest_records()) {
             assert_eq!(read(&memtable, key), value(key));
             assert_eq!(flushed.key.user_key[..], [TABLE.id, key]);
             assert_eq!(flushed.is_tombstone(), value(key).is_none());

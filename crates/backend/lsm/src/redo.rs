@@ -19,11 +19,11 @@ use bytes::{Buf, BufMut, Bytes};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::fault;
-use crate::memtable::{Change, Record};
+use crate::memtable::{KeyWrite, RecordRef};
 
-const NAME: &str = "redo";
+const FILE_NAME: &str = "redo";
 /// The name while the first record is written.
-const NEXT: &str = "redo-next";
+const TEMP_NAME: &str = "redo-next";
 
 /// A redo file that this process has created. It never appends to an older one, which may have a
 /// torn end, or a hard link in another member's directory.
@@ -32,35 +32,44 @@ pub(crate) struct RedoFile {
     /// The checksum of the last record.
     seed: u64,
     /// The number of the memtable's versions that the file contains.
-    pub(crate) versions: usize,
+    pub(crate) version_count: usize,
 }
 
 impl RedoFile {
     /// Replaces the tree's redo file, atomically and durably.
-    pub(crate) fn create(tree: &Path, flush_id: u64, first: &[Record<'_>]) -> Result<Self, Fault> {
-        let (next, path) = (tree.join(NEXT), tree.join(NAME));
+    pub(crate) fn create(
+        tree_dir: &Path,
+        flush_id: u64,
+        first: &[RecordRef<'_>],
+    ) -> Result<Self, Fault> {
+        let (temp_path, path) = (tree_dir.join(TEMP_NAME), tree_dir.join(FILE_NAME));
         let failed = |error| fault::io("creating", &path, &error);
-        let file = create_new(&next).map_err(failed)?;
-        let this = Self { file, seed: flush_id, versions: 0 }.append(tree, first)?;
-        move_into_place(&next, &path).map_err(failed)?;
-        home::sync_directory(tree)?;
+        let file = recreate(&temp_path).map_err(failed)?;
+        let this = Self { file, seed: flush_id, version_count: 0 }.append(tree_dir, first)?;
+        move_into_place(&temp_path, &path).map_err(failed)?;
+        home::sync_directory(tree_dir)?;
         Ok(this)
     }
 
     /// Adds a record durably.
-    pub(crate) fn append(mut self, tree: &Path, versions: &[Record<'_>]) -> Result<Self, Fault> {
+    pub(crate) fn append(
+        mut self,
+        tree_dir: &Path,
+        versions: &[RecordRef<'_>],
+    ) -> Result<Self, Fault> {
         let record = encode(versions, &mut self.seed);
         let written = self.file.write_all(&record).and_then(|()| self.file.sync_data());
-        written.map_err(|error| fault::io("writing", &tree.join(NAME), &error))?;
-        self.versions += versions.len();
+        written.map_err(|error| fault::io("writing", &tree_dir.join(FILE_NAME), &error))?;
+        self.version_count += versions.len();
         Ok(self)
     }
 }
 
 /// The changes that follow the flush with this ID, in their order.
-pub(crate) fn read(tree: &Path, flush_id: u64) -> Result<Vec<Change>, Fault> {
-    let path = tree.join(NAME);
-    let bytes = unless_missing(fs::read(&path)).map_err(|it| home::Fault::reading(&path, &it))?;
+pub(crate) fn read(tree_dir: &Path, flush_id: u64) -> Result<Vec<KeyWrite>, Fault> {
+    let path = tree_dir.join(FILE_NAME);
+    let bytes =
+        default_if_missing(fs::read(&path)).map_err(|it| home::Fault::reading(&path, &it))?;
     let (mut bytes, mut seed, mut changes) = (Bytes::from(bytes), flush_id, Vec::new());
     while let Some(record) = next_record(&mut bytes, &mut seed) {
         changes
@@ -71,12 +80,12 @@ pub(crate) fn read(tree: &Path, flush_id: u64) -> Result<Vec<Change>, Fault> {
 
 /// Creates an empty redo file if there is none. A copy of the directory then replaces the redo file
 /// of a later state, whose records would still be valid.
-pub(crate) fn reserve_name(tree: &Path) -> Result<(), Fault> {
+pub(crate) fn ensure_exists(tree_dir: &Path) -> Result<(), Fault> {
     use io::ErrorKind::{
         AlreadyExists, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull,
     };
 
-    let path = tree.join(NAME);
+    let path = tree_dir.join(FILE_NAME);
     File::create_new(&path).map(drop).or_else(|error| match error.kind() {
         AlreadyExists => Ok(()),
         // The data must stay readable. Without the file, a member only refuses such a copy.
@@ -87,32 +96,32 @@ pub(crate) fn reserve_name(tree: &Path) -> Result<(), Fault> {
 
 /// Empties a redo file that a flush has made obsolete, so that deleted values do not stay in it.
 /// Other hard links keep their content.
-pub(crate) fn discard(tree: &Path) -> Result<(), Fault> {
-    let (next, path) = (tree.join(NEXT), tree.join(NAME));
+pub(crate) fn discard(tree_dir: &Path) -> Result<(), Fault> {
+    let (temp_path, path) = (tree_dir.join(TEMP_NAME), tree_dir.join(FILE_NAME));
     let failed = |error| fault::io("emptying", &path, &error);
-    if unless_missing(fs::metadata(&path).map(|file| file.len())).map_err(failed)? > 0 {
+    if default_if_missing(fs::metadata(&path).map(|file| file.len())).map_err(failed)? > 0 {
         // A full disk may have no room even for an empty file.
-        let emptied = create_new(&next).and_then(|_| move_into_place(&next, &path));
+        let emptied = recreate(&temp_path).and_then(|_| move_into_place(&temp_path, &path));
         emptied.or_else(|_| fs::remove_file(&path)).map_err(failed)?;
     }
     Ok(())
 }
 
-fn create_new(path: &Path) -> io::Result<File> {
-    unless_missing(fs::remove_file(path)).and_then(|()| File::create_new(path))
+fn recreate(path: &Path) -> io::Result<File> {
+    default_if_missing(fs::remove_file(path)).and_then(|()| File::create_new(path))
 }
 
-fn move_into_place(next: &Path, path: &Path) -> io::Result<()> {
-    fs::rename(next, path)?;
+fn move_into_place(temp_path: &Path, path: &Path) -> io::Result<()> {
+    fs::rename(temp_path, path)?;
     // A program that copies the directory may have listed this name. The engine does not need it.
-    let _ = File::create(next);
+    let _ = File::create(temp_path);
     Ok(())
 }
 
-pub(crate) fn encode(versions: &[Record<'_>], seed: &mut u64) -> Vec<u8> {
+pub(crate) fn encode(versions: &[RecordRef<'_>], seed: &mut u64) -> Vec<u8> {
     let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("the memtable is small");
     let mut changes = Vec::new();
-    for Record { key, value, .. } in versions {
+    for RecordRef { key, value, .. } in versions {
         changes.put_u8(key[0]);
         changes.put_u32_le(length(&key[1..]));
         changes.put_slice(&key[1..]);
@@ -125,30 +134,30 @@ pub(crate) fn encode(versions: &[Record<'_>], seed: &mut u64) -> Vec<u8> {
 
 pub(crate) fn next_record(bytes: &mut Bytes, seed: &mut u64) -> Option<Bytes> {
     let (length, checksum) = (bytes.try_get_u32_le().ok()?, bytes.try_get_u64_le().ok()?);
-    let record = take(bytes, length)?;
+    let record = take_bytes(bytes, length)?;
     *seed = xxh3_64_with_seed(&record, *seed);
     (*seed == checksum).then_some(record)
 }
 
-pub(crate) fn decode(mut record: Bytes) -> Option<Vec<Change>> {
+pub(crate) fn decode(mut record: Bytes) -> Option<Vec<KeyWrite>> {
     let mut changes = Vec::new();
     while let Ok(id) = record.try_get_u8() {
         let length = record.try_get_u32_le().ok()?;
-        let key = take(&mut record, length)?;
+        let key = take_bytes(&mut record, length)?;
         let value = match record.try_get_u32_le().ok()?.checked_sub(1) {
-            Some(length) => Some(take(&mut record, length)?),
+            Some(length) => Some(take_bytes(&mut record, length)?),
             None => None,
         };
-        changes.push((Table { id, name: NAME }, key, value));
+        changes.push((Table { id, name: FILE_NAME }, key, value));
     }
     Some(changes)
 }
 
-fn take(bytes: &mut Bytes, length: u32) -> Option<Bytes> {
+fn take_bytes(bytes: &mut Bytes, length: u32) -> Option<Bytes> {
     (length as usize <= bytes.len()).then(|| bytes.split_to(length as usize))
 }
 
-fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
+fn default_if_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
         result => result,

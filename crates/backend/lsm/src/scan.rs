@@ -20,11 +20,11 @@ mod run;
 use backend::{Direction, Projection, Step};
 use lsm_tree::{Result, SeqNo, TreeId};
 
-use crate::bounds::Within;
-use crate::file::File;
-use crate::memtable::{Memtable, Record};
-use memory::Memory;
-use run::Run;
+use crate::bounds::ScanBounds;
+use crate::file::SstFile;
+use crate::memtable::{Memtable, RecordRef};
+use memory::MemtableCursor;
+use run::RunCursor;
 
 /// After so many bytes, a scan upwards adds no more blocks to the cache. A read of all keys
 /// would otherwise replace the blocks that requests need. A range over 100,000 small
@@ -32,88 +32,92 @@ use run::Run;
 const CACHED_BYTES_MAX: usize = 36 << 20;
 
 /// Receives the keys, without the table's number, and the values.
-pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Step;
+pub(crate) type VisitFn<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Step;
 
 /// A merged scan of several sources.
-pub(crate) struct Scan<'a> {
-    within: Within,
+pub(crate) struct MergedScan<'a> {
+    bounds: ScanBounds,
     /// The first sequence number that is not visible.
     seqno: SeqNo,
     /// Sources that have a next record.
-    sources: Vec<Source<'a>>,
+    cursors: Vec<ScanCursor<'a>>,
     /// The source with the next record, and the source that would lead without it.
-    leader: usize,
-    second: Option<usize>,
+    current: usize,
+    runner_up: Option<usize>,
 }
 
-enum Source<'a> {
-    Memory(Memory<'a>),
-    Run(Box<Run<'a>>),
+enum ScanCursor<'a> {
+    Memtable(MemtableCursor<'a>),
+    Run(Box<RunCursor<'a>>),
 }
 
-impl<'a> Scan<'a> {
-    pub(crate) fn new(within: Within, seqno: SeqNo) -> Self {
-        Self { within, seqno, sources: Vec::new(), leader: 0, second: None }
+impl<'a> MergedScan<'a> {
+    pub(crate) fn new(bounds: ScanBounds, seqno: SeqNo) -> Self {
+        Self { bounds, seqno, cursors: Vec::new(), current: 0, runner_up: None }
     }
 
     pub(crate) fn add_memtable(&mut self, memtable: &'a Memtable) {
-        if memtable.meets(&self.within) {
-            self.sources.push(Source::Memory(Memory::open(memtable, &self.within, self.seqno)));
+        if memtable.may_overlap(&self.bounds) {
+            self.cursors.push(ScanCursor::Memtable(MemtableCursor::open(
+                memtable,
+                &self.bounds,
+                self.seqno,
+            )));
         }
     }
 
     /// Adds a run: files whose keys do not overlap.
-    pub(crate) fn add_run(&mut self, files: &'a [File], tree: TreeId) -> Result<()> {
-        let run = Run::open(files, tree, &self.within)?;
-        self.sources.extend(run.map(|run| Source::Run(Box::new(run))));
+    pub(crate) fn add_run(&mut self, files: &'a [SstFile], tree_id: TreeId) -> Result<()> {
+        let run = RunCursor::open(files, tree_id, &self.bounds)?;
+        self.cursors.extend(run.map(|run| ScanCursor::Run(Box::new(run))));
         Ok(())
     }
 
     /// The same scan, which adds no further blocks to the cache.
     pub(crate) fn without_caching(mut self) -> Self {
-        self.sources.iter_mut().for_each(Source::stop_caching);
+        self.cursors.iter_mut().for_each(ScanCursor::stop_caching);
         self
     }
 
     /// Calls the visitor with each record until it stops the scan.
-    pub(crate) fn run(mut self, projection: Projection, visit: Visitor<'_>) -> Result<()> {
-        self.elect();
-        let mut show = |key: &[u8], value: &[u8]| match projection {
+    pub(crate) fn run(mut self, projection: Projection, visit: VisitFn<'_>) -> Result<()> {
+        self.select_current();
+        let mut emit = |key: &[u8], value: &[u8]| match projection {
             Projection::Keys => visit(&key[1..], &[]),
             Projection::Records => visit(&key[1..], value),
         };
-        match self.within.direction {
-            Direction::Ascending => self.ascend(&mut show),
-            Direction::Descending => self.descend(&mut show),
+        match self.bounds.direction {
+            Direction::Ascending => self.scan_ascending(&mut emit),
+            Direction::Descending => self.scan_descending(&mut emit),
         }
     }
 
     /// Scans upwards. The newest version of a key comes first, so the first visible version is the
     /// one to return.
-    fn ascend(&mut self, show: &mut impl FnMut(&[u8], &[u8]) -> Step) -> Result<()> {
-        // `last` is empty at the beginning. No key in the tree is empty, because each begins with
+    fn scan_ascending(&mut self, emit: &mut impl FnMut(&[u8], &[u8]) -> Step) -> Result<()> {
+        // `last_key` is empty at the beginning. No key in the tree is empty, because each begins with
         // the table's number.
-        let mut last = Vec::new();
+        let mut last_key = Vec::new();
         let mut cacheable = Some(CACHED_BYTES_MAX);
         while let Some(record) = self.record() {
             let bytes = record.key.len() + record.value.map_or(0, <[u8]>::len);
             let mut step = Step::Next;
-            if record.seqno < self.seqno && record.key != last {
-                last.clear();
-                last.extend_from_slice(record.key);
+            if record.seqno < self.seqno && record.key != last_key {
+                last_key.clear();
+                last_key.extend_from_slice(record.key);
                 if let Some(value) = record.value {
-                    step = show(record.key, value);
+                    step = emit(record.key, value);
                 }
             }
-            if let Some(left) = cacheable {
-                cacheable = left.checked_sub(bytes);
+            if let Some(remaining) = cacheable {
+                cacheable = remaining.checked_sub(bytes);
                 if cacheable.is_none() {
-                    self.sources.iter_mut().for_each(Source::stop_caching);
+                    self.cursors.iter_mut().for_each(ScanCursor::stop_caching);
                 }
             }
             match step {
                 Step::Next => self.advance()?,
-                Step::Seek(to) => self.go_on(&last, &to)?,
+                Step::Seek(target) => self.seek_or_advance(&last_key, &target)?,
                 Step::Stop => return Ok(()),
             }
         }
@@ -122,18 +126,19 @@ impl<'a> Scan<'a> {
 
     /// Scans downwards. The newest version of a key comes last, so a visible version is held until
     /// the next key.
-    fn descend(&mut self, show: &mut impl FnMut(&[u8], &[u8]) -> Step) -> Result<()> {
-        let mut held = Held::default();
+    fn scan_descending(&mut self, emit: &mut impl FnMut(&[u8], &[u8]) -> Step) -> Result<()> {
+        let mut pending = PendingVersion::default();
         loop {
             let next = self.record();
-            if next.is_none_or(|record| record.key != held.key) {
-                let step = if held.is_value { show(&held.key, &held.value) } else { Step::Next };
-                held.is_value = false;
+            if next.is_none_or(|record| record.key != pending.key) {
+                let step =
+                    if pending.is_value { emit(&pending.key, &pending.value) } else { Step::Next };
+                pending.is_value = false;
                 match step {
                     Step::Next => {}
-                    Step::Seek(to) => {
-                        self.seek(&held.key, &to)?;
-                        held.key.clear();
+                    Step::Seek(target) => {
+                        self.seek(&pending.key, &target)?;
+                        pending.key.clear();
                         continue;
                     }
                     Step::Stop => return Ok(()),
@@ -141,76 +146,76 @@ impl<'a> Scan<'a> {
             }
             let Some(record) = next else { return Ok(()) };
             if record.seqno < self.seqno {
-                held.take(record);
+                pending.set(record);
             }
             self.advance()?;
         }
     }
 
-    fn record(&self) -> Option<Record<'_>> {
-        self.sources.get(self.leader)?.record(self.within.direction)
+    fn record(&self) -> Option<RecordRef<'_>> {
+        self.cursors.get(self.current)?.record(self.bounds.direction)
     }
 
     fn advance(&mut self) -> Result<()> {
-        self.sources[self.leader].advance(&self.within)?;
-        let leads_on = match self.second {
-            None => self.sources[self.leader].place(self.within.direction).is_some(),
-            Some(second) => self.leads(self.leader, second),
+        self.cursors[self.current].advance(&self.bounds)?;
+        let is_still_first = match self.runner_up {
+            None => self.cursors[self.current].position(self.bounds.direction).is_some(),
+            Some(runner_up) => self.precedes(self.current, runner_up),
         };
-        if !leads_on {
-            self.elect();
+        if !is_still_first {
+            self.select_current();
         }
         Ok(())
     }
 
     /// Continues after the record that was just returned, where the leader still is.
-    fn go_on(&mut self, last: &[u8], to: &[u8]) -> Result<()> {
-        if to <= &last[1..] { self.advance() } else { self.seek(last, to) }
+    fn seek_or_advance(&mut self, last_key: &[u8], target: &[u8]) -> Result<()> {
+        if target <= &last_key[1..] { self.advance() } else { self.seek(last_key, target) }
     }
 
     /// Continues with the first record at or beyond a key, if that key is ahead of the last
     /// returned record.
-    fn seek(&mut self, last: &[u8], to: &[u8]) -> Result<()> {
-        let mut key = Vec::with_capacity(to.len() + 1);
-        key.push(last[0]);
-        key.extend_from_slice(to);
-        if self.within.is_before(&key) {
+    fn seek(&mut self, last_key: &[u8], target: &[u8]) -> Result<()> {
+        let mut key = Vec::with_capacity(target.len() + 1);
+        key.push(last_key[0]);
+        key.extend_from_slice(target);
+        if self.bounds.is_before_start(&key) {
             return Ok(());
         }
-        self.within.begin_at(key);
-        if self.within.is_empty() {
-            self.sources.clear();
+        self.bounds.advance_start(key);
+        if self.bounds.is_empty() {
+            self.cursors.clear();
             return Ok(());
         }
-        for source in &mut self.sources {
-            let place = source.place(self.within.direction);
-            if place.is_some_and(|(key, _)| self.within.is_before(key)) {
-                source.seek(&self.within)?;
+        for cursor in &mut self.cursors {
+            let position = cursor.position(self.bounds.direction);
+            if position.is_some_and(|(key, _)| self.bounds.is_before_start(key)) {
+                cursor.seek(&self.bounds)?;
             }
         }
-        self.elect();
+        self.select_current();
         Ok(())
     }
 
     /// Removes exhausted sources and determines the leader and the second source.
-    fn elect(&mut self) {
-        let direction = self.within.direction;
-        self.sources.retain(|source| source.place(direction).is_some());
-        (self.leader, self.second) = (0, None);
-        for at in 1..self.sources.len() {
-            if self.leads(at, self.leader) {
-                self.second = Some(self.leader);
-                self.leader = at;
-            } else if self.second.is_none_or(|second| self.leads(at, second)) {
-                self.second = Some(at);
+    fn select_current(&mut self) {
+        let direction = self.bounds.direction;
+        self.cursors.retain(|cursor| cursor.position(direction).is_some());
+        (self.current, self.runner_up) = (0, None);
+        for at in 1..self.cursors.len() {
+            if self.precedes(at, self.current) {
+                self.runner_up = Some(self.current);
+                self.current = at;
+            } else if self.runner_up.is_none_or(|runner_up| self.precedes(at, runner_up)) {
+                self.runner_up = Some(at);
             }
         }
     }
 
-    fn leads(&self, one: usize, other: usize) -> bool {
-        let direction = self.within.direction;
-        let place = |at: usize| self.sources[at].place(direction);
-        let (Some(one), other) = (place(one), place(other)) else { return false };
+    fn precedes(&self, one: usize, other: usize) -> bool {
+        let direction = self.bounds.direction;
+        let position = |at: usize| self.cursors[at].position(direction);
+        let (Some(one), other) = (position(one), position(other)) else { return false };
         other.is_none_or(|other| {
             // Newer versions of a key sort before older ones.
             let order = one.0.cmp(other.0).then_with(|| other.1.cmp(&one.1));
@@ -224,16 +229,16 @@ impl<'a> Scan<'a> {
 
 /// The newest visible version of a key that a downward scan has found so far.
 #[derive(Default)]
-struct Held {
+struct PendingVersion {
     key: Vec<u8>,
     value: Vec<u8>,
     /// Whether the version is a value. Otherwise the key is deleted.
     is_value: bool,
 }
 
-impl Held {
+impl PendingVersion {
     /// Replaces the held version. The record is newer if it has the same key.
-    fn take(&mut self, record: Record<'_>) {
+    fn set(&mut self, record: RecordRef<'_>) {
         self.key.clear();
         self.key.extend_from_slice(record.key);
         self.value.clear();
@@ -242,40 +247,40 @@ impl Held {
     }
 }
 
-impl Source<'_> {
+impl ScanCursor<'_> {
     fn stop_caching(&mut self) {
         if let Self::Run(run) = self {
-            run.caches = false;
+            run.fills_cache = false;
         }
     }
 
-    fn record(&self, direction: Direction) -> Option<Record<'_>> {
+    fn record(&self, direction: Direction) -> Option<RecordRef<'_>> {
         match self {
-            Self::Memory(memory) => memory.record(),
+            Self::Memtable(memory) => memory.record(),
             Self::Run(run) => run.record(direction),
         }
     }
 
     /// The key and the sequence number of the next record.
-    fn place(&self, direction: Direction) -> Option<(&[u8], SeqNo)> {
+    fn position(&self, direction: Direction) -> Option<(&[u8], SeqNo)> {
         match self {
-            Self::Memory(memory) => memory.place(),
-            Self::Run(run) => run.place(direction),
+            Self::Memtable(memory) => memory.position(),
+            Self::Run(run) => run.position(direction),
         }
     }
 
-    fn advance(&mut self, within: &Within) -> Result<()> {
+    fn advance(&mut self, bounds: &ScanBounds) -> Result<()> {
         match self {
-            Self::Memory(memory) => memory.advance(within),
-            Self::Run(run) => run.advance(within)?,
+            Self::Memtable(memory) => memory.advance(bounds),
+            Self::Run(run) => run.advance(bounds)?,
         }
         Ok(())
     }
 
-    fn seek(&mut self, within: &Within) -> Result<()> {
+    fn seek(&mut self, bounds: &ScanBounds) -> Result<()> {
         match self {
-            Self::Memory(memory) => memory.seek(within),
-            Self::Run(run) => run.seek(within)?,
+            Self::Memtable(memory) => memory.seek(bounds),
+            Self::Run(run) => run.seek(bounds)?,
         }
         Ok(())
     }

@@ -9,11 +9,11 @@ pub(crate) const COPIED_BYTES_MAX: usize = 1024;
 
 /// For longer copies glibc can use `rep movsb`. On some processors of AMD that is many times slower
 /// if the target lies a few bytes further in its page than the source, as it often does here.
-const PIECE_BYTES_MAX: usize = 2 << 10;
+const MEMCPY_BYTES_MAX: usize = 2 << 10;
 
 /// A copy of the value.
-pub(crate) fn copied(value: &[u8]) -> UserValue {
-    if value.len() <= PIECE_BYTES_MAX {
+pub(crate) fn copy_value(value: &[u8]) -> UserValue {
+    if value.len() <= MEMCPY_BYTES_MAX {
         return value.into();
     }
     UserValue::from_reader(&mut ShortReads(value), value.len()).expect("a slice can be read")
@@ -24,7 +24,7 @@ pub(crate) struct ShortReads<'a>(pub(crate) &'a [u8]);
 
 impl Read for ShortReads<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let length = buffer.len().min(PIECE_BYTES_MAX);
+        let length = buffer.len().min(MEMCPY_BYTES_MAX);
         self.0.read(&mut buffer[..length])
     }
 }
@@ -34,9 +34,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_of_any_length_is_equal() {
-        let mut value = [0; 3 * PIECE_BYTES_MAX];
+    fn values_of_any_length_are_copied_exactly() {
+        let mut value = [0; 3 * MEMCPY_BYTES_MAX];
         fastrand::Rng::with_seed(1).fill(&mut value);
-        assert!((0..=value.len()).all(|length| *copied(&value[..length]) == value[..length]));
+        assert!((0..=value.len()).all(|length| *copy_value(&value[..length]) == value[..length]));
     }
 }

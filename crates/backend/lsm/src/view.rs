@@ -8,38 +8,38 @@ use lsm_tree::table::filter::standard_bloom::Builder;
 use lsm_tree::{InternalValue, SeqNo, UserValue};
 use parking_lot::RwLock;
 
-use crate::bounds::{FLAT, Within};
+use crate::bounds::{FLAT, ScanBounds};
 use crate::fault;
-use crate::file::{File, Folder};
+use crate::file::{SstFile, TreeDir};
 use crate::image::OutgoingImage;
 use crate::memtable::Memtable;
-use crate::scan::Scan;
+use crate::scan::MergedScan;
 use crate::value::COPIED_BYTES_MAX;
 
 /// The memtables and files of a tree at one moment. Files exist as long as a state contains them.
-pub(crate) struct State {
+pub(crate) struct TreeState {
     /// The active memtable, followed by the sealed one if there is one.
     pub(crate) memtables: Vec<Arc<Memtable>>,
     /// The runs, the lowest first. A read may have to search a file of each.
-    pub(crate) runs: Vec<Vec<File>>,
+    pub(crate) runs: Vec<Vec<SstFile>>,
     /// The first sequence number that was invisible when this state was created. Views with a lower
     /// limit must not use this state, because its files may lack versions that they see.
-    since: SeqNo,
-    folder: Arc<Folder>,
+    min_seqno: SeqNo,
+    dir: Arc<TreeDir>,
 }
 
-impl State {
+impl TreeState {
     pub(crate) fn new(
         memtables: Vec<Arc<Memtable>>,
-        runs: Vec<Vec<File>>,
-        since: SeqNo,
-        folder: Arc<Folder>,
+        runs: Vec<Vec<SstFile>>,
+        min_seqno: SeqNo,
+        dir: Arc<TreeDir>,
     ) -> Self {
-        Self { memtables, runs, since, folder }
+        Self { memtables, runs, min_seqno, dir }
     }
 
-    pub(crate) fn shows(&self, memtable: &Arc<Memtable>) -> bool {
-        self.memtables.iter().any(|shown| Arc::ptr_eq(shown, memtable))
+    pub(crate) fn contains(&self, memtable: &Arc<Memtable>) -> bool {
+        self.memtables.iter().any(|other| Arc::ptr_eq(other, memtable))
     }
 
     pub(crate) fn memtable_bytes(&self) -> u64 {
@@ -53,17 +53,17 @@ impl State {
             }
         }
         let found = self.get_from_files(key, seqno).map_err(|error| self.fault(&error))?;
-        Ok(found.filter(|found| !found.is_tombstone()).map(|found| shared(&found.value)))
+        Ok(found.filter(|found| !found.is_tombstone()).map(|found| to_bytes(&found.value)))
     }
 
     fn get_from_files(&self, key: &[u8], seqno: SeqNo) -> lsm_tree::Result<Option<InternalValue>> {
         let hash = Builder::get_hash(key);
         // Newer runs come first, so the first version found is the newest one.
         for files in self.runs.iter().rev() {
-            let at = files.partition_point(|table| table.metadata.key_range.max() < &key);
-            if let Some(table) = files.get(at)
-                && table.metadata.key_range.min() <= &key
-                && let Some(found) = table.get(key, seqno, hash)?
+            let at = files.partition_point(|sst| sst.metadata.key_range.max() < &key);
+            if let Some(sst) = files.get(at)
+                && sst.metadata.key_range.min() <= &key
+                && let Some(found) = sst.get(key, seqno, hash)?
             {
                 return Ok(Some(found));
             }
@@ -71,19 +71,19 @@ impl State {
         Ok(None)
     }
 
-    fn scan(&self, within: Within, seqno: SeqNo) -> lsm_tree::Result<Scan<'_>> {
-        let mut scan = Scan::new(within, seqno);
+    fn scan(&self, bounds: ScanBounds, seqno: SeqNo) -> lsm_tree::Result<MergedScan<'_>> {
+        let mut scan = MergedScan::new(bounds, seqno);
         for memtable in &self.memtables {
             scan.add_memtable(memtable);
         }
         for run in &self.runs {
-            scan.add_run(run, self.folder.tree)?;
+            scan.add_run(run, self.dir.tree_id)?;
         }
         Ok(scan)
     }
 
     fn fault(&self, error: &lsm_tree::Error) -> Fault {
-        fault::of_files("reading", self.folder.place.path(), &self.runs.concat(), error)
+        fault::from_tree_error("reading", self.dir.content_dir.path(), &self.runs.concat(), error)
     }
 }
 
@@ -91,41 +91,41 @@ impl State {
 pub(crate) struct LsmView {
     /// Replaced by newer states that contain everything this view sees. So a view that is held for
     /// a long time does not keep files and memtables alive that the tree has replaced.
-    state: RwLock<Arc<State>>,
+    state: RwLock<Arc<TreeState>>,
     /// The first sequence number that this view does not see.
     seqno: SeqNo,
 }
 
 impl LsmView {
-    pub(crate) fn of(state: Arc<State>, seqno: SeqNo) -> Self {
-        assert!(seqno >= state.since, "a view of {seqno} of a state since {}", state.since);
+    pub(crate) fn new(state: Arc<TreeState>, seqno: SeqNo) -> Self {
+        assert!(seqno >= state.min_seqno, "a view of {seqno} of a state since {}", state.min_seqno);
         Self { state: RwLock::new(state), seqno }
     }
 
-    pub(crate) fn sees_all_below(&self, seqno: SeqNo) -> bool {
+    pub(crate) fn is_at(&self, seqno: SeqNo) -> bool {
         self.seqno == seqno
     }
 
     /// Moves the view to a newer state, unless that state may lack versions that the view sees.
-    pub(crate) fn move_to(&self, state: &Arc<State>) {
-        if self.seqno >= state.since {
+    pub(crate) fn move_to(&self, state: &Arc<TreeState>) {
+        if self.seqno >= state.min_seqno {
             *self.state.write() = state.clone();
         }
     }
 
-    pub(crate) fn state(&self) -> Arc<State> {
+    pub(crate) fn state(&self) -> Arc<TreeState> {
         self.state.read().clone()
     }
 
     /// Opens and runs a scan, unless its bounds are empty.
     fn with_scan(
         &self,
-        within: Option<Within>,
-        run: impl FnOnce(Scan<'_>) -> lsm_tree::Result<()>,
+        bounds: Option<ScanBounds>,
+        run: impl FnOnce(MergedScan<'_>) -> lsm_tree::Result<()>,
     ) -> Result<(), Fault> {
-        let Some(within) = within else { return Ok(()) };
+        let Some(bounds) = bounds else { return Ok(()) };
         let state = self.state();
-        state.scan(within, self.seqno).and_then(run).map_err(|error| state.fault(&error))
+        state.scan(bounds, self.seqno).and_then(run).map_err(|error| state.fault(&error))
     }
 }
 
@@ -142,7 +142,9 @@ impl View for LsmView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        self.with_scan(Within::of(table, bounds, direction), |scan| scan.run(projection, visit))
+        self.with_scan(ScanBounds::new(table, bounds, direction), |scan| {
+            scan.run(projection, visit)
+        })
     }
 
     fn scan_once(
@@ -153,7 +155,7 @@ impl View for LsmView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        self.with_scan(Within::of(table, bounds, direction), |scan| {
+        self.with_scan(ScanBounds::new(table, bounds, direction), |scan| {
             scan.without_caching().run(projection, visit)
         })
     }
@@ -166,7 +168,7 @@ impl View for LsmView {
 
 /// Returns a value of the tree. A small value is copied, because sharing it would keep its whole
 /// block in memory.
-fn shared(value: &UserValue) -> Bytes {
+fn to_bytes(value: &UserValue) -> Bytes {
     if value.len() <= COPIED_BYTES_MAX {
         Bytes::copy_from_slice(value)
     } else {

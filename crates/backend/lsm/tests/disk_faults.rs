@@ -22,7 +22,7 @@ fn open_small(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
 
 home::power_cuts!(open_small, may_refuse: false);
 
-fn tables(directory: &Path) -> usize {
+fn count_sst_files(directory: &Path) -> usize {
     let entries = fs::read_dir(directory.join("tree-1/tables")).expect("the directory exists");
     // The names of obsolete files stay for a while.
     entries.flatten().filter(|entry| entry.metadata().is_ok_and(|file| file.len() > 0)).count()
@@ -30,7 +30,7 @@ fn tables(directory: &Path) -> usize {
 
 /// Repeated attempts must not add runs, because the list of files stores their number in one byte.
 #[test]
-fn many_attempts_on_a_full_disk_make_no_more_files() {
+fn failed_syncs_on_a_full_disk_do_not_pile_up_files() {
     let disk = TmpfsDisk::mount();
     let engine = disk.open(&open);
     put(&*engine, 0..1);
@@ -43,7 +43,11 @@ fn many_attempts_on_a_full_disk_make_no_more_files() {
     assert_records_exist(&*engine, 300);
     disk.free_space();
     engine.sync().expect("there is room again");
-    assert!(tables(&disk.engine_dir()) < 10, "{} files", tables(&disk.engine_dir()));
+    assert!(
+        count_sst_files(&disk.engine_dir()) < 10,
+        "{} files",
+        count_sst_files(&disk.engine_dir())
+    );
     assert_records_exist(&*engine, 300);
     drop(engine);
     assert_records_exist(&*disk.open(&open), 300);
@@ -61,11 +65,11 @@ fn writes_stay_in_memory_while_the_disk_is_full() {
     assert!(matches!(engine.sync(), Err(Fault::Full { .. })));
     assert!(engine.stats().cramped);
     assert_records_exist(&*engine, 8000);
-    let before = tables(&disk.engine_dir());
+    let before = count_sst_files(&disk.engine_dir());
     for _ in 0..20 {
         assert!(matches!(engine.sync(), Err(Fault::Full { .. })));
     }
-    assert!(tables(&disk.engine_dir()) <= before, "failed attempts leave no files");
+    assert!(count_sst_files(&disk.engine_dir()) <= before, "failed attempts leave no files");
 
     disk.free_space();
     until("the engine to find room", || !engine.stats().cramped);

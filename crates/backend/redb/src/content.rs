@@ -14,7 +14,7 @@ use redb::{
 use rustix::io::retry_on_intr;
 
 use crate::fault;
-use crate::pages::{Disk, How, Pages};
+use crate::pages::{ChecksummedFile, FileOpener, OpenMode};
 use crate::view::RedbView;
 
 /// The mapping of tables to keys of the tree.
@@ -23,75 +23,75 @@ pub(crate) const FLAT: Flat = Flat::behind(b"");
 /// The tree with all records.
 const RECORDS: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("records");
 /// Numbers about the records.
-const FACTS: TableDefinition<'static, &str, u64> = TableDefinition::new("facts");
+const METADATA: TableDefinition<'static, &str, u64> = TableDefinition::new("facts");
 /// The name for the total size of all keys and values, in bytes.
 const LIVE_BYTES: &str = "live-bytes";
 
-const FILE: &str = "redb";
+const DATABASE_FILE: &str = "redb";
 /// The space that a sync needs in addition to the pages in memory, for the pages above them and for
 /// the list of free pages.
-const BESIDE_BYTES: u64 = 1 << 20;
+const SYNC_OVERHEAD_BYTES: u64 = 1 << 20;
 
-pub(crate) type Tree = ReadOnlyTable<&'static [u8], &'static [u8]>;
-type Writer<'a> = Table<'a, &'static [u8], &'static [u8]>;
+pub(crate) type RecordsSnapshot = ReadOnlyTable<&'static [u8], &'static [u8]>;
+type RecordsWriter<'a> = Table<'a, &'static [u8], &'static [u8]>;
 
 /// The disk for a content, and the size of its cache.
-pub(crate) struct Setup {
-    pub(crate) disk: Box<dyn Disk>,
+pub(crate) struct RedbConfig {
+    pub(crate) disk: Box<dyn FileOpener>,
     pub(crate) cache_bytes: usize,
 }
 
 /// A database in a directory of its own. Views keep it alive, and with it the lock on its file.
-pub(crate) struct Content {
+pub(crate) struct RedbContentStore {
     database: Database,
     pub(crate) file: PathBuf,
     cache_bytes: u64,
     /// Whether the last sync found too little disk space.
-    cramped: AtomicBool,
+    is_disk_full: AtomicBool,
     /// Declared last, so that it is dropped after the file is closed.
-    place: ContentDir,
+    dir: ContentDir,
 }
 
-impl home::ContentStore for Content {
-    type Options = Setup;
+impl home::ContentStore for RedbContentStore {
+    type Options = RedbConfig;
 
     const KIND: HomeKind =
         HomeKind { owner: "backend-redb", format: 1, marker: "engine", content: "content" };
 
     fn create(
-        place: ContentDir,
-        setup: &Setup,
+        dir: ContentDir,
+        config: &RedbConfig,
         records: &mut dyn Records,
     ) -> Result<Self, backend::Fault> {
-        let this = Self::over(place, setup, How::Create)?;
+        let this = Self::open_database(dir, config, OpenMode::Create)?;
         this.transact("writing", Durability::Immediate, |transaction| {
             let file = &this.file;
-            let failed = |error| fault::of_table("writing", file, error);
-            let mut facts = transaction.open_table(FACTS).map_err(failed)?;
-            let noted = facts.insert(LIVE_BYTES, 0);
-            noted.map_err(|error| fault::of_storage("writing", file, &error))?;
+            let failed = |error| fault::from_table_error("writing", file, error);
+            let mut metadata = transaction.open_table(METADATA).map_err(failed)?;
+            let stored = metadata.insert(LIVE_BYTES, 0);
+            stored.map_err(|error| fault::from_storage_error("writing", file, &error))?;
             transaction.open_table(RECORDS).map_err(failed).map(drop)
         })?;
-        this.fill(records)?;
+        this.bulk_load(records)?;
         Ok(this)
     }
 
-    fn open(place: ContentDir, setup: &Setup) -> Result<Self, Fault> {
-        let this = Self::over(place, setup, How::Existing)?;
-        this.tree()?;
+    fn open(dir: ContentDir, config: &RedbConfig) -> Result<Self, Fault> {
+        let this = Self::open_database(dir, config, OpenMode::Existing)?;
+        this.snapshot()?;
         Ok(this)
     }
 
     fn dir(&self) -> &ContentDir {
-        &self.place
+        &self.dir
     }
 
     fn view(self: &Arc<Self>) -> Arc<dyn View> {
-        Arc::new(RedbView::of(self.tree(), Arc::clone(self)))
+        Arc::new(RedbView::new(self.snapshot(), Arc::clone(self)))
     }
 
     fn write(&self, batch: Batch) -> Result<(), Fault> {
-        self.change(Durability::None, |records, live_bytes| {
+        self.update_records(Durability::None, |records, live_bytes| {
             for (table, operation) in batch.into_operations() {
                 match operation {
                     Operation::Put { key, value } => {
@@ -104,10 +104,10 @@ impl home::ContentStore for Content {
                         }
                     }
                     Operation::DeleteRange { start, end } => {
-                        let Some(within) = FLAT.range(table, &start, end.as_deref()) else {
+                        let Some(key_range) = FLAT.range(table, &start, end.as_deref()) else {
                             continue;
                         };
-                        records.retain_in::<&[u8], _>(within.range(), |key, value| {
+                        records.retain_in::<&[u8], _>(key_range.range(), |key, value| {
                             *live_bytes -= (key.len() + value.len()) as u64;
                             false
                         })?;
@@ -121,15 +121,15 @@ impl home::ContentStore for Content {
     /// Checks for all the pages that a sync may have to write.
     fn check_free_space(&self) -> Result<(), Fault> {
         // `redb` holds unwritten pages in up to half of its cache.
-        let needed = self.cache_bytes / 2 + BESIDE_BYTES;
+        let needed = self.cache_bytes / 2 + SYNC_OVERHEAD_BYTES;
         // If the free space is unknown, the sync reports whether it suffices.
-        let has_room = match retry_on_intr(|| rustix::fs::statvfs(self.place.path())) {
+        let has_space = match retry_on_intr(|| rustix::fs::statvfs(self.dir.path())) {
             Ok(disk) => disk.f_bavail.saturating_mul(disk.f_frsize) >= needed,
             Err(_) => true,
         };
-        self.cramped.store(!has_room, Ordering::Relaxed);
-        let doing = || format!("syncing {}", self.file.display());
-        if has_room { Ok(()) } else { Err(Fault::Full { doing: doing() }) }
+        self.is_disk_full.store(!has_space, Ordering::Relaxed);
+        let operation = || format!("syncing {}", self.file.display());
+        if has_space { Ok(()) } else { Err(Fault::Full { doing: operation() }) }
     }
 
     fn sync(&self) -> Result<(), Fault> {
@@ -137,7 +137,7 @@ impl home::ContentStore for Content {
     }
 
     fn stats(&self) -> Stats {
-        let disk_bytes = self.place.disk_bytes();
+        let disk_bytes = self.dir.disk_bytes();
         // If the file cannot be read, the next read or write reports that.
         let live_bytes = self.live_bytes().unwrap_or(0);
         Stats {
@@ -146,127 +146,129 @@ impl home::ContentStore for Content {
             // An upper bound. `redb` counts the bytes only with a feature that slows down every
             // read.
             memory_bytes: self.cache_bytes,
-            cramped: self.cramped.load(Ordering::Relaxed),
+            cramped: self.is_disk_full.load(Ordering::Relaxed),
         }
     }
 }
 
-impl Content {
-    fn over(place: ContentDir, setup: &Setup, how: How) -> Result<Self, Fault> {
-        let file = place.path().join(FILE);
+impl RedbContentStore {
+    fn open_database(dir: ContentDir, config: &RedbConfig, mode: OpenMode) -> Result<Self, Fault> {
+        let file = dir.path().join(DATABASE_FILE);
         let failed = |error: std::io::Error| match error.kind() {
             std::io::ErrorKind::WouldBlock => {
-                Fault::Locked { directory: place.path().display().to_string() }
+                Fault::Locked { directory: dir.path().display().to_string() }
             }
-            _ => fault::of_storage("opening", &file, &error.into()),
+            _ => fault::from_storage_error("opening", &file, &error.into()),
         };
-        let medium = setup.disk.open(&file, how).map_err(failed)?;
+        let raw_file = config.disk.open(&file, mode).map_err(failed)?;
         // `redb` would create a new database in an empty file.
-        if how == How::Existing && medium.len().map_err(failed)? == 0 {
+        if mode == OpenMode::Existing && raw_file.len().map_err(failed)? == 0 {
             return Err(Fault::corrupt(&file, "the file is empty"));
         }
-        let pages = Pages::over(medium).map_err(failed)?;
+        let pages = ChecksummedFile::new(raw_file).map_err(failed)?;
         let database = catch_damage(&file, || {
             let opened =
-                Database::builder().set_cache_size(setup.cache_bytes).create_with_backend(pages);
-            opened.map_err(|error| fault::of_database("opening", &file, error))
+                Database::builder().set_cache_size(config.cache_bytes).create_with_backend(pages);
+            opened.map_err(|error| fault::from_database_error("opening", &file, error))
         })?;
         Ok(Self {
             database,
             file,
-            cache_bytes: setup.cache_bytes as u64,
-            cramped: AtomicBool::new(false),
-            place,
+            cache_bytes: config.cache_bytes as u64,
+            is_disk_full: AtomicBool::new(false),
+            dir,
         })
     }
 
     /// Fills an empty database with records in ascending order and makes them durable.
-    fn fill(&self, records: &mut dyn Records) -> Result<(), backend::Fault> {
+    fn bulk_load(&self, records: &mut dyn Records) -> Result<(), backend::Fault> {
         let mut ascending = FLAT.ascending(records);
         // A fault of the source must not be reported as a fault of the file.
-        let mut source = Ok(());
-        self.change(Durability::Immediate, |records, live_bytes| {
+        let mut source_result = Ok(());
+        self.update_records(Durability::Immediate, |records, live_bytes| {
             loop {
                 match ascending.next() {
                     Ok(Some((key, value))) => put(records, live_bytes, key, &value)?,
                     Ok(None) => return Ok(()),
                     Err(fault) => {
-                        source = Err(fault);
+                        source_result = Err(fault);
                         return Ok(());
                     }
                 }
             }
         })?;
-        source
+        source_result
     }
 
     /// Returns the total size of all keys and values, in bytes.
     fn live_bytes(&self) -> Result<u64, Fault> {
-        let failed = |error| fault::of_transaction("reading", &self.file, error);
+        let failed = |error| fault::from_transaction_error("reading", &self.file, error);
         let transaction = self.database.begin_read().map_err(failed)?;
-        let facts = transaction.open_table(FACTS);
-        let facts = facts.map_err(|error| fault::of_table("reading", &self.file, error))?;
-        let bytes = ReadableTable::get(&facts, LIVE_BYTES);
-        let bytes = bytes.map_err(|error| fault::of_storage("reading", &self.file, &error))?;
+        let metadata = transaction.open_table(METADATA);
+        let metadata =
+            metadata.map_err(|error| fault::from_table_error("reading", &self.file, error))?;
+        let bytes = ReadableTable::get(&metadata, LIVE_BYTES);
+        let bytes =
+            bytes.map_err(|error| fault::from_storage_error("reading", &self.file, &error))?;
         Ok(bytes.map_or(0, |bytes| bytes.value()))
     }
 
     /// Returns the tree of records in its current state.
-    fn tree(&self) -> Result<Tree, Fault> {
-        let failed = |error| fault::of_transaction("reading", &self.file, error);
+    fn snapshot(&self) -> Result<RecordsSnapshot, Fault> {
+        let failed = |error| fault::from_transaction_error("reading", &self.file, error);
         let transaction = self.database.begin_read().map_err(failed)?;
         let tree = transaction.open_table(RECORDS);
-        tree.map_err(|error| fault::of_table("reading", &self.file, error))
+        tree.map_err(|error| fault::from_table_error("reading", &self.file, error))
     }
 
     /// Changes records and updates their total size.
-    fn change(
+    fn update_records(
         &self,
         durability: Durability,
-        change: impl FnOnce(&mut Writer<'_>, &mut u64) -> redb::Result<()>,
+        update: impl FnOnce(&mut RecordsWriter<'_>, &mut u64) -> redb::Result<()>,
     ) -> Result<(), Fault> {
-        let of_table = |error| fault::of_table("writing", &self.file, error);
-        let of_storage = |error| fault::of_storage("writing", &self.file, &error);
+        let table_fault = |error| fault::from_table_error("writing", &self.file, error);
+        let storage_fault = |error| fault::from_storage_error("writing", &self.file, &error);
         self.transact("writing", durability, |transaction| {
-            let mut facts = transaction.open_table(FACTS).map_err(of_table)?;
-            let noted = facts.get(LIVE_BYTES).map_err(of_storage)?;
-            let mut live_bytes = noted.map_or(0, |bytes| bytes.value());
-            let mut records = transaction.open_table(RECORDS).map_err(of_table)?;
-            change(&mut records, &mut live_bytes).map_err(of_storage)?;
-            facts.insert(LIVE_BYTES, live_bytes).map_err(of_storage)?;
+            let mut metadata = transaction.open_table(METADATA).map_err(table_fault)?;
+            let stored = metadata.get(LIVE_BYTES).map_err(storage_fault)?;
+            let mut live_bytes = stored.map_or(0, |bytes| bytes.value());
+            let mut records = transaction.open_table(RECORDS).map_err(table_fault)?;
+            update(&mut records, &mut live_bytes).map_err(storage_fault)?;
+            metadata.insert(LIVE_BYTES, live_bytes).map_err(storage_fault)?;
             Ok(())
         })
     }
 
     fn transact(
         &self,
-        doing: &str,
+        operation: &str,
         durability: Durability,
-        act: impl FnOnce(&WriteTransaction) -> Result<(), Fault>,
+        body: impl FnOnce(&WriteTransaction) -> Result<(), Fault>,
     ) -> Result<(), Fault> {
-        let begun = self.database.begin_write();
+        let started = self.database.begin_write();
         let mut transaction =
-            begun.map_err(|error| fault::of_transaction(doing, &self.file, error))?;
+            started.map_err(|error| fault::from_transaction_error(operation, &self.file, error))?;
         let set = transaction.set_durability(durability);
         set.expect("it fails only with savepoints or with a shared file, and neither is used");
         // This stores the list of free pages, so that opening the file after a crash need not
         // search for them.
         transaction.set_quick_repair(matches!(durability, Durability::Immediate));
-        act(&transaction)?;
-        transaction.commit().map_err(|error| fault::of_commit(doing, &self.file, error))
+        body(&transaction)?;
+        transaction.commit().map_err(|error| fault::from_commit_error(operation, &self.file, error))
     }
 }
 
 fn put(
-    records: &mut Writer<'_>,
+    records: &mut RecordsWriter<'_>,
     live_bytes: &mut u64,
     key: &[u8],
     value: &[u8],
 ) -> redb::Result<()> {
-    let before = records.insert(key, value)?;
+    let previous = records.insert(key, value)?;
     *live_bytes += (key.len() + value.len()) as u64;
-    if let Some(before) = before {
-        *live_bytes -= (key.len() + before.value().len()) as u64;
+    if let Some(previous) = previous {
+        *live_bytes -= (key.len() + previous.value().len()) as u64;
     }
     Ok(())
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use backend::{Backend, Batch, Fault, Records, Stats, View};
 use home::Engine;
 
-use crate::content::{Content, Setup};
-use crate::pages::{Disk, SystemDisk};
+use crate::content::{RedbConfig, RedbContentStore};
+use crate::pages::{FileOpener, SystemDisk};
 
 /// Limits for the engine's memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,11 +20,11 @@ pub struct Options {
 impl Options {
     /// The options that members use. The operating system caches the file too, so this cache is
     /// mainly for pages that are written between two syncs.
-    pub const USUAL: Self = Self { cache_bytes: 128 << 20 };
+    pub const DEFAULT: Self = Self { cache_bytes: 128 << 20 };
 }
 
 /// An ordered storage engine based on `redb`, in a directory of its own.
-pub struct RedbBackend(Engine<Content>);
+pub struct RedbBackend(Engine<RedbContentStore>);
 
 impl RedbBackend {
     /// Opens the engine in a directory. Creates the directory if it does not exist.
@@ -36,9 +36,13 @@ impl RedbBackend {
         Self::open_on(Box::new(SystemDisk), directory, options)
     }
 
-    fn open_on(disk: Box<dyn Disk>, directory: &Path, options: Options) -> Result<Self, Fault> {
-        let setup = Setup { disk, cache_bytes: options.cache_bytes };
-        Engine::open(directory, setup).map(Self)
+    fn open_on(
+        disk: Box<dyn FileOpener>,
+        directory: &Path,
+        options: Options,
+    ) -> Result<Self, Fault> {
+        let config = RedbConfig { disk, cache_bytes: options.cache_bytes };
+        Engine::open(directory, config).map(Self)
     }
 }
 

@@ -7,24 +7,24 @@ use home::{Fault, is_damage};
 use redb::{CommitError, DatabaseError, StorageError, TableError, TransactionError};
 
 /// Converts an error of `redb` about its file.
-pub(crate) fn of_storage(doing: &str, file: &Path, error: &StorageError) -> Fault {
-    let refused = |error: &dyn Display| Fault::Io {
-        doing: format!("{doing} {}", file.display()),
+pub(crate) fn from_storage_error(operation: &str, file: &Path, error: &StorageError) -> Fault {
+    let io_fault = |error: &dyn Display| Fault::Io {
+        doing: format!("{operation} {}", file.display()),
         error: error.to_string(),
     };
     match error {
         StorageError::Corrupted(what) => Fault::corrupt(file, what),
         // `Pages` reports wrong checksums as errors of this kind.
         StorageError::Io(error) if is_damage(error) => Fault::corrupt(file, error),
-        StorageError::Io(error) => Fault::io(doing, file, error),
-        StorageError::PreviousIo => refused(&"an earlier operation on the file failed"),
-        other => refused(other),
+        StorageError::Io(error) => Fault::io(operation, file, error),
+        StorageError::PreviousIo => io_fault(&"an earlier operation on the file failed"),
+        other => io_fault(other),
     }
 }
 
-pub(crate) fn of_database(doing: &str, file: &Path, error: DatabaseError) -> Fault {
+pub(crate) fn from_database_error(operation: &str, file: &Path, error: DatabaseError) -> Fault {
     match error {
-        DatabaseError::Storage(error) => of_storage(doing, file, &error),
+        DatabaseError::Storage(error) => from_storage_error(operation, file, &error),
         DatabaseError::UpgradeRequired(version) => {
             let directory = file.display().to_string();
             Fault::Foreign { directory, what: format!("its format {version} is unknown") }
@@ -33,27 +33,31 @@ pub(crate) fn of_database(doing: &str, file: &Path, error: DatabaseError) -> Fau
     }
 }
 
-pub(crate) fn of_transaction(doing: &str, file: &Path, error: TransactionError) -> Fault {
+pub(crate) fn from_transaction_error(
+    operation: &str,
+    file: &Path,
+    error: TransactionError,
+) -> Fault {
     match error {
-        TransactionError::Storage(error) => of_storage(doing, file, &error),
-        other => other_of(doing, file, &other),
+        TransactionError::Storage(error) => from_storage_error(operation, file, &error),
+        other => from_other_error(operation, file, &other),
     }
 }
 
-pub(crate) fn of_table(doing: &str, file: &Path, error: TableError) -> Fault {
+pub(crate) fn from_table_error(operation: &str, file: &Path, error: TableError) -> Fault {
     match error {
-        TableError::Storage(error) => of_storage(doing, file, &error),
+        TableError::Storage(error) => from_storage_error(operation, file, &error),
         other => Fault::corrupt(file, other),
     }
 }
 
-pub(crate) fn of_commit(doing: &str, file: &Path, error: CommitError) -> Fault {
+pub(crate) fn from_commit_error(operation: &str, file: &Path, error: CommitError) -> Fault {
     match error {
-        CommitError::Storage(error) => of_storage(doing, file, &error),
-        other => other_of(doing, file, &other),
+        CommitError::Storage(error) => from_storage_error(operation, file, &error),
+        other => from_other_error(operation, file, &other),
     }
 }
 
-fn other_of(doing: &str, file: &Path, error: &dyn Display) -> Fault {
-    Fault::Io { doing: format!("{doing} {}", file.display()), error: error.to_string() }
+fn from_other_error(operation: &str, file: &Path, error: &dyn Display) -> Fault {
+    Fault::Io { doing: format!("{operation} {}", file.display()), error: error.to_string() }
 }

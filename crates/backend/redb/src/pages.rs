@@ -25,25 +25,25 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The unit in which `redb` reads and writes, except for its header.
 const PAGE_BYTES: usize = 4096;
-const SUM_BYTES: usize = 8;
+const CHECKSUM_BYTES: usize = 8;
 /// A page and its checksum.
-const FRAME_BYTES: usize = PAGE_BYTES + SUM_BYTES;
+const FRAME_BYTES: usize = PAGE_BYTES + CHECKSUM_BYTES;
 /// The distance between the two headers. They share no sector, so a write to one cannot damage the
 /// other.
-const HEADER_STEP: u64 = 8192;
+const HEADER_STRIDE: u64 = 8192;
 /// The offset of the first page.
-const HEADERS_BYTES: u64 = 2 * HEADER_STEP;
+const HEADERS_BYTES: u64 = 2 * HEADER_STRIDE;
 
 /// The operations of a disk that an engine needs.
-pub(crate) trait Disk: Debug + Send + Sync {
+pub(crate) trait FileOpener: Debug + Send + Sync {
     /// Creates an empty file or opens an existing one, and locks it. Returns
     /// [`ErrorKind::WouldBlock`] if the file is already open.
-    fn open(&self, path: &Path, how: How) -> io::Result<Box<dyn Medium>>;
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn RawFile>>;
 }
 
 /// How to open a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum How {
+pub(crate) enum OpenMode {
     /// Create the file, which must not exist.
     Create,
     /// Open the existing file.
@@ -51,7 +51,7 @@ pub(crate) enum How {
 }
 
 /// An open file. A read or write concerns all of its bytes or fails.
-pub(crate) trait Medium: Debug + Send + Sync {
+pub(crate) trait RawFile: Debug + Send + Sync {
     fn len(&self) -> io::Result<u64>;
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()>;
@@ -63,10 +63,13 @@ pub(crate) trait Medium: Debug + Send + Sync {
 #[derive(Debug)]
 pub(crate) struct SystemDisk;
 
-impl Disk for SystemDisk {
-    fn open(&self, path: &Path, how: How) -> io::Result<Box<dyn Medium>> {
-        let file =
-            File::options().read(true).write(true).create_new(how == How::Create).open(path)?;
+impl FileOpener for SystemDisk {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn RawFile>> {
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create_new(mode == OpenMode::Create)
+            .open(path)?;
         let file = LockableFile::from(file);
         file.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => ErrorKind::WouldBlock.into(),
@@ -76,7 +79,7 @@ impl Disk for SystemDisk {
     }
 }
 
-impl Medium for LockableFile {
+impl RawFile for LockableFile {
     fn len(&self) -> io::Result<u64> {
         Ok(self.metadata()?.len())
     }
@@ -106,40 +109,40 @@ impl Medium for LockableFile {
 ///   a durable header refers to is durable.
 /// - The newest durable header is never overwritten.
 #[derive(Debug)]
-pub(crate) struct Pages {
-    medium: Box<dyn Medium>,
-    header: Mutex<Header>,
+pub(crate) struct ChecksummedFile {
+    file: Box<dyn RawFile>,
+    header: Mutex<HeaderState>,
     /// Whether pages were written since the last sync.
     dirty: AtomicBool,
 }
 
 /// The header page as it was last written.
 #[derive(Debug)]
-struct Header {
+struct HeaderState {
     page: Vec<u8>,
     /// The number of the durable header. The next one gets the following number.
-    number: u64,
+    sequence: u64,
     /// The place of the durable header, 0 or 1.
-    place: u64,
+    slot: u64,
     /// Whether the other place has been written since the last sync.
-    written: bool,
+    is_pending: bool,
 }
 
-impl Pages {
+impl ChecksummedFile {
     /// Wraps a file that is empty or was written by this type.
-    pub(crate) fn over(medium: Box<dyn Medium>) -> io::Result<Self> {
-        let header = match medium.len()? {
-            0 => Header::none(),
-            len if len < HEADERS_BYTES => return Err(damaged("the file is too short")),
-            _ => Header::read(&*medium)?,
+    pub(crate) fn new(file: Box<dyn RawFile>) -> io::Result<Self> {
+        let header = match file.len()? {
+            0 => HeaderState::empty(),
+            len if len < HEADERS_BYTES => return Err(invalid_data("the file is too short")),
+            _ => HeaderState::read(&*file)?,
         };
-        Ok(Self { medium, header: Mutex::new(header), dirty: AtomicBool::new(false) })
+        Ok(Self { file, header: Mutex::new(header), dirty: AtomicBool::new(false) })
     }
 }
 
-impl StorageBackend for Pages {
+impl StorageBackend for ChecksummedFile {
     fn len(&self) -> io::Result<u64> {
-        let physical = self.medium.len()?;
+        let physical = self.file.len()?;
         Ok(match physical.checked_sub(HEADERS_BYTES) {
             None => 0,
             Some(bytes) => (1 + bytes / FRAME_BYTES as u64) * PAGE_BYTES as u64,
@@ -151,19 +154,19 @@ impl StorageBackend for Pages {
             let at = usize::try_from(offset).expect("it is within a page");
             let header = self.header.lock();
             let end = at.checked_add(out.len()).filter(|end| *end <= PAGE_BYTES);
-            let end = end.ok_or_else(|| damaged("the header is longer than a page"))?;
+            let end = end.ok_or_else(|| invalid_data("the header is longer than a page"))?;
             out.copy_from_slice(&header.page[at..end]);
             return Ok(());
         }
-        let (first, count) = pages(offset, out.len());
+        let (first, count) = page_range(offset, out.len());
         let mut frames = vec![0; count * FRAME_BYTES];
-        self.medium.read(place(first), &mut frames)?;
+        self.file.read(frame_offset(first), &mut frames)?;
         for ((frame, page), out) in
             frames.chunks_exact(FRAME_BYTES).zip(first..).zip(out.chunks_exact_mut(PAGE_BYTES))
         {
-            let (data, sum) = frame.split_at(PAGE_BYTES);
-            if sum != xxh3_64_with_seed(data, page).to_le_bytes() {
-                return Err(damaged(&format!("the checksum of page {page} is wrong")));
+            let (data, checksum) = frame.split_at(PAGE_BYTES);
+            if checksum != xxh3_64_with_seed(data, page).to_le_bytes() {
+                return Err(invalid_data(&format!("the checksum of page {page} is wrong")));
             }
             out.copy_from_slice(data);
         }
@@ -172,7 +175,7 @@ impl StorageBackend for Pages {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         assert!(len > 0 && len.is_multiple_of(PAGE_BYTES as u64), "{len} is not a page boundary");
-        self.medium.set_len(place(len / PAGE_BYTES as u64))
+        self.file.set_len(frame_offset(len / PAGE_BYTES as u64))
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -180,7 +183,7 @@ impl StorageBackend for Pages {
         // The flag is cleared before the sync, which may not cover pages that are written
         // meanwhile.
         self.dirty.store(false, Ordering::SeqCst);
-        self.medium.sync()?;
+        self.file.sync()?;
         header.mark_durable();
         Ok(())
     }
@@ -191,20 +194,20 @@ impl StorageBackend for Pages {
             // The new header may refer to these pages, so they must be durable before it is
             // written.
             if self.dirty.swap(false, Ordering::SeqCst) {
-                self.medium.sync()?;
+                self.file.sync()?;
                 header.mark_durable();
             }
             let at = usize::try_from(offset).expect("it is within a page");
             header.page[at..at + data.len()].copy_from_slice(data);
-            return header.write(&*self.medium);
+            return header.write(&*self.file);
         }
-        let (first, count) = pages(offset, data.len());
+        let (first, count) = page_range(offset, data.len());
         let mut frames = Vec::with_capacity(count * FRAME_BYTES);
         for (page, data) in (first..).zip(data.chunks_exact(PAGE_BYTES)) {
             frames.extend_from_slice(data);
             frames.extend_from_slice(&xxh3_64_with_seed(data, page).to_le_bytes());
         }
-        self.medium.write(place(first), &frames)?;
+        self.file.write(frame_offset(first), &frames)?;
         // The flag is set after the write. A sync that ran during it and cleared the flag may not
         // have covered these pages.
         self.dirty.store(true, Ordering::SeqCst);
@@ -212,69 +215,69 @@ impl StorageBackend for Pages {
     }
 }
 
-impl Header {
-    fn none() -> Self {
-        Self { page: vec![0; PAGE_BYTES], number: 0, place: 0, written: false }
+impl HeaderState {
+    fn empty() -> Self {
+        Self { page: vec![0; PAGE_BYTES], sequence: 0, slot: 0, is_pending: false }
     }
 
     /// Reads the newer valid header.
-    fn read(medium: &dyn Medium) -> io::Result<Self> {
+    fn read(file: &dyn RawFile) -> io::Result<Self> {
         let mut newest: Option<Self> = None;
-        let mut is_fresh = true;
-        for place in 0..2 {
-            let mut frame = vec![0; SUM_BYTES + SUM_BYTES + PAGE_BYTES];
-            medium.read(place * HEADER_STEP, &mut frame)?;
-            is_fresh &= frame.iter().all(|byte| *byte == 0);
-            let (sum, rest) = frame.split_at(SUM_BYTES);
-            let (number, page) = rest.split_at(SUM_BYTES);
-            let number = u64::from_le_bytes(number.try_into().expect("it has eight bytes"));
-            let is_whole = sum == xxh3_64_with_seed(page, number).to_le_bytes();
-            if is_whole && newest.as_ref().is_none_or(|newest| newest.number < number) {
-                newest = Some(Self { page: page.to_vec(), number, place, written: false });
+        let mut is_blank = true;
+        for slot in 0..2 {
+            let mut frame = vec![0; CHECKSUM_BYTES + CHECKSUM_BYTES + PAGE_BYTES];
+            file.read(slot * HEADER_STRIDE, &mut frame)?;
+            is_blank &= frame.iter().all(|byte| *byte == 0);
+            let (checksum, rest) = frame.split_at(CHECKSUM_BYTES);
+            let (sequence, page) = rest.split_at(CHECKSUM_BYTES);
+            let sequence = u64::from_le_bytes(sequence.try_into().expect("it has eight bytes"));
+            let is_valid = checksum == xxh3_64_with_seed(page, sequence).to_le_bytes();
+            if is_valid && newest.as_ref().is_none_or(|newest| newest.sequence < sequence) {
+                newest = Some(Self { page: page.to_vec(), sequence, slot, is_pending: false });
             }
         }
         match newest {
             Some(newest) => Ok(newest),
-            None if is_fresh => Ok(Self::none()),
-            None => Err(damaged("the checksums of both headers are wrong")),
+            None if is_blank => Ok(Self::empty()),
+            None => Err(invalid_data("the checksums of both headers are wrong")),
         }
     }
 
     /// Writes the header to the place that does not have the durable one.
-    fn write(&mut self, medium: &dyn Medium) -> io::Result<()> {
-        let number = self.number + 1;
-        let mut frame = Vec::with_capacity(SUM_BYTES + SUM_BYTES + PAGE_BYTES);
-        frame.extend_from_slice(&xxh3_64_with_seed(&self.page, number).to_le_bytes());
-        frame.extend_from_slice(&number.to_le_bytes());
+    fn write(&mut self, file: &dyn RawFile) -> io::Result<()> {
+        let sequence = self.sequence + 1;
+        let mut frame = Vec::with_capacity(CHECKSUM_BYTES + CHECKSUM_BYTES + PAGE_BYTES);
+        frame.extend_from_slice(&xxh3_64_with_seed(&self.page, sequence).to_le_bytes());
+        frame.extend_from_slice(&sequence.to_le_bytes());
         frame.extend_from_slice(&self.page);
-        self.written = true;
-        medium.write((1 - self.place) * HEADER_STEP, &frame)
+        self.is_pending = true;
+        file.write((1 - self.slot) * HEADER_STRIDE, &frame)
     }
 
     /// Records that the last written header is durable.
     fn mark_durable(&mut self) {
-        if self.written {
-            self.number += 1;
-            self.place = 1 - self.place;
-            self.written = false;
+        if self.is_pending {
+            self.sequence += 1;
+            self.slot = 1 - self.slot;
+            self.is_pending = false;
         }
     }
 }
 
 /// Returns the number of the first page and the number of pages in a range of `redb`'s file.
-fn pages(offset: u64, len: usize) -> (u64, usize) {
+fn page_range(offset: u64, len: usize) -> (u64, usize) {
     let page = PAGE_BYTES as u64;
     assert!(offset.is_multiple_of(page) && len.is_multiple_of(PAGE_BYTES), "{offset}, {len}");
     (offset / page, len / PAGE_BYTES)
 }
 
 /// Returns the offset of a page, which is also the length of a file that ends before this page.
-fn place(page: u64) -> u64 {
+fn frame_offset(page: u64) -> u64 {
     assert!(page > 0, "the first page is the header");
     HEADERS_BYTES + (page - 1) * FRAME_BYTES as u64
 }
 
-fn damaged(what: &str) -> io::Error {
+fn invalid_data(what: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, what)
 }
 

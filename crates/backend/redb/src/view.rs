@@ -7,34 +7,37 @@ use backend::flat::is_beyond;
 use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
 
-use crate::content::{Content, FLAT, Tree};
+use crate::content::{FLAT, RecordsSnapshot, RedbContentStore};
 use crate::fault;
 
 /// The tree at one moment.
 pub(crate) struct RedbView {
     /// The tree, or the fault that prevented it from being opened.
-    tree: Result<Tree, home::Fault>,
+    snapshot: Result<RecordsSnapshot, home::Fault>,
     /// Declared last, so that it is dropped after the tree is closed.
-    content: Arc<Content>,
+    store: Arc<RedbContentStore>,
 }
 
 impl RedbView {
-    pub(crate) fn of(tree: Result<Tree, home::Fault>, content: Arc<Content>) -> Self {
-        Self { tree, content }
+    pub(crate) fn new(
+        snapshot: Result<RecordsSnapshot, home::Fault>,
+        store: Arc<RedbContentStore>,
+    ) -> Self {
+        Self { snapshot, store }
     }
 
-    fn tree(&self) -> Result<&Tree, home::Fault> {
-        self.tree.as_ref().map_err(Clone::clone)
+    fn snapshot(&self) -> Result<&RecordsSnapshot, home::Fault> {
+        self.snapshot.as_ref().map_err(Clone::clone)
     }
 
     fn fault(&self, error: &redb::StorageError) -> home::Fault {
-        fault::of_storage("reading", &self.content.file, error)
+        fault::from_storage_error("reading", &self.store.file, error)
     }
 }
 
 impl View for RedbView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let found = self.tree()?.get(FLAT.target(table, key).as_slice());
+        let found = self.snapshot()?.get(FLAT.target(table, key).as_slice());
         let found = found.map_err(|error| self.fault(&error))?;
         Ok(found.map(|value| Bytes::copy_from_slice(value.value())))
     }
@@ -47,9 +50,9 @@ impl View for RedbView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let (tree, mut left) = (self.tree()?, FLAT.within(table, bounds));
-        while let Some(within) = left.take() {
-            let range = tree.range::<&[u8]>(within.range());
+        let (snapshot, mut remaining) = (self.snapshot()?, FLAT.within(table, bounds));
+        while let Some(key_range) = remaining.take() {
+            let range = snapshot.range::<&[u8]>(key_range.range());
             let mut range = range.map_err(|error| self.fault(&error))?;
             loop {
                 let next = match direction {
@@ -64,9 +67,9 @@ impl View for RedbView {
                     Projection::Records => visit(key, value.value()),
                 };
                 match step {
-                    Step::Seek(sought) if is_beyond(&sought, key, direction) => {
-                        let sought = Bound::Included(FLAT.target(table, &sought));
-                        left = within.from(sought, direction);
+                    Step::Seek(target) if is_beyond(&target, key, direction) => {
+                        let target = Bound::Included(FLAT.target(table, &target));
+                        remaining = key_range.from(target, direction);
                         break;
                     }
                     Step::Next | Step::Seek(_) => {}

@@ -16,20 +16,20 @@ use store_rocksdb::fault;
 
 use crate::view::RocksdbView;
 
-const FILES: &str = "rocksdb";
+const DATABASE_DIR: &str = "rocksdb";
 /// The maximum number of memtables, including the one that receives new batches.
-const MEMTABLES: i32 = 4;
+const MEMTABLES_MAX: i32 = 4;
 /// The number of bytes that are read and decompressed at once.
 const BLOCK_BYTES: usize = 16 << 10;
 /// The size of the filters for each key. With this size, one in a hundred look-ups searches a file
 /// unnecessarily.
-const FILTER_BITS: f64 = 10.0;
+const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// The upper levels are not compressed, because they are soon written again and read most often.
 const COMPRESSION: [DBCompressionType; 3] =
     [DBCompressionType::None, DBCompressionType::None, DBCompressionType::Snappy];
 
 /// An ordered storage engine based on RocksDB, in a directory of its own.
-pub type RocksdbBackend = home::Engine<Content>;
+pub type RocksdbBackend = home::Engine<RocksdbContentStore>;
 
 /// Limits for the engine's memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,28 +43,27 @@ pub struct Options {
 
 impl Options {
     /// The options that members use, the same as for `backend-lsm`.
-    pub const USUAL: Self = Self { cache_bytes: 64 << 20, memtable_bytes: 16 << 20 };
+    pub const DEFAULT: Self = Self { cache_bytes: 64 << 20, memtable_bytes: 16 << 20 };
 
-    fn of_rocksdb(&self) -> rocksdb::Options {
+    fn rocksdb_options(&self) -> rocksdb::Options {
         // Each journal then describes the end of the one before it. Otherwise a power failure could
         // keep the beginning of a new journal and lose the end of the old one without notice.
-        let checked =
-            store_rocksdb::options().get_options_from_string("track_and_verify_wals=true");
-        let mut options = checked.expect("the linked RocksDB has this option");
+        let parsed = store_rocksdb::options().get_options_from_string("track_and_verify_wals=true");
+        let mut options = parsed.expect("the linked RocksDB has this option");
         options.set_write_buffer_size(self.memtable_bytes);
-        options.set_max_write_buffer_number(MEMTABLES);
+        options.set_max_write_buffer_number(MEMTABLES_MAX);
         options.set_target_file_size_base(self.memtable_bytes as u64);
         options.set_max_bytes_for_level_base(4 * self.memtable_bytes as u64);
         options.set_compression_per_level(&COMPRESSION);
         // Unsynced data may be lost, so a system call for each batch would have no benefit.
         options.set_manual_wal_flush(true);
-        let mut blocks = BlockBasedOptions::default();
-        blocks.set_block_cache(&Cache::new_lru_cache(self.cache_bytes));
-        blocks.set_block_size(BLOCK_BYTES);
-        blocks.set_bloom_filter(FILTER_BITS, false);
-        blocks.set_cache_index_and_filter_blocks(true);
-        blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
-        options.set_block_based_table_factory(&blocks);
+        let mut block_options = BlockBasedOptions::default();
+        block_options.set_block_cache(&Cache::new_lru_cache(self.cache_bytes));
+        block_options.set_block_size(BLOCK_BYTES);
+        block_options.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
+        block_options.set_cache_index_and_filter_blocks(true);
+        block_options.set_pin_l0_filter_and_index_blocks_in_cache(true);
+        options.set_block_based_table_factory(&block_options);
         options
     }
 }
@@ -74,51 +73,51 @@ impl Options {
 /// # Invariants
 ///
 /// - Batches are numbered without gaps, and the database contains the number of the last one.
-pub struct Content {
+pub struct RocksdbContentStore {
     database: DB,
-    pub(crate) files: PathBuf,
-    books: BatchCounter,
+    pub(crate) db_path: PathBuf,
+    batch_counter: BatchCounter,
     /// Declared last, so that it is dropped after all files are closed.
-    place: ContentDir,
+    dir: ContentDir,
 }
 
-impl home::ContentStore for Content {
+impl home::ContentStore for RocksdbContentStore {
     type Options = Options;
 
     const KIND: HomeKind =
         HomeKind { owner: "backend-rocksdb", format: 1, marker: "engine", content: "content" };
 
     fn create(
-        place: ContentDir,
+        dir: ContentDir,
         options: &Options,
         records: &mut dyn Records,
     ) -> Result<Self, backend::Fault> {
-        let files = place.path().join(FILES);
-        let database = store_rocksdb::create(&files, options.of_rocksdb())?;
-        let books = BatchCounter::create(&place)?;
-        let this = Self { database, files, books, place };
-        this.fill(options, records)?;
-        sync_recursively(&this.files)?;
+        let db_path = dir.path().join(DATABASE_DIR);
+        let database = store_rocksdb::create(&db_path, options.rocksdb_options())?;
+        let batch_counter = BatchCounter::create(&dir)?;
+        let this = Self { database, db_path, batch_counter, dir };
+        this.bulk_load(options, records)?;
+        sync_recursively(&this.db_path)?;
         Ok(this)
     }
 
-    fn open(place: ContentDir, options: &Options) -> Result<Self, Fault> {
-        let mut books = BatchCounter::open(&place)?;
-        let files = place.path().join(FILES);
-        let database = store_rocksdb::open(&files, &options.of_rocksdb())?;
+    fn open(dir: ContentDir, options: &Options) -> Result<Self, Fault> {
+        let mut batch_counter = BatchCounter::open(&dir)?;
+        let db_path = dir.path().join(DATABASE_DIR);
+        let database = store_rocksdb::open(&db_path, &options.rocksdb_options())?;
         let count = database
             .get(BatchCounter::COUNT_KEY)
-            .map_err(|error| fault("reading", &files, &error))?;
-        books.check(&files, count.as_deref())?;
-        Ok(Self { database, files, books, place })
+            .map_err(|error| fault("reading", &db_path, &error))?;
+        batch_counter.check(&db_path, count.as_deref())?;
+        Ok(Self { database, db_path, batch_counter, dir })
     }
 
     fn dir(&self) -> &ContentDir {
-        &self.place
+        &self.dir
     }
 
     fn view(self: &Arc<Self>) -> Arc<dyn View> {
-        Arc::new(RocksdbView::of(Arc::clone(self)))
+        Arc::new(RocksdbView::new(Arc::clone(self)))
     }
 
     fn write(&self, batch: Batch) -> Result<(), Fault> {
@@ -132,36 +131,36 @@ impl home::ContentStore for Content {
                     writes.delete(BatchCounter::RECORD_KEYS.key(table, &key))
                 }
                 Operation::DeleteRange { start, end } => {
-                    if let Some(within) =
+                    if let Some(key_range) =
                         BatchCounter::RECORD_KEYS.range(table, &start, end.as_deref())
                     {
-                        let (low, high) = ends(within);
+                        let (low, high) = half_open_range(key_range);
                         writes.delete_range(low, high);
                     }
                 }
             }
         }
         // The number is in the same batch, so the loss of a batch also loses its number.
-        writes.put(BatchCounter::COUNT_KEY, self.books.next_value());
+        writes.put(BatchCounter::COUNT_KEY, self.batch_counter.next_value());
         self.commit(writes)?;
-        self.books.record_write();
+        self.batch_counter.record_write();
         Ok(())
     }
 
     fn sync(&self) -> Result<(), Fault> {
         // The number is read before the sync, which may not cover batches that are written
         // meanwhile.
-        let written = self.books.written();
+        let written = self.batch_counter.written();
         let synced = self.database.flush_wal(true);
-        synced.map_err(|error| fault("syncing", &self.files, &error))?;
-        self.books.record_sync(written)
+        synced.map_err(|error| fault("syncing", &self.db_path, &error))?;
+        self.batch_counter.record_sync(written)
     }
 
     fn stats(&self) -> Stats {
         // If the database has an error, the next read or write reports it.
         let property =
             |name| self.database.property_int_value(name).ok().flatten().unwrap_or_default();
-        let (disk_bytes, memtables) = (self.place.disk_bytes(), property(CUR_SIZE_ALL_MEM_TABLES));
+        let (disk_bytes, memtables) = (self.dir.disk_bytes(), property(CUR_SIZE_ALL_MEM_TABLES));
         Stats {
             disk_bytes,
             // The files that the database reads, and the data that is not in files yet.
@@ -173,25 +172,29 @@ impl home::ContentStore for Content {
     }
 }
 
-impl Content {
+impl RocksdbContentStore {
     pub(crate) fn database(&self) -> &DB {
         &self.database
     }
 
     fn commit(&self, writes: WriteBatch) -> Result<(), Fault> {
-        store_rocksdb::write(&self.database, &self.files, writes, WriteOptions::default())
+        store_rocksdb::write(&self.database, &self.db_path, writes, WriteOptions::default())
     }
 
     /// Adds records to an empty database, followed by the number of the first batch. This thread
     /// writes the sorted files itself. A flush in the background would wait for a full disk to get
     /// space again, instead of failing.
-    fn fill(&self, options: &Options, records: &mut dyn Records) -> Result<(), backend::Fault> {
-        let failed = |error| fault("writing", &self.files, &error);
-        let (file_bytes, options) = (options.memtable_bytes as u64, options.of_rocksdb());
+    fn bulk_load(
+        &self,
+        options: &Options,
+        records: &mut dyn Records,
+    ) -> Result<(), backend::Fault> {
+        let failed = |error| fault("writing", &self.db_path, &error);
+        let (file_bytes, options) = (options.memtable_bytes as u64, options.rocksdb_options());
         let mut records = BatchCounter::RECORD_KEYS.ascending(records);
         let (mut record, mut paths) = (records.next()?, Vec::new());
         while record.is_some() {
-            let path = self.place.path().join(format!("filling-{}.sst", paths.len()));
+            let path = self.dir.path().join(format!("filling-{}.sst", paths.len()));
             let mut file = SstFileWriter::create(&options);
             file.open(&path).map_err(failed)?;
             while let Some((key, value)) = record.take_if(|_| file.file_size() < file_bytes) {
@@ -202,9 +205,9 @@ impl Content {
             paths.push(path);
         }
         if !paths.is_empty() {
-            let mut moving = IngestExternalFileOptions::default();
-            moving.set_move_files(true);
-            self.database.ingest_external_file_opts(&moving, paths).map_err(failed)?;
+            let mut ingest_options = IngestExternalFileOptions::default();
+            ingest_options.set_move_files(true);
+            self.database.ingest_external_file_opts(&ingest_options, paths).map_err(failed)?;
         }
         let mut writes = WriteBatch::default();
         writes.put(BatchCounter::COUNT_KEY, BatchCounter::FIRST.to_be_bytes());
@@ -214,17 +217,17 @@ impl Content {
 }
 
 /// Converts the bounds into the first key within them and the first key after them.
-pub(crate) fn ends(within: Within) -> (Vec<u8>, Vec<u8>) {
+pub(crate) fn half_open_range(key_range: Within) -> (Vec<u8>, Vec<u8>) {
     // The next possible key is the same key with a zero byte appended.
-    let after = |mut key: Vec<u8>| {
+    let successor = |mut key: Vec<u8>| {
         key.push(0);
         key
     };
-    match within.into_bounds() {
+    match key_range.into_bounds() {
         (Bound::Included(low), Bound::Excluded(high)) => (low, high),
-        (Bound::Excluded(low), Bound::Excluded(high)) => (after(low), high),
-        (Bound::Included(low), Bound::Included(high)) => (low, after(high)),
-        (Bound::Excluded(low), Bound::Included(high)) => (after(low), after(high)),
+        (Bound::Excluded(low), Bound::Excluded(high)) => (successor(low), high),
+        (Bound::Included(low), Bound::Included(high)) => (low, successor(high)),
+        (Bound::Excluded(low), Bound::Included(high)) => (successor(low), successor(high)),
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => {
             unreachable!("records have a prefix, so their bounds are limited on both sides")
         }

@@ -10,12 +10,12 @@ use rocksdb::{DBRawIterator, ReadOptions, Snapshot};
 use self_cell::self_cell;
 use store_rocksdb::fault;
 
-use crate::content::{Content, ends};
+use crate::content::{RocksdbContentStore, half_open_range};
 
 self_cell! {
     /// A snapshot together with its database.
-    struct Pinned {
-        owner: Arc<Content>,
+    struct OwnedSnapshot {
+        owner: Arc<RocksdbContentStore>,
         #[covariant]
         dependent: Snapshot,
     }
@@ -23,24 +23,26 @@ self_cell! {
 
 /// The database up to a sequence number.
 pub(crate) struct RocksdbView {
-    pinned: Pinned,
+    snapshot: OwnedSnapshot,
 }
 
 impl RocksdbView {
     /// Creates a view of everything written so far.
-    pub(crate) fn of(content: Arc<Content>) -> Self {
-        Self { pinned: Pinned::new(content, |content| content.database().snapshot()) }
+    pub(crate) fn new(store: Arc<RocksdbContentStore>) -> Self {
+        Self { snapshot: OwnedSnapshot::new(store, |store| store.database().snapshot()) }
     }
 
     fn fault(&self, error: &rocksdb::Error) -> Fault {
-        fault("reading", &self.pinned.borrow_owner().files, error).into()
+        fault("reading", &self.snapshot.borrow_owner().db_path, error).into()
     }
 }
 
 impl View for RocksdbView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let found =
-            self.pinned.borrow_dependent().get_pinned(BatchCounter::RECORD_KEYS.target(table, key));
+        let found = self
+            .snapshot
+            .borrow_dependent()
+            .get_pinned(BatchCounter::RECORD_KEYS.target(table, key));
         let found = found.map_err(|error| self.fault(&error))?;
         Ok(found.map(|value| Bytes::copy_from_slice(&value)))
     }
@@ -53,12 +55,14 @@ impl View for RocksdbView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let Some(within) = BatchCounter::RECORD_KEYS.within(table, bounds) else { return Ok(()) };
-        let (low, high) = ends(within);
+        let Some(key_range) = BatchCounter::RECORD_KEYS.within(table, bounds) else {
+            return Ok(());
+        };
+        let (low, high) = half_open_range(key_range);
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(low);
         options.set_iterate_upper_bound(high);
-        let mut records = self.pinned.borrow_dependent().raw_iterator_opt(options);
+        let mut records = self.snapshot.borrow_dependent().raw_iterator_opt(options);
         match direction {
             Direction::Ascending => records.seek_to_first(),
             Direction::Descending => records.seek_to_last(),
@@ -70,10 +74,10 @@ impl View for RocksdbView {
                 Projection::Records => visit(key, value),
             };
             match step {
-                Step::Seek(sought) if is_beyond(&sought, key, direction) => {
+                Step::Seek(target) if is_beyond(&target, key, direction) => {
                     seek(
                         &mut records,
-                        &BatchCounter::RECORD_KEYS.target(table, &sought),
+                        &BatchCounter::RECORD_KEYS.target(table, &target),
                         direction,
                     );
                 }
@@ -92,9 +96,9 @@ fn advance(records: &mut DBRawIterator<'_>, direction: Direction) {
     }
 }
 
-fn seek(records: &mut DBRawIterator<'_>, sought: &[u8], direction: Direction) {
+fn seek(records: &mut DBRawIterator<'_>, target: &[u8], direction: Direction) {
     match direction {
-        Direction::Ascending => records.seek(sought),
-        Direction::Descending => records.seek_for_prev(sought),
+        Direction::Ascending => records.seek(target),
+        Direction::Descending => records.seek_for_prev(target),
     }
 }

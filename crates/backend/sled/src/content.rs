@@ -8,19 +8,19 @@ use home::{BatchCounter, ContentDir, Fault, HomeKind, catch_damage, sync_recursi
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use store_sled::{SledDatabase, fault};
 
-use crate::history::History;
+use crate::undo_log::UndoLog;
 use crate::view::SledView;
 
-const FILES: &str = "sled";
+const DATABASE_DIR: &str = "sled";
 /// The size of the batches in which a replacement is written, in bytes.
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// An ordered storage engine based on `sled`, in a directory of its own.
-pub type SledBackend = home::Engine<Content>;
+pub type SledBackend = home::Engine<SledContentStore>;
 /// The free space that a replacement leaves for the buffers that `sled` has not written yet.
-const SPARE_BYTES: u64 = 8 << 20;
+const HEADROOM_BYTES: u64 = 8 << 20;
 /// How many times `sled` may write a new record, because it rewrites pages when they split.
-const WRITTEN_FACTOR: u64 = 4;
+const WRITE_AMPLIFICATION: u64 = 4;
 
 /// The options of an engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,80 +51,87 @@ impl Options {
 ///
 /// - Batches are numbered without gaps, and the tree contains the number of the last one.
 /// - While a thread holds the lock of `history`, the tree contains only complete batches.
-pub struct Content {
-    store: SledDatabase,
-    books: BatchCounter,
-    history: RwLock<History>,
+pub struct SledContentStore {
+    database: SledDatabase,
+    batch_counter: BatchCounter,
+    undo_log: RwLock<UndoLog>,
     cache_bytes: u64,
     /// Declared last, so that it is dropped after all files are closed.
-    place: ContentDir,
+    dir: ContentDir,
 }
 
-impl home::ContentStore for Content {
+impl home::ContentStore for SledContentStore {
     type Options = Options;
 
     const KIND: HomeKind =
         HomeKind { owner: "backend-sled", format: 1, marker: "engine", content: "content" };
 
     fn create(
-        place: ContentDir,
+        dir: ContentDir,
         options: &Options,
         records: &mut dyn Records,
     ) -> Result<Self, backend::Fault> {
         let Options { cache_bytes, power_failure: PowerFailure::MayCostTheData } = *options;
-        let store =
-            SledDatabase::open(&place.path().join(FILES), cache_bytes, BatchCounter::COUNT_KEY)?;
-        fill(&store, &place, records)?;
-        store.sync()?;
-        sync_recursively(store.path())?;
-        let books = BatchCounter::create(&place)?;
-        let history = RwLock::new(History::since(BatchCounter::FIRST));
-        Ok(Self { store, books, history, cache_bytes, place })
+        let database = SledDatabase::open(
+            &dir.path().join(DATABASE_DIR),
+            cache_bytes,
+            BatchCounter::COUNT_KEY,
+        )?;
+        bulk_load(&database, &dir, records)?;
+        database.sync()?;
+        sync_recursively(database.path())?;
+        let batch_counter = BatchCounter::create(&dir)?;
+        let undo_log = RwLock::new(UndoLog::new(BatchCounter::FIRST));
+        Ok(Self { database, batch_counter, undo_log, cache_bytes, dir })
     }
 
-    fn open(place: ContentDir, options: &Options) -> Result<Self, Fault> {
+    fn open(dir: ContentDir, options: &Options) -> Result<Self, Fault> {
         let Options { cache_bytes, power_failure: PowerFailure::MayCostTheData } = *options;
-        let mut books = BatchCounter::open(&place)?;
-        let store =
-            SledDatabase::open(&place.path().join(FILES), cache_bytes, BatchCounter::COUNT_KEY)?;
-        let count = catch_damage(store.path(), || {
-            let count = store.tree().get(BatchCounter::COUNT_KEY);
-            count.map_err(|error| fault("reading", store.path(), &error))
+        let mut batch_counter = BatchCounter::open(&dir)?;
+        let database = SledDatabase::open(
+            &dir.path().join(DATABASE_DIR),
+            cache_bytes,
+            BatchCounter::COUNT_KEY,
+        )?;
+        let count = catch_damage(database.path(), || {
+            let count = database.tree().get(BatchCounter::COUNT_KEY);
+            count.map_err(|error| fault("reading", database.path(), &error))
         })?;
-        books.check(store.path(), count.as_deref())?;
-        let history = RwLock::new(History::since(books.written()));
-        Ok(Self { store, books, history, cache_bytes, place })
+        batch_counter.check(database.path(), count.as_deref())?;
+        let undo_log = RwLock::new(UndoLog::new(batch_counter.written()));
+        Ok(Self { database, batch_counter, undo_log, cache_bytes, dir })
     }
 
     fn dir(&self) -> &ContentDir {
-        &self.place
+        &self.dir
     }
 
     fn view(self: &Arc<Self>) -> Arc<dyn View> {
-        let number = self.history_mut().open_view();
-        Arc::new(SledView::of(number, Arc::clone(self)))
+        let batch_number = self.undo_log_mut().open_view();
+        Arc::new(SledView::new(batch_number, Arc::clone(self)))
     }
 
     fn write(&self, batch: Batch) -> Result<(), Fault> {
-        let path = self.store.path();
+        let path = self.database.path();
         let failed = |error| fault("writing", path, &error);
-        let mut changes = BatchCounter::RECORD_KEYS.changes(batch, |within| self.keys(within))?;
+        let mut changes =
+            BatchCounter::RECORD_KEYS.changes(batch, |key_range| self.keys_in(key_range))?;
         // The history stays locked until the whole batch is in the tree, so that no view sees half
         // of it.
-        let mut history = self.history_mut();
+        let mut undo_log = self.undo_log_mut();
         catch_damage(path, || {
-            if history.is_watched() {
+            if undo_log.has_views() {
                 for key in changes.keys() {
-                    history.remember(key, self.store.tree().get(key).map_err(failed)?);
+                    undo_log.save_old_value(key, self.database.tree().get(key).map_err(failed)?);
                 }
             }
             changes.insert(
                 BatchCounter::COUNT_KEY.into(),
-                Some(self.books.next_value().to_vec().into()),
+                Some(self.batch_counter.next_value().to_vec().into()),
             );
-            self.store.apply(changes)?;
-            self.books.record_write();
-            history.advance();
+            self.database.apply(changes)?;
+            self.batch_counter.record_write();
+            undo_log.advance();
             Ok(())
         })
     }
@@ -132,43 +139,43 @@ impl home::ContentStore for Content {
     fn sync(&self) -> Result<(), Fault> {
         // The number is read before the sync, which may not cover batches that are written
         // meanwhile.
-        let written = self.books.written();
-        self.store.sync()?;
-        self.books.record_sync(written)
+        let written = self.batch_counter.written();
+        self.database.sync()?;
+        self.batch_counter.record_sync(written)
     }
 
     fn stats(&self) -> Stats {
-        let disk_bytes = self.place.disk_bytes();
+        let disk_bytes = self.dir.disk_bytes();
         Stats {
             disk_bytes,
             // `sled` reports only the total size of its files.
             live_bytes: disk_bytes,
-            memory_bytes: self.cache_bytes + self.history().bytes() as u64,
+            memory_bytes: self.cache_bytes + self.undo_log().bytes() as u64,
             // The engine stops if a write finds no disk space.
             cramped: false,
         }
     }
 }
 
-impl Content {
-    pub(crate) fn store(&self) -> &SledDatabase {
-        &self.store
+impl SledContentStore {
+    pub(crate) fn database(&self) -> &SledDatabase {
+        &self.database
     }
 
     /// Locks the history for reading. No batch is written while the lock is held.
-    pub(crate) fn history(&self) -> RwLockReadGuard<'_, History> {
+    pub(crate) fn undo_log(&self) -> RwLockReadGuard<'_, UndoLog> {
         // If a thread panicked while it held the lock, the engine has stopped.
-        self.history.read()
+        self.undo_log.read()
     }
 
-    pub(crate) fn history_mut(&self) -> RwLockWriteGuard<'_, History> {
-        self.history.write()
+    pub(crate) fn undo_log_mut(&self) -> RwLockWriteGuard<'_, UndoLog> {
+        self.undo_log.write()
     }
 
-    fn keys(&self, within: &Within) -> Result<Vec<Vec<u8>>, Fault> {
-        let path = self.store.path();
+    fn keys_in(&self, key_range: &Within) -> Result<Vec<Vec<u8>>, Fault> {
+        let path = self.database.path();
         catch_damage(path, || {
-            let found = self.store.tree().range::<&[u8], _>(within.range()).keys();
+            let found = self.database.tree().range::<&[u8], _>(key_range.range()).keys();
             found
                 .map(|key| key.map(|key| key.to_vec()))
                 .collect::<Result<_, _>>()
@@ -179,15 +186,15 @@ impl Content {
 
 /// Writes records in ascending order into an empty store, followed by the number of the first
 /// batch.
-fn fill(
-    store: &SledDatabase,
-    place: &ContentDir,
+fn bulk_load(
+    database: &SledDatabase,
+    dir: &ContentDir,
     records: &mut dyn Records,
 ) -> Result<(), backend::Fault> {
     // If a write fails in `sled`'s threads, a flush can wait for ever. So the disk must not fill.
     let apply = |writes, bytes: usize| {
-        place.check_free_space(SPARE_BYTES + WRITTEN_FACTOR * bytes as u64)?;
-        store.apply(writes)
+        dir.check_free_space(HEADROOM_BYTES + WRITE_AMPLIFICATION * bytes as u64)?;
+        database.apply(writes)
     };
     let (mut writes, mut bytes) = (Changes::new(), 0);
     let mut records = BatchCounter::RECORD_KEYS.ascending(records);

@@ -72,7 +72,7 @@
 //! [`SledBackend`], then `history.rs` and `content.rs`.
 
 mod content;
-mod history;
+mod undo_log;
 mod view;
 
 pub use content::{Options, PowerFailure, SledBackend};

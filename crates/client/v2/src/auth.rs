@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::message::{Answer, Request, list};
+use crate::message::{RawRequest, RawResponse, list};
 
-const SWITCH: &str = "/v2/auth/enable";
+const ENABLE: &str = "/v2/auth/enable";
 const USERS: &str = "/v2/auth/users";
 const ROLES: &str = "/v2/auth/roles";
 
@@ -60,12 +60,12 @@ impl<'a> Auth<'a> {
 
     /// Enables authentication. The user `root` must exist.
     pub async fn enable(self) -> Result<(), Error> {
-        self.call(Request::new(Method::PUT, SWITCH)).await.map(drop)
+        self.call(RawRequest::new(Method::PUT, ENABLE)).await.map(drop)
     }
 
     /// Disables authentication.
     pub async fn disable(self) -> Result<(), Error> {
-        self.call(Request::new(Method::DELETE, SWITCH)).await.map(drop)
+        self.call(RawRequest::new(Method::DELETE, ENABLE)).await.map(drop)
     }
 
     /// All users.
@@ -75,26 +75,26 @@ impl<'a> Auth<'a> {
             #[serde(deserialize_with = "list")]
             users: Vec<UserJson>,
         }
-        let listing: Listing = self.call(Request::new(Method::GET, USERS)).await?.json()?;
+        let listing: Listing = self.call(RawRequest::new(Method::GET, USERS)).await?.json()?;
         Ok(listing.users.into_iter().map(UserJson::into_user).collect())
     }
 
     /// One user.
     pub async fn user(self, name: &str) -> Result<User, Error> {
-        let answer = self.call(Request::for_item(Method::GET, USERS, name)?).await?;
-        answer.json().map(UserJson::into_user)
+        let response = self.call(RawRequest::for_item(Method::GET, USERS, name)?).await?;
+        response.json().map(UserJson::into_user)
     }
 
     /// Sets the password of a user, and creates the user if it does not exist.
     pub async fn set_password(self, name: &str, password: &str) -> Result<(), Error> {
-        let request = Request::for_item(Method::PUT, USERS, name)?;
+        let request = RawRequest::for_item(Method::PUT, USERS, name)?;
         let request = request.with_json(&json!({ "user": name, "password": password }));
-        self.call(Request { has_password: true, ..request }).await.map(drop)
+        self.call(RawRequest { has_password: true, ..request }).await.map(drop)
     }
 
     /// Removes a user.
     pub async fn remove_user(self, name: &str) -> Result<(), Error> {
-        self.call(Request::for_item(Method::DELETE, USERS, name)?).await.map(drop)
+        self.call(RawRequest::for_item(Method::DELETE, USERS, name)?).await.map(drop)
     }
 
     /// Gives roles to a user.
@@ -114,15 +114,15 @@ impl<'a> Auth<'a> {
             #[serde(deserialize_with = "list")]
             roles: Vec<RoleJson>,
         }
-        let answer = self.0.send(&Request::new(Method::GET, ROLES)).await?;
-        let listing: Listing = answer.with_status(&[200])?.json()?;
+        let response = self.0.send(&RawRequest::new(Method::GET, ROLES)).await?;
+        let listing: Listing = response.expect_status(&[200])?.json()?;
         Ok(listing.roles.into_iter().map(RoleJson::into_role).collect())
     }
 
     /// One role.
     pub async fn role(self, name: &str) -> Result<Role, Error> {
-        let answer = self.call(Request::for_item(Method::GET, ROLES, name)?).await?;
-        answer.json().map(RoleJson::into_role)
+        let response = self.call(RawRequest::for_item(Method::GET, ROLES, name)?).await?;
+        response.json().map(RoleJson::into_role)
     }
 
     /// Creates a role without permissions.
@@ -132,7 +132,7 @@ impl<'a> Auth<'a> {
 
     /// Removes a role.
     pub async fn remove_role(self, name: &str) -> Result<(), Error> {
-        self.call(Request::for_item(Method::DELETE, ROLES, name)?).await.map(drop)
+        self.call(RawRequest::for_item(Method::DELETE, ROLES, name)?).await.map(drop)
     }
 
     /// Gives a role access to a path, and returns the changed role.
@@ -147,12 +147,12 @@ impl<'a> Auth<'a> {
         self.put(ROLES, role, change).await?.json().map(RoleJson::into_role)
     }
 
-    async fn put(self, collection: &str, name: &str, body: Value) -> Result<Answer, Error> {
-        self.call(Request::for_item(Method::PUT, collection, name)?.with_json(&body)).await
+    async fn put(self, collection: &str, name: &str, body: Value) -> Result<RawResponse, Error> {
+        self.call(RawRequest::for_item(Method::PUT, collection, name)?.with_json(&body)).await
     }
 
-    async fn call(self, request: Request) -> Result<Answer, Error> {
-        self.0.send(&request).await?.successful()
+    async fn call(self, request: RawRequest) -> Result<RawResponse, Error> {
+        self.0.send(&request).await?.expect_success()
     }
 }
 

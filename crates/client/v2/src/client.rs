@@ -15,13 +15,13 @@ use tower_service::Service;
 use urls::Target;
 
 use crate::error::{Attempt, Error};
-use crate::message::{Answer, Request};
+use crate::message::{RawRequest, RawResponse};
 
 /// The limit for connecting if no other timeout is shorter. etcd's client has the same.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A recursive listing contains the whole store, which a member keeps in its memory.
-const ANSWER_BYTES_MAX: usize = 1 << 30;
+const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
 /// The settings of a [`Client`].
 #[derive(Clone)]
@@ -36,7 +36,7 @@ pub struct Options {
     /// How long a call may take with all endpoints together. It does not limit a watch.
     pub total_timeout: Option<Duration>,
     /// The length from which an answer is an error. The default is 1 GiB.
-    pub answer_bytes_max: usize,
+    pub response_bytes_max: usize,
     /// Receives each request as a command line of `curl`, before it is sent.
     pub trace: Option<fn(&str)>,
 }
@@ -49,7 +49,7 @@ impl Default for Options {
             user: None,
             header_timeout: Some(Duration::from_secs(2)),
             total_timeout: Some(Duration::from_secs(5)),
-            answer_bytes_max: ANSWER_BYTES_MAX,
+            response_bytes_max: RESPONSE_BYTES_MAX,
             trace: None,
         }
     }
@@ -57,7 +57,7 @@ impl Default for Options {
 
 /// The endpoints of a cluster, and the settings for requests to them.
 pub struct Client {
-    endpoints: Vec<Endpoint>,
+    endpoints: Vec<V2Endpoint>,
     /// The position of the endpoint that the next request tries first.
     preferred: AtomicUsize,
     connector: Connector,
@@ -98,40 +98,47 @@ impl Client {
         if endpoints.is_empty() {
             return Err(Error::NoEndpoints);
         }
-        let parsed = endpoints.iter().map(|text| Endpoint::parse(text, &self.options));
+        let parsed = endpoints.iter().map(|text| V2Endpoint::parse(text, &self.options));
         let parsed = parsed.collect::<Result<Vec<_>, _>>()?;
         let last = self.endpoints.get(self.preferred.load(Ordering::Relaxed));
-        let kept = last.and_then(|last| endpoints.iter().position(|text| *text == last.text));
-        self.preferred.store(kept.unwrap_or(0), Ordering::Relaxed);
+        let last_position =
+            last.and_then(|last| endpoints.iter().position(|text| *text == last.text));
+        self.preferred.store(last_position.unwrap_or(0), Ordering::Relaxed);
         self.endpoints = parsed;
         Ok(())
     }
 
     /// Sends a request to the cluster. The answer's status is below 500.
-    pub(crate) async fn send(&self, request: &Request) -> Result<Answer, Error> {
+    pub(crate) async fn send(&self, request: &RawRequest) -> Result<RawResponse, Error> {
         if request.is_long_poll {
-            self.fail_over(request).await
+            self.send_with_failover(request).await
         } else {
-            self.in_time(self.fail_over(request)).await
+            self.with_total_timeout(self.send_with_failover(request)).await
         }
     }
 
     /// Reads a public page of one member, which need not be an endpoint of this client.
-    pub(crate) async fn page(&self, url: &str, path: &str) -> Result<Answer, Error> {
-        let endpoint = Endpoint::parse(url, &self.options)?;
-        let request = Request::new(Method::GET, path);
-        let exchange = self.exchange(&endpoint, &request, None);
-        self.in_time(async { exchange.await.map_err(Error::Unreachable) }).await
-    }
-
-    async fn in_time(
+    pub(crate) async fn get_from_member(
         &self,
-        call: impl Future<Output = Result<Answer, Error>>,
-    ) -> Result<Answer, Error> {
-        within(self.options.total_timeout, call).await.ok_or(Error::DeadlineExceeded)?
+        url: &str,
+        path: &str,
+    ) -> Result<RawResponse, Error> {
+        let endpoint = V2Endpoint::parse(url, &self.options)?;
+        let request = RawRequest::new(Method::GET, path);
+        let exchange = self.exchange(&endpoint, &request, None);
+        self.with_total_timeout(async { exchange.await.map_err(Error::Unreachable) }).await
     }
 
-    async fn fail_over(&self, request: &Request) -> Result<Answer, Error> {
+    async fn with_total_timeout(
+        &self,
+        call: impl Future<Output = Result<RawResponse, Error>>,
+    ) -> Result<RawResponse, Error> {
+        with_optional_timeout(self.options.total_timeout, call)
+            .await
+            .ok_or(Error::DeadlineExceeded)?
+    }
+
+    async fn send_with_failover(&self, request: &RawRequest) -> Result<RawResponse, Error> {
         let (first, count) = (self.preferred.load(Ordering::Relaxed), self.endpoints.len());
         let mut attempts = Vec::new();
         for position in (first..count).chain(0..first) {
@@ -140,11 +147,11 @@ impl Client {
                 trace(&request.as_curl(&endpoint.text));
             }
             let attempt = match self.exchange(endpoint, request, self.options.user.as_ref()).await {
-                Ok(answer) if answer.status < 500 => {
+                Ok(response) if response.status < 500 => {
                     self.preferred.store(position, Ordering::Relaxed);
-                    return Ok(answer);
+                    return Ok(response);
                 }
-                Ok(answer) => server_error(&endpoint.text, answer.status),
+                Ok(response) => server_error(&endpoint.text, response.status),
                 Err(attempt) => attempt,
             };
             self.preferred.store((position + 1) % count, Ordering::Relaxed);
@@ -160,15 +167,17 @@ impl Client {
     /// Sends a request on a new connection, and reads the whole answer.
     async fn exchange(
         &self,
-        endpoint: &Endpoint,
-        request: &Request,
+        endpoint: &V2Endpoint,
+        request: &RawRequest,
         user: Option<&(String, String)>,
-    ) -> Result<Answer, Attempt> {
+    ) -> Result<RawResponse, Attempt> {
         let unsent = |message: String| Attempt { message, was_sent: false, is_unreachable: false };
         let sent = |message: String| Attempt { message, was_sent: true, is_unreachable: false };
-        let lost = |why: String| sent(format!("client: endpoint {}: {why}", endpoint.text));
+        let connection_lost =
+            |reason: String| sent(format!("client: endpoint {}: {reason}", endpoint.text));
 
-        let message = endpoint.message(request, user).map_err(|error| unsent(error.to_string()))?;
+        let message =
+            endpoint.build_request(request, user).map_err(|error| unsent(error.to_string()))?;
         let mut connector = self.connector.clone();
         if let Some(path) = &endpoint.socket {
             connector = connector.with_unix_socket(path);
@@ -179,34 +188,35 @@ impl Client {
                 tls::ConnectError::of(&error).kind,
                 tls::ConnectErrorKind::Dial(_)
             ),
-            ..unsent(dial_words(&error))
+            ..unsent(dial_error_message(&error))
         })?;
         let connection = Connection::over(stream).await;
         let mut connection = connection.map_err(|error| unsent(tls::innermost(&error)))?;
         let limit = self.options.header_timeout.filter(|_| !request.is_long_poll);
-        let Some(response) = within(limit, connection.send(message)).await else {
+        let Some(response) = with_optional_timeout(limit, connection.send(message)).await else {
             return Err(sent(format!(
                 "client: endpoint {} exceeded header timeout",
                 endpoint.text
             )));
         };
-        let (head, body) = response.map_err(|error| lost(tls::innermost(&error)))?.into_parts();
-        let bytes_max = self.options.answer_bytes_max;
+        let (head, body) =
+            response.map_err(|error| connection_lost(tls::innermost(&error)))?.into_parts();
+        let bytes_max = self.options.response_bytes_max;
         let body = Limited::new(body, bytes_max).collect().await.map_err(|error| {
             if error.is::<LengthLimitError>() {
-                lost(format!("the answer is longer than {bytes_max} bytes"))
+                connection_lost(format!("the answer is longer than {bytes_max} bytes"))
             } else {
-                lost(tls::innermost(&*error))
+                connection_lost(tls::innermost(&*error))
             }
         })?;
         let index = head.headers.get("x-etcd-index");
         let index = index.and_then(|value| value.to_str().ok()?.parse::<u64>().ok()).unwrap_or(0);
-        Ok(Answer { status: head.status.as_u16(), index, body: body.to_bytes() })
+        Ok(RawResponse { status: head.status.as_u16(), index, body: body.to_bytes() })
     }
 }
 
 /// Where a member serves clients.
-struct Endpoint {
+struct V2Endpoint {
     text: String,
     uri: Uri,
     socket: Option<String>,
@@ -214,9 +224,9 @@ struct Endpoint {
     prefix: String,
 }
 
-impl Endpoint {
+impl V2Endpoint {
     fn parse(text: &str, options: &Options) -> Result<Self, Error> {
-        let invalid = |why: &str| Error::Invalid(format!("invalid endpoint {text:?}: {why}"));
+        let invalid = |reason: &str| Error::Invalid(format!("invalid endpoint {text:?}: {reason}"));
         let target = Target::parse(text, options.tls.is_some()).map_err(invalid)?;
         let uri = target.uri.parse::<Uri>().map_err(|error| invalid(&error.to_string()))?;
         // A connection would go to the default port instead of one that is not a number.
@@ -230,9 +240,9 @@ impl Endpoint {
         Ok(Self { text: text.to_owned(), uri, socket: target.socket, prefix })
     }
 
-    fn message(
+    fn build_request(
         &self,
-        request: &Request,
+        request: &RawRequest,
         user: Option<&(String, String)>,
     ) -> hyper::http::Result<hyper::Request<String>> {
         let mut message = hyper::Request::builder()
@@ -244,8 +254,8 @@ impl Endpoint {
             message = message.header(header::AUTHORIZATION, format!("Basic {encoded}"));
         }
         match &request.body {
-            Some((kind, content)) => {
-                message.header(header::CONTENT_TYPE, *kind).body(content.clone())
+            Some((content_type, content)) => {
+                message.header(header::CONTENT_TYPE, *content_type).body(content.clone())
             }
             None => message.body(String::new()),
         }
@@ -254,7 +264,7 @@ impl Endpoint {
 
 /// The output of a future, or `None` if the limit is over first. With a limit of zero, the future
 /// does not start.
-async fn within<F: Future>(limit: Option<Duration>, future: F) -> Option<F::Output> {
+async fn with_optional_timeout<F: Future>(limit: Option<Duration>, future: F) -> Option<F::Output> {
     match limit {
         None => Some(future.await),
         Some(limit) if limit.is_zero() => None,
@@ -263,13 +273,13 @@ async fn within<F: Future>(limit: Option<Duration>, future: F) -> Option<F::Outp
 }
 
 /// Why a connection could not be opened. Go names the system call if the port is closed.
-fn dial_words(error: &io::Error) -> String {
-    let words = error.to_string();
-    match words.rsplit_once(": ") {
-        Some((dial, why)) if error.kind() == ErrorKind::ConnectionRefused => {
-            format!("{dial}: connect: {why}")
+fn dial_error_message(error: &io::Error) -> String {
+    let message = error.to_string();
+    match message.rsplit_once(": ") {
+        Some((dial, reason)) if error.kind() == ErrorKind::ConnectionRefused => {
+            format!("{dial}: connect: {reason}")
         }
-        _ => words,
+        _ => message,
     }
 }
 

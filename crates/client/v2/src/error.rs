@@ -19,7 +19,7 @@ pub enum Error {
     #[error("client: no endpoints available")]
     NoEndpoints,
     /// Every endpoint failed. A write was not sent.
-    #[error("client: etcd cluster is unavailable or misconfigured; {}", numbered(.0))]
+    #[error("client: etcd cluster is unavailable or misconfigured; {}", format_attempts(.0))]
     Unavailable(Vec<Attempt>),
     /// The only endpoint that can answer this call failed.
     #[error("{}", .0.message)]
@@ -71,7 +71,7 @@ pub struct Attempt {
 }
 
 /// One line for each attempt.
-fn numbered(attempts: &[Attempt]) -> String {
+fn format_attempts(attempts: &[Attempt]) -> String {
     let lines = attempts.iter().enumerate();
     let lines = lines.map(|(number, attempt)| format!("error #{number}: {}\n", attempt.message));
     lines.collect::<Vec<_>>().join("; ")

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::message::{Answer, Form, Request};
+use crate::message::{EncodedForm, RawRequest, RawResponse};
 
 /// The pause after a long poll without an event. It keeps a server that ends each poll at once from
 /// causing a busy loop. It is short because a watch without an index misses events in this time.
@@ -67,7 +67,7 @@ pub struct Condition {
 }
 
 impl Condition {
-    fn add_to(&self, query: &mut Form) {
+    fn add_to(&self, query: &mut EncodedForm) {
         if let Some(index) = self.index {
             query.add("prevIndex", index.to_string());
         }
@@ -136,11 +136,11 @@ impl<'a> Keys<'a> {
 
     /// Reads a key, or lists a directory.
     pub async fn get(self, key: &[u8], options: &GetOptions) -> Result<Response, Error> {
-        let mut query = Form::default();
+        let mut query = EncodedForm::default();
         query.add("quorum", options.quorum.to_string());
         query.add("recursive", options.recursive.to_string());
         query.add("sorted", options.sorted.to_string());
-        self.call(Request::for_key(Method::GET, key, &query)).await
+        self.call(RawRequest::for_key(Method::GET, key, &query)).await
     }
 
     /// Writes a key, and creates the directories above it.
@@ -165,13 +165,13 @@ impl<'a> Keys<'a> {
         value: &[u8],
         ttl: Option<NonZeroU64>,
     ) -> Result<Response, Error> {
-        let request = Request::for_key(Method::POST, directory, &Form::default());
-        self.call(request.with_form(content(Some(value), ttl))).await
+        let request = RawRequest::for_key(Method::POST, directory, &EncodedForm::default());
+        self.call(request.with_form(body_form(Some(value), ttl))).await
     }
 
     /// Deletes a key or a directory.
     pub async fn delete(self, key: &[u8], options: &DeleteOptions) -> Result<Response, Error> {
-        let mut query = Form::default();
+        let mut query = EncodedForm::default();
         if options.dir {
             query.add("dir", "true");
         }
@@ -179,7 +179,7 @@ impl<'a> Keys<'a> {
         if options.recursive {
             query.add("recursive", "true");
         }
-        self.call(Request::for_key(Method::DELETE, key, &query)).await
+        self.call(RawRequest::for_key(Method::DELETE, key, &query)).await
     }
 
     /// A watcher of a key. It sends nothing before [`Watcher::event`] is called.
@@ -195,7 +195,7 @@ impl<'a> Keys<'a> {
         value: Option<&[u8]>,
         options: &SetOptions,
     ) -> Result<Response, Error> {
-        let mut query = Form::default();
+        let mut query = EncodedForm::default();
         if value.is_none() {
             query.add("dir", "true");
         }
@@ -203,12 +203,12 @@ impl<'a> Keys<'a> {
             query.add("prevExist", exists.to_string());
         }
         options.condition.add_to(&mut query);
-        let request = Request::for_key(Method::PUT, key, &query);
-        self.call(request.with_form(content(value, options.ttl))).await
+        let request = RawRequest::for_key(Method::PUT, key, &query);
+        self.call(request.with_form(body_form(value, options.ttl))).await
     }
 
-    async fn call(self, request: Request) -> Result<Response, Error> {
-        response_of(&self.0.send(&request).await?)
+    async fn call(self, request: RawRequest) -> Result<Response, Error> {
+        parse_response(&self.0.send(&request).await?)
     }
 }
 
@@ -228,17 +228,19 @@ impl Watcher<'_> {
     /// [`Error::Key`] with the code 401 if the members have discarded the next event.
     pub async fn event(&mut self) -> Result<Response, Error> {
         let first = self.options.after_index.map_or(0, |index| index.get().saturating_add(1));
-        let mut query = Form::default();
+        let mut query = EncodedForm::default();
         query.add("recursive", self.options.recursive.to_string());
         query.add("wait", "true");
         query.add("waitIndex", first.to_string());
-        let request =
-            Request { is_long_poll: true, ..Request::for_key(Method::GET, &self.key, &query) };
+        let request = RawRequest {
+            is_long_poll: true,
+            ..RawRequest::for_key(Method::GET, &self.key, &query)
+        };
         loop {
-            let answer = self.client.send(&request).await?;
+            let response = self.client.send(&request).await?;
             // A member ends a poll without a body after five minutes, and when it stops.
-            if answer.status != 200 || !answer.body.is_empty() {
-                let event = response_of(&answer)?;
+            if response.status != 200 || !response.body.is_empty() {
+                let event = parse_response(&response)?;
                 self.options.after_index = NonZeroU64::new(event.node.modified_index);
                 return Ok(event);
             }
@@ -247,8 +249,8 @@ impl Watcher<'_> {
     }
 }
 
-fn content(value: Option<&[u8]>, ttl: Option<NonZeroU64>) -> Form {
-    let mut form = Form::default();
+fn body_form(value: Option<&[u8]>, ttl: Option<NonZeroU64>) -> EncodedForm {
+    let mut form = EncodedForm::default();
     if let Some(ttl) = ttl {
         form.add("ttl", ttl.to_string());
     }
@@ -258,9 +260,9 @@ fn content(value: Option<&[u8]>, ttl: Option<NonZeroU64>) -> Form {
     form
 }
 
-fn response_of(answer: &Answer) -> Result<Response, Error> {
-    if !matches!(answer.status, 200 | 201) {
-        return Err(Error::Key(answer.json()?));
+fn parse_response(response: &RawResponse) -> Result<Response, Error> {
+    if !matches!(response.status, 200 | 201) {
+        return Err(Error::Key(response.json()?));
     }
-    Ok(Response { index: answer.index, ..answer.json::<Response>()? })
+    Ok(Response { index: response.index, ..response.json::<Response>()? })
 }

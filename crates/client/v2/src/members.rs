@@ -7,7 +7,7 @@ use urls::Urls;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::message::{Request, list};
+use crate::message::{RawRequest, list};
 
 const MEMBERS: &str = "/v2/members";
 
@@ -46,8 +46,8 @@ impl<'a> Members<'a> {
             #[serde(deserialize_with = "list")]
             members: Vec<Member>,
         }
-        let answer = self.0.send(&Request::new(Method::GET, MEMBERS)).await?;
-        Ok(answer.with_status(&[200])?.json::<Listing>()?.members)
+        let response = self.0.send(&RawRequest::new(Method::GET, MEMBERS)).await?;
+        Ok(response.expect_status(&[200])?.json::<Listing>()?.members)
     }
 
     /// The client URLs of all members, for [`Client::set_endpoints`].
@@ -57,37 +57,38 @@ impl<'a> Members<'a> {
 
     /// The leader.
     pub async fn leader(self) -> Result<Member, Error> {
-        let request = Request::for_item(Method::GET, MEMBERS, "leader")?;
-        self.0.send(&request).await?.with_status(&[200])?.json()
+        let request = RawRequest::for_item(Method::GET, MEMBERS, "leader")?;
+        self.0.send(&request).await?.expect_status(&[200])?.json()
     }
 
     /// Adds a voter, and returns it with its ID.
     pub async fn add(self, peer_urls: &[&str]) -> Result<Member, Error> {
-        let request = Request::new(Method::POST, MEMBERS).with_json(&body_of(peer_urls)?);
-        self.0.send(&request).await?.with_status(&[201, 409])?.successful()?.json()
+        let request = RawRequest::new(Method::POST, MEMBERS).with_json(&peer_urls_body(peer_urls)?);
+        self.0.send(&request).await?.expect_status(&[201, 409])?.expect_success()?.json()
     }
 
     /// Replaces the peer URLs of a member.
     pub async fn update(self, id: &str, peer_urls: &[&str]) -> Result<(), Error> {
-        let request = Request::for_item(Method::PUT, MEMBERS, id)?.with_json(&body_of(peer_urls)?);
-        self.0.send(&request).await?.with_status(&[204, 404, 409])?.successful().map(drop)
+        let request =
+            RawRequest::for_item(Method::PUT, MEMBERS, id)?.with_json(&peer_urls_body(peer_urls)?);
+        self.0.send(&request).await?.expect_status(&[204, 404, 409])?.expect_success().map(drop)
     }
 
     /// Removes a member. It is no error if the member has already been removed.
     pub async fn remove(self, id: &str) -> Result<(), Error> {
-        let request = Request::for_item(Method::DELETE, MEMBERS, id)?;
-        self.0.send(&request).await?.with_status(&[204, 410]).map(drop)
+        let request = RawRequest::for_item(Method::DELETE, MEMBERS, id)?;
+        self.0.send(&request).await?.expect_status(&[204, 410]).map(drop)
     }
 
     /// Whether the member with this client URL reports that it is healthy.
     pub async fn is_healthy(self, client_url: &str) -> Result<bool, Error> {
-        let page: Value = self.0.page(client_url, "/health").await?.json()?;
+        let body: Value = self.0.get_from_member(client_url, "/health").await?.json()?;
         // Some releases of etcd write a string, and others a boolean.
-        Ok(page["health"].as_str() == Some("true") || page["health"].as_bool() == Some(true))
+        Ok(body["health"].as_str() == Some("true") || body["health"].as_bool() == Some(true))
     }
 }
 
-fn body_of(peer_urls: &[&str]) -> Result<Value, Error> {
+fn peer_urls_body(peer_urls: &[&str]) -> Result<Value, Error> {
     let urls = Urls::parse(peer_urls).map_err(|error| Error::Invalid(error.to_string()))?;
     Ok(json!({ "peerURLs": urls.to_strings() }))
 }

@@ -9,10 +9,11 @@ use serde::de::DeserializeOwned;
 use crate::error::Error;
 
 /// The bytes that are escaped in a form or a query.
-const IN_FORMS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const FORM_ESCAPES: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// The bytes that are escaped in a path.
-const IN_PATHS: &AsciiSet = &IN_FORMS.remove(b'/').remove(b':').remove(b'@');
+const PATH_ESCAPES: &AsciiSet = &FORM_ESCAPES.remove(b'/').remove(b':').remove(b'@');
 
 /// The path that etcd uses for a key: it starts with a slash, and has no empty, `.` or `..`
 /// segments. A slash at the end stays.
@@ -37,7 +38,7 @@ pub fn canonical_path(path: &[u8]) -> Vec<u8> {
 }
 
 /// A request to any member.
-pub(crate) struct Request {
+pub(crate) struct RawRequest {
     pub(crate) method: Method,
     /// The escaped path with the query.
     pub(crate) path: String,
@@ -49,16 +50,16 @@ pub(crate) struct Request {
     pub(crate) has_password: bool,
 }
 
-impl Request {
+impl RawRequest {
     pub(crate) fn new(method: Method, path: impl Into<String>) -> Self {
         Self { method, path: path.into(), body: None, is_long_poll: false, has_password: false }
     }
 
     /// A request about a key.
-    pub(crate) fn for_key(method: Method, key: &[u8], query: &Form) -> Self {
+    pub(crate) fn for_key(method: Method, key: &[u8], query: &EncodedForm) -> Self {
         let key = canonical_path(key);
         let separator = if query.0.is_empty() { "" } else { "?" };
-        let path = format!("/v2/keys{}{separator}{}", percent_encode(&key, IN_PATHS), query.0);
+        let path = format!("/v2/keys{}{separator}{}", percent_encode(&key, PATH_ESCAPES), query.0);
         Self::new(method, path)
     }
 
@@ -69,10 +70,13 @@ impl Request {
                 "invalid name {name:?}: it must be one segment of a path"
             )));
         }
-        Ok(Self::new(method, format!("{collection}/{}", percent_encode(name.as_bytes(), IN_PATHS))))
+        Ok(Self::new(
+            method,
+            format!("{collection}/{}", percent_encode(name.as_bytes(), PATH_ESCAPES)),
+        ))
     }
 
-    pub(crate) fn with_form(self, form: Form) -> Self {
+    pub(crate) fn with_form(self, form: EncodedForm) -> Self {
         Self { body: Some(("application/x-www-form-urlencoded", form.0)), ..self }
     }
 
@@ -93,31 +97,31 @@ impl Request {
 
 /// The encoded fields of a query or a body.
 #[derive(Default)]
-pub(crate) struct Form(String);
+pub(crate) struct EncodedForm(String);
 
-impl Form {
+impl EncodedForm {
     pub(crate) fn add(&mut self, name: &str, value: impl AsRef<[u8]>) {
         let separator = if self.0.is_empty() { "" } else { "&" };
-        let value = percent_encode(value.as_ref(), IN_FORMS).to_string().replace("%20", "+");
+        let value = percent_encode(value.as_ref(), FORM_ESCAPES).to_string().replace("%20", "+");
         self.0.extend([separator, name, "=", value.as_str()]);
     }
 }
 
 /// The complete answer of a member.
-pub(crate) struct Answer {
+pub(crate) struct RawResponse {
     pub(crate) status: u16,
     /// The header `X-Etcd-Index`, or 0.
     pub(crate) index: u64,
     pub(crate) body: Bytes,
 }
 
-impl Answer {
+impl RawResponse {
     pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
         serde_json::from_slice(&self.body).map_err(|_| Error::InvalidJson)
     }
 
     /// Fails unless the status is one of these.
-    pub(crate) fn with_status(self, expected: &[u16]) -> Result<Self, Error> {
+    pub(crate) fn expect_status(self, expected: &[u16]) -> Result<Self, Error> {
         if expected.contains(&self.status) {
             Ok(self)
         } else {
@@ -126,15 +130,15 @@ impl Answer {
     }
 
     /// Fails with the member's message unless the status reports a success.
-    pub(crate) fn successful(self) -> Result<Self, Error> {
+    pub(crate) fn expect_success(self) -> Result<Self, Error> {
         #[derive(Deserialize)]
-        struct Rejection {
+        struct ErrorMessageJson {
             message: String,
         }
         if (200..300).contains(&self.status) {
             return Ok(self);
         }
-        Err(match self.json::<Rejection>() {
+        Err(match self.json::<ErrorMessageJson>() {
             Ok(rejection) => Error::Rejected(rejection.message),
             Err(_) => Error::UnexpectedStatus(self.status),
         })
@@ -142,10 +146,10 @@ impl Answer {
 }
 
 /// Reads a list, which Go writes as `null` if it is empty.
-pub(crate) fn list<'de, D, T>(from: D) -> Result<Vec<T>, D::Error>
+pub(crate) fn list<'de, D, T>(deserializer: D) -> Result<Vec<T>, D::Error>
 where
     D: serde::Deserializer<'de>,
     T: Deserialize<'de>,
 {
-    Option::<Vec<T>>::deserialize(from).map(Option::unwrap_or_default)
+    Option::<Vec<T>>::deserialize(deserializer).map(Option::unwrap_or_default)
 }

@@ -18,19 +18,19 @@ const EVENT: &str = r#"{"action":"set","node":{"key":"/k","value":"v","modifiedI
 const HANG_UP: u16 = 0;
 
 /// A server that sends one of its answers on each connection.
-struct Mock {
+struct MockServer {
     url: String,
     requests: Receiver<String>,
 }
 
-impl Mock {
-    fn new(answers: &[(u16, &'static str)]) -> Self {
+impl MockServer {
+    fn new(responses: &[(u16, &'static str)]) -> Self {
         let address = free_address();
         let listener = TcpListener::bind(&address).expect("the address is free");
         let (sender, requests) = channel();
-        let answers = answers.to_vec();
+        let responses = responses.to_vec();
         thread::spawn(move || {
-            for (status, body) in answers {
+            for (status, body) in responses {
                 let (mut stream, _) = listener.accept().expect("a connection can be accepted");
                 let request = read_request(BufReader::new(&stream));
                 sender.send(request).expect("the test is running");
@@ -61,32 +61,33 @@ fn read_request(mut stream: BufReader<impl Read>) -> String {
     request
 }
 
-fn patient() -> Options {
+fn long_timeouts() -> Options {
     let mut options = Options::default();
     options.header_timeout = Some(PATIENCE);
     options.total_timeout = Some(PATIENCE);
     options
 }
 
-fn client_of(urls: &[&str], options: Options) -> Client {
+fn new_client(urls: &[&str], options: Options) -> Client {
     let urls: Vec<String> = urls.iter().map(|url| (*url).to_owned()).collect();
     Client::new(&urls, options).expect("the endpoints are valid")
 }
 
 #[tokio::test]
-async fn a_read_goes_to_the_next_endpoint_after_every_failure() {
-    let [silent, failing] = [HANG_UP, 500].map(|status| Mock::new(&[(status, "")]));
-    let good = Mock::new(&[(200, EVENT)]);
-    let client = client_of(&[&free_address(), &silent.url, &failing.url, &good.url], patient());
+async fn a_read_fails_over_after_every_kind_of_failure() {
+    let [silent, failing] = [HANG_UP, 500].map(|status| MockServer::new(&[(status, "")]));
+    let good = MockServer::new(&[(200, EVENT)]);
+    let client =
+        new_client(&[&free_address(), &silent.url, &failing.url, &good.url], long_timeouts());
     let response = Keys::new(&client).get(b"k", &GetOptions::default()).await.unwrap();
     assert_eq!(response.node.value, "v");
 }
 
 #[tokio::test]
-async fn a_write_that_was_sent_is_not_repeated() {
+async fn a_write_that_was_sent_is_not_retried() {
     for status in [HANG_UP, 500] {
-        let (first, second) = (Mock::new(&[(status, "")]), Mock::new(&[(200, EVENT)]));
-        let client = client_of(&[&free_address(), &first.url, &second.url], patient());
+        let (first, second) = (MockServer::new(&[(status, "")]), MockServer::new(&[(200, EVENT)]));
+        let client = new_client(&[&free_address(), &first.url, &second.url], long_timeouts());
         let keys = Keys::new(&client);
         let error = keys.append(b"queue", b"v", None).await.unwrap_err();
         assert!(matches!(error, Error::OutcomeUnknown(_)), "{error}");
@@ -97,21 +98,21 @@ async fn a_write_that_was_sent_is_not_repeated() {
 }
 
 #[tokio::test]
-async fn an_endpoint_that_does_not_answer_times_out() {
+async fn an_unresponsive_endpoint_times_out() {
     let listener = TcpListener::bind(free_address()).unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let mut options = patient();
+    let mut options = long_timeouts();
     options.header_timeout = Some(Duration::from_millis(50));
-    let error = Members::new(&client_of(&[&address], options)).list().await.unwrap_err();
+    let error = Members::new(&new_client(&[&address], options)).list().await.unwrap_err();
     assert!(matches!(error, Error::Unavailable(_)), "{error}");
 }
 
 #[tokio::test]
 async fn keys_values_and_passwords_are_encoded() {
-    let server = Mock::new(&[(201, EVENT)]);
-    let mut options = patient();
+    let server = MockServer::new(&[(201, EVENT)]);
+    let mut options = long_timeouts();
     options.user = Some(("root".to_owned(), "pw".to_owned()));
-    let client = client_of(&[&format!("{}/etcd/", server.url)], options);
+    let client = new_client(&[&format!("{}/etcd/", server.url)], options);
     Keys::new(&client).set(b"../a b//c?", b"1 +&\xff", &SetOptions::default()).await.unwrap();
     let request = server.received().remove(0);
     assert!(request.starts_with("PUT /etcd/v2/keys/a%20b/c%3F HTTP/1.1"), "{request}");
@@ -120,9 +121,9 @@ async fn keys_values_and_passwords_are_encoded() {
 }
 
 #[tokio::test]
-async fn a_watcher_polls_again_after_an_empty_answer_and_continues_after_its_event() {
-    let server = Mock::new(&[(200, ""), (200, EVENT), (200, EVENT)]);
-    let client = client_of(&[&server.url], patient());
+async fn a_watcher_retries_an_empty_poll_and_resumes_after_its_last_event() {
+    let server = MockServer::new(&[(200, ""), (200, EVENT), (200, EVENT)]);
+    let client = new_client(&[&server.url], long_timeouts());
     let mut watcher = Keys::new(&client).watch(b"k", &WatchOptions::default());
     watcher.event().await.unwrap();
     assert_eq!(server.received().len(), 2);
@@ -131,18 +132,18 @@ async fn a_watcher_polls_again_after_an_empty_answer_and_continues_after_its_eve
 }
 
 #[tokio::test]
-async fn bad_answers_are_errors() {
+async fn bad_responses_are_errors() {
     let missing = r#"{"errorCode":100,"message":"Key not found","cause":"/k","index":3}"#;
-    let server = Mock::new(&[(404, missing), (404, "404 page not found"), (200, EVENT)]);
-    let mut options = patient();
-    let client = client_of(&[&server.url], options.clone());
+    let server = MockServer::new(&[(404, missing), (404, "404 page not found"), (200, EVENT)]);
+    let mut options = long_timeouts();
+    let client = new_client(&[&server.url], options.clone());
     let (keys, delete) = (Keys::new(&client), DeleteOptions::default());
     let error = keys.delete(b"k", &delete).await.unwrap_err();
     assert_eq!(error.to_string(), "100: Key not found (/k) [3]");
     assert_eq!(keys.delete(b"k", &delete).await, Err(Error::InvalidJson));
 
-    options.answer_bytes_max = 10;
-    let client = client_of(&[&server.url], options);
+    options.response_bytes_max = 10;
+    let client = new_client(&[&server.url], options);
     let error = Keys::new(&client).get(b"k", &GetOptions::default()).await.unwrap_err();
     assert!(error.to_string().contains("longer than 10 bytes"), "{error}");
 }
@@ -150,10 +151,10 @@ async fn bad_answers_are_errors() {
 #[tokio::test]
 async fn bad_endpoints_and_names_are_rejected() {
     for endpoint in ["", "ftp://127.0.0.1:1", "http://127.0.0.1:x", "http://127.0.0.1:99999"] {
-        let client = Client::new(&[endpoint.to_owned()], patient());
+        let client = Client::new(&[endpoint.to_owned()], long_timeouts());
         assert!(matches!(client, Err(Error::Invalid(_))), "{endpoint}");
     }
-    let client = client_of(&[&free_address()], patient());
+    let client = new_client(&[&free_address()], long_timeouts());
     for name in ["", "..", "../enable"] {
         assert!(matches!(Auth::new(&client).remove_user(name).await, Err(Error::Invalid(_))));
     }
@@ -161,8 +162,8 @@ async fn bad_endpoints_and_names_are_rejected() {
 
 #[tokio::test]
 async fn a_member_can_be_removed_twice() {
-    let server = Mock::new(&[(204, ""), (410, "")]);
-    let client = client_of(&[&server.url], patient());
+    let server = MockServer::new(&[(204, ""), (410, "")]);
+    let client = new_client(&[&server.url], long_timeouts());
     for _ in 0..2 {
         Members::new(&client).remove("a1").await.unwrap();
         assert!(server.received()[0].starts_with("DELETE /v2/members/a1 "));

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use journal::{Answer, Checkpoint, Request, RequestTicket};
+use journal::{Checkpoint, JournalResponse, Request, RequestTicket};
 use units::{Entry, Index, Position, Term};
 
 /// An effect of [`Consensus::poll_journal`](crate::Consensus::poll_journal).
@@ -32,7 +32,7 @@ pub enum JournalEvent {
         /// The ticket of the call.
         ticket: RequestTicket,
         /// Its result.
-        answer: Answer,
+        answer: JournalResponse,
     },
     /// A checkpoint was offered, or could not be read.
     Fetched,
@@ -43,7 +43,9 @@ impl JournalEvent {
     /// it has no room for them.
     pub fn entries_mut(&mut self) -> Option<&mut Vec<Entry>> {
         match self {
-            Self::Answered { answer: Answer::Read(Ok(Some(page))), .. } => Some(&mut page.entries),
+            Self::Answered { answer: JournalResponse::Read(Ok(Some(page))), .. } => {
+                Some(&mut page.entries)
+            }
             _ => None,
         }
     }

@@ -36,10 +36,10 @@ pub struct Solo {
     limits: Limits,
     hard_state: HardState,
     /// The hard state that was last written to the log.
-    written: HardState,
+    written_state: HardState,
     last: Position,
     /// The index up to which entries were given to the log.
-    appended: Index,
+    submitted: Index,
     /// The unfinished writes: ticket, last entry, and bytes of commands.
     writes: VecDeque<(WriteTicket, Index, usize)>,
     next_ticket: WriteTicket,
@@ -47,12 +47,12 @@ pub struct Solo {
     recent_bytes: usize,
     unwritten_bytes: usize,
     uncommitted_bytes: usize,
-    handed: Index,
+    delivered: Index,
     applied: Index,
     /// The groups that were handed out and are not applied yet: last entry and bytes.
     applying: VecDeque<(Index, usize)>,
     /// The first index of an unanswered [`Effect::ReadLog`].
-    reading: Option<Index>,
+    pending_read: Option<Index>,
     effects: VecDeque<Effect>,
 }
 
@@ -72,19 +72,19 @@ impl Solo {
             id: config.id,
             limits: config.limits,
             hard_state: HardState { term, vote: Some(config.id), commit: start.last.index },
-            written: start.hard_state,
+            written_state: start.hard_state,
             last: start.last,
-            appended: start.last.index,
+            submitted: start.last.index,
             writes: VecDeque::new(),
             next_ticket: WriteTicket(1),
             recent: VecDeque::new(),
             recent_bytes: 0,
             unwritten_bytes: 0,
             uncommitted_bytes: 0,
-            handed: start.applied,
+            delivered: start.applied,
             applied: start.applied,
             applying: VecDeque::new(),
-            reading: None,
+            pending_read: None,
             effects: VecDeque::new(),
         };
         solo.effects.push_back(Effect::Changed(Leadership {
@@ -140,7 +140,7 @@ impl Solo {
     }
 
     /// Removes the oldest durable entries from memory. They can be read from the log again.
-    fn forget_old(&mut self) {
+    fn evict_durable(&mut self) {
         while self.recent_bytes > self.limits.cached_bytes_max
             && self.recent.front().is_some_and(|entry| entry.index <= self.hard_state.commit)
         {
@@ -150,11 +150,11 @@ impl Solo {
     }
 
     fn write(&mut self) {
-        if self.appended == self.last.index && self.written == self.hard_state {
+        if self.submitted == self.last.index && self.written_state == self.hard_state {
             return;
         }
-        let entries = if self.appended < self.last.index {
-            self.recent_slice(self.appended.next(), self.last.index, usize::MAX)
+        let entries = if self.submitted < self.last.index {
+            self.recent_slice(self.submitted.next(), self.last.index, usize::MAX)
         } else {
             Vec::new()
         };
@@ -164,32 +164,33 @@ impl Solo {
         self.next_ticket = WriteTicket(ticket.0 + 1);
         self.writes.push_back((ticket, self.last.index, self.unwritten_bytes));
         self.unwritten_bytes = 0;
-        let hard_state = (state != self.written).then_some(state);
+        let hard_state = (state != self.written_state).then_some(state);
         self.effects.push_back(Effect::Append { ticket, entries, hard_state, sync });
-        self.appended = self.last.index;
-        self.written = state;
+        self.submitted = self.last.index;
+        self.written_state = state;
     }
 
     fn written_vote(&self) -> (Term, Option<NodeId>) {
-        (self.written.term, self.written.vote)
+        (self.written_state.term, self.written_state.vote)
     }
 
     /// Hands out committed entries, while fewer than `apply_bytes_max` bytes wait to be applied.
-    fn hand_out(&mut self) {
+    fn deliver_committed(&mut self) {
         let mut waiting: usize = self.applying.iter().map(|(_, bytes)| bytes).sum();
-        while self.handed < self.hard_state.commit
-            && self.reading.is_none()
+        while self.delivered < self.hard_state.commit
+            && self.pending_read.is_none()
             && (self.applying.is_empty() || waiting < self.limits.apply_bytes_max)
         {
-            let room = self.limits.apply_bytes_max - waiting.min(self.limits.apply_bytes_max);
-            let first = self.handed.next();
+            let bytes_available =
+                self.limits.apply_bytes_max - waiting.min(self.limits.apply_bytes_max);
+            let first = self.delivered.next();
             if first < self.recent_first() {
                 let last = self.recent_first().previous().min(self.hard_state.commit);
-                self.reading = Some(first);
-                self.effects.push_back(Effect::ReadLog { first, last, bytes_max: room });
+                self.pending_read = Some(first);
+                self.effects.push_back(Effect::ReadLog { first, last, bytes_max: bytes_available });
                 return;
             }
-            let entries = self.recent_slice(first, self.hard_state.commit, room);
+            let entries = self.recent_slice(first, self.hard_state.commit, bytes_available);
             waiting += self.apply(entries);
         }
     }
@@ -197,8 +198,8 @@ impl Solo {
     fn apply(&mut self, entries: Vec<Entry>) -> usize {
         let last = entries.last().expect("a slice of committed entries has at least one").index;
         let bytes = entries.iter().map(weight).sum();
-        assert_eq!(entries[0].index, self.handed.next(), "entries are delivered without gaps");
-        self.handed = last;
+        assert_eq!(entries[0].index, self.delivered.next(), "entries are delivered without gaps");
+        self.delivered = last;
         self.applying.push_back((last, bytes));
         self.effects.push_back(Effect::Apply { entries });
         bytes
@@ -253,24 +254,24 @@ impl Consensus for Solo {
             self.hard_state.commit = last;
             self.uncommitted_bytes -= bytes;
         }
-        self.forget_old();
+        self.evict_durable();
     }
 
     fn entries_read(&mut self, _now: Time, first: Index, entries: Vec<Entry>) {
-        if self.reading != Some(first) {
+        if self.pending_read != Some(first) {
             return;
         }
-        self.reading = None;
-        if entries.first().is_some_and(|entry| entry.index == self.handed.next()) {
+        self.pending_read = None;
+        if entries.first().is_some_and(|entry| entry.index == self.delivered.next()) {
             self.apply(entries);
         }
     }
 
     fn applied(&mut self, _now: Time, index: Index) {
         assert!(
-            index <= self.handed,
+            index <= self.delivered,
             "entry {index} is applied, but only {} was handed out",
-            self.handed
+            self.delivered
         );
         self.applied = self.applied.max(index);
         while self.applying.front().is_some_and(|(last, _)| *last <= index) {
@@ -299,7 +300,7 @@ impl Consensus for Solo {
     fn poll(&mut self) -> Option<Effect> {
         if self.effects.is_empty() {
             self.write();
-            self.hand_out();
+            self.deliver_committed();
         }
         self.effects.pop_front()
     }

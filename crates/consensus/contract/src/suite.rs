@@ -10,11 +10,11 @@
 //! and [`Member`], and a part's own tests can use these too: machines with a simulated disk, state
 //! machine and network. Nothing happens in a cluster unless the test requests it.
 
-mod alone;
 mod cluster;
 mod failover;
 mod member;
 mod peers;
+mod single_member;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -25,14 +25,6 @@ use units::{ConfState, NodeId, Time};
 
 use crate::{Config, Consensus, Effect, Limits, ReadPolicy, Refused, Start};
 
-pub use alone::{
-    a_change_is_handed_out_as_proposed, a_crash_loses_only_what_is_not_durable,
-    a_restart_applies_what_is_missing, a_restart_begins_a_newer_term, a_sole_voter_leads,
-    a_trimmed_log_is_no_obstacle, groups_to_apply_are_bounded, messages_for_others_change_nothing,
-    nothing_is_applied_before_it_is_durable, only_voters_can_lead,
-    proposals_are_applied_in_their_order, proposals_of_a_round_share_a_write,
-    reads_cover_what_is_applied, too_much_uncommitted_is_refused,
-};
 pub use cluster::{Cluster, Seen};
 pub use failover::{
     a_leader_is_not_forgotten_if_that_is_unsafe, a_quorum_that_forgets_elects_at_once,
@@ -54,6 +46,14 @@ pub use peers::{
     a_term_is_durable_before_it_has_entries, all_may_restart_at_once,
     an_election_and_a_timeout_may_come_together, entries_reach_everybody,
     followers_pass_on_what_they_are_asked, what_is_committed_outlives_its_leader,
+};
+pub use single_member::{
+    a_change_is_handed_out_as_proposed, a_crash_loses_only_what_is_not_durable,
+    a_restart_applies_what_is_missing, a_restart_begins_a_newer_term, a_sole_voter_leads,
+    a_trimmed_log_is_no_obstacle, groups_to_apply_are_bounded, messages_for_others_change_nothing,
+    nothing_is_applied_before_it_is_durable, only_voters_can_lead,
+    proposals_are_applied_in_their_order, proposals_of_a_round_share_a_write,
+    reads_cover_what_is_applied, too_much_uncommitted_is_refused,
 };
 
 /// Creates the machine under test.
@@ -132,7 +132,7 @@ const HEARTBEAT: Duration = Duration::from_millis(100);
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// Every healthy cluster must elect a leader within this many election timeouts.
-const PATIENCE: u32 = 20;
+const ELECTION_TIMEOUTS_MAX: u32 = 20;
 
 /// Limits that a test reaches only on purpose.
 pub const LIMITS: Limits = Limits {
@@ -160,7 +160,7 @@ pub fn config(id: NodeId) -> Config {
 }
 
 /// Members 1 to `voters`. They are started, and no message was delivered yet.
-fn started(make: Make, voters: u64, adjust: impl Fn(&mut Config)) -> Cluster {
+fn start_cluster(make: Make, voters: u64, adjust: impl Fn(&mut Config)) -> Cluster {
     let ids: Vec<_> = (1..=voters).map(NodeId).collect();
     let mut cluster = Cluster::new(make, ConfState { voters: ids.clone(), ..ConfState::default() });
     for id in ids {
@@ -172,8 +172,8 @@ fn started(make: Make, voters: u64, adjust: impl Fn(&mut Config)) -> Cluster {
 }
 
 /// The same, with a leader that has committed an entry of its term.
-fn led(make: Make, voters: u64) -> (Cluster, NodeId) {
-    let mut cluster = started(make, voters, |_| {});
+fn start_with_leader(make: Make, voters: u64) -> (Cluster, NodeId) {
+    let mut cluster = start_cluster(make, voters, |_| {});
     let leader = elect(&mut cluster);
     (cluster, leader)
 }
@@ -181,18 +181,18 @@ fn led(make: Make, voters: u64) -> (Cluster, NodeId) {
 /// Lets time pass until a running member leads and has committed an entry of its term.
 fn elect(cluster: &mut Cluster) -> NodeId {
     let ids = cluster.ids();
-    for _ in 0..PATIENCE * 10 {
+    for _ in 0..ELECTION_TIMEOUTS_MAX * 10 {
         cluster.run();
         if let Some(leader) = cluster.leader() {
             let status = cluster.member(leader).status().expect("a leader runs");
-            let head = cluster.member(leader).given.term(status.commit);
-            if head == Some(status.term) {
+            let commit_term = cluster.member(leader).given.term(status.commit);
+            if commit_term == Some(status.term) {
                 return leader;
             }
         }
         cluster.elapse(&ids, HEARTBEAT);
     }
-    panic!("no leader after {PATIENCE} election timeouts");
+    panic!("no leader after {ELECTION_TIMEOUTS_MAX} election timeouts");
 }
 
 fn propose(cluster: &mut Cluster, id: NodeId, commands: &[&'static str]) -> Result<(), Refused> {
@@ -207,7 +207,7 @@ fn commands(cluster: &mut Cluster, id: NodeId) -> Vec<Bytes> {
 }
 
 /// The member's effects since the last call. Drops the other members' effects.
-fn effects(cluster: &mut Cluster, of: NodeId) -> Vec<Effect> {
+fn take_effects(cluster: &mut Cluster, of: NodeId) -> Vec<Effect> {
     let seen = core::mem::take(&mut cluster.seen).into_iter();
     seen.filter_map(|seen| match seen {
         Seen::Effect(id, effect) if id == of => Some(effect),
@@ -217,7 +217,7 @@ fn effects(cluster: &mut Cluster, of: NodeId) -> Vec<Effect> {
 }
 
 /// Lets time pass for all members. The test requests nothing of the cluster meanwhile.
-fn rest(cluster: &mut Cluster, election_timeouts: u32) {
+fn idle_for(cluster: &mut Cluster, election_timeouts: u32) {
     let ids = cluster.ids();
     cluster.elapse(&ids, ELECTION_TIMEOUT * election_timeouts);
 }

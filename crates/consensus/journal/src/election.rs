@@ -14,47 +14,47 @@ use consensus::kit::Random;
 use journal::Head;
 use units::{NodeId, Term, Time};
 
-use crate::timing::Timing;
+use crate::timing::JournalTiming;
 
 /// Watches the journal's head.
 #[derive(Debug)]
-pub(crate) struct Election {
+pub(crate) struct JournalElection {
     id: NodeId,
-    timing: Timing,
+    timing: JournalTiming,
     random: Random,
     /// The patience with the first head after the start, if no peer could lead.
-    first_patience: Option<Duration>,
-    seen: Option<Seen>,
+    initial_timeout: Option<Duration>,
+    observed: Option<ObservedHead>,
     /// When the head was last read. `None` if it has probably changed since.
     read_at: Option<Time>,
     /// The term whose leader was reported as down, and until when the report counts.
-    report: Option<(Term, Time)>,
+    down_report: Option<(Term, Time)>,
     /// The term whose leader has asked this member to succeed it, and until when that counts.
-    invitation: Option<(Term, Time)>,
+    transfer_request: Option<(Term, Time)>,
     /// The latest acquisition that was requested.
     attempt: Option<(Head, Term)>,
 }
 
 #[derive(Debug)]
-struct Seen {
+struct ObservedHead {
     head: Head,
     /// The leader counts as lost if the head is unchanged until then.
     expires_at: Time,
 }
 
-impl Election {
+impl JournalElection {
     /// `voters` is the number of registered members at the start.
-    pub(crate) fn new(id: NodeId, timing: Timing, seed: u64, voters: usize) -> Self {
+    pub(crate) fn new(id: NodeId, timing: JournalTiming, seed: u64, voters: usize) -> Self {
         Self {
             id,
             timing,
             // Members that are given the same seed still draw different timeouts.
             random: Random::new(seed ^ id.0),
-            first_patience: (voters <= 1).then_some(timing.lone_patience),
-            seen: None,
+            initial_timeout: (voters <= 1).then_some(timing.sole_voter_timeout),
+            observed: None,
             read_at: None,
-            report: None,
-            invitation: None,
+            down_report: None,
+            transfer_request: None,
             attempt: None,
         }
     }
@@ -63,71 +63,74 @@ impl Election {
     /// last one.
     pub(crate) fn observe(&mut self, now: Time, head: Head) -> bool {
         self.read_at = Some(now);
-        if let Some(seen) = self.seen.as_mut().filter(|seen| is_unchanged(&seen.head, &head)) {
+        if let Some(seen) = self.observed.as_mut().filter(|seen| is_unchanged(&seen.head, &head)) {
             seen.head = head;
             return false;
         }
-        let first_patience = self.first_patience.take();
-        let patience = if head.leader.is_none_or(|leader| leader == self.id) {
+        let initial_timeout = self.initial_timeout.take();
+        let timeout = if head.leader.is_none_or(|leader| leader == self.id) {
             Duration::ZERO
-        } else if counts(self.report, head.term, now) {
-            self.timing.short_patience
+        } else if is_active(self.down_report, head.term, now) {
+            self.timing.leader_down_timeout
         } else {
-            first_patience.unwrap_or_else(|| self.random.one_to_two(self.timing.election))
+            initial_timeout.unwrap_or_else(|| self.random.one_to_two(self.timing.election))
         };
-        self.seen = Some(Seen { head, expires_at: now + patience });
+        self.observed = Some(ObservedHead { head, expires_at: now + timeout });
         true
     }
 
     /// Records a message of a leader.
-    pub(crate) fn leader_is_alive(&mut self) {
-        (self.read_at, self.report) = (None, None);
+    pub(crate) fn record_leader_message(&mut self) {
+        (self.read_at, self.down_report) = (None, None);
     }
 
     /// Records that the leader of the term was reported as down. Its last message came at
     /// `received_at`.
-    pub(crate) fn leader_is_down(&mut self, term: Term, received_at: Time) {
-        (self.seen, self.read_at) = (None, None);
-        self.report = Some((term, received_at + self.timing.election));
+    pub(crate) fn record_leader_down(&mut self, term: Term, received_at: Time) {
+        (self.observed, self.read_at) = (None, None);
+        self.down_report = Some((term, received_at + self.timing.election));
     }
 
     /// Records that the leader of the term hands over to this member. A leader that still waits
     /// repeats that at each heartbeat.
-    pub(crate) fn invite(&mut self, now: Time, term: Term) {
+    pub(crate) fn record_transfer_request(&mut self, now: Time, term: Term) {
         self.read_at = None;
-        self.invitation = Some((term, now + self.timing.silence));
+        self.transfer_request = Some((term, now + self.timing.silence_timeout));
     }
 
-    pub(crate) fn is_invited(&self, now: Time, term: Term) -> bool {
-        counts(self.invitation, term, now)
+    pub(crate) fn is_transfer_requested(&self, now: Time, term: Term) -> bool {
+        is_active(self.transfer_request, term, now)
     }
 
     /// Whether the last head names another member as the leader.
     pub(crate) fn is_led_by_peer(&self) -> bool {
-        self.seen.as_ref().and_then(|seen| seen.head.leader).is_some_and(|leader| leader != self.id)
+        self.observed
+            .as_ref()
+            .and_then(|seen| seen.head.leader)
+            .is_some_and(|leader| leader != self.id)
     }
 
     /// Requires another read before an acquisition.
-    pub(crate) fn distrust_head(&mut self) {
+    pub(crate) fn invalidate_head(&mut self) {
         self.read_at = None;
     }
 
     /// When to read the head next, if no leader sends messages.
     pub(crate) fn poll_at(&self) -> Time {
-        self.read_at.map_or(Time::ZERO, |at| at + self.timing.poll)
+        self.read_at.map_or(Time::ZERO, |at| at + self.timing.poll_interval)
     }
 
     /// The term of the head, and when its leader counts as lost. `None` if the head must be read
     /// first.
     pub(crate) fn expiry(&self) -> Option<(Term, Time)> {
-        let seen = self.seen.as_ref().filter(|_| self.read_at.is_some())?;
+        let seen = self.observed.as_ref().filter(|_| self.read_at.is_some())?;
         Some((seen.head.term, seen.expires_at))
     }
 
     /// The condition and the term of an acquisition. An earlier one may still take effect, so its
     /// term is used again only with the same condition.
     pub(crate) fn attempt(&mut self) -> Option<(Head, Term)> {
-        let head = self.seen.as_ref()?.head;
+        let head = self.observed.as_ref()?.head;
         let term = match self.attempt {
             Some((earlier, term)) if is_unchanged(&earlier, &head) => term,
             Some((_, term)) => term.max(head.term).next(),
@@ -140,8 +143,8 @@ impl Election {
 }
 
 /// Whether a report or an invitation applies to the term, and has not expired.
-fn counts(notice: Option<(Term, Time)>, term: Term, now: Time) -> bool {
-    notice.is_some_and(|(of, until)| of == term && now < until)
+fn is_active(notice: Option<(Term, Time)>, term: Term, now: Time) -> bool {
+    notice.is_some_and(|(notice_term, until)| notice_term == term && now < until)
 }
 
 /// Whether no leader has written between two heads. Checkpoints and trims do not count.

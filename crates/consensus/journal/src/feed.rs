@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use consensus::kit::weight;
 use units::{Entry, Index, Position, Time};
 
-use crate::history::Claim;
+use crate::history::LeaderClaim;
 
 /// The newest leader's claim, and its entries that the local log has not taken yet.
 ///
@@ -14,8 +14,8 @@ use crate::history::Claim;
 ///
 /// - `entries` are committed, have the claim's term, and have no gaps.
 #[derive(Debug)]
-pub(crate) struct Feed {
-    pub(crate) claim: Claim,
+pub(crate) struct LeaderFeed {
+    pub(crate) claim: LeaderClaim,
     /// Whether the journal has shown this reign in the history of the local log.
     pub(crate) is_verified: bool,
     /// When the leader's last message arrived. `None` if it was reported as down since then, or if
@@ -25,8 +25,8 @@ pub(crate) struct Feed {
     bytes: usize,
 }
 
-impl Feed {
-    pub(crate) fn new(claim: Claim) -> Self {
+impl LeaderFeed {
+    pub(crate) fn new(claim: LeaderClaim) -> Self {
         Self { claim, is_verified: false, received_at: None, entries: VecDeque::new(), bytes: 0 }
     }
 
@@ -49,7 +49,7 @@ impl Feed {
 
     /// Whether a log that ends here can continue with the kept entries. A reign's first entry comes
     /// from the journal, together with the witness.
-    pub(crate) fn continues(&self, last: Position) -> bool {
+    pub(crate) fn has_next_entry(&self, last: Position) -> bool {
         let next = last.index.next();
         self.is_verified
             && last.term == self.claim.term
@@ -62,7 +62,7 @@ impl Feed {
         while self.entries.front().is_some_and(|front| front.index <= last.index) {
             self.pop();
         }
-        if self.continues(last) { self.pop() } else { None }
+        if self.has_next_entry(last) { self.pop() } else { None }
     }
 
     fn pop(&mut self) -> Option<Entry> {

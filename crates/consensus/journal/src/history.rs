@@ -9,7 +9,7 @@ use units::{Index, NodeId, Position, Term, planted};
 
 /// A leader's statement that it has acquired a term, and has committed entries in it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Claim {
+pub(crate) struct LeaderClaim {
     pub(crate) term: Term,
     pub(crate) leader: NodeId,
     /// The last committed entry. It has this term.
@@ -18,17 +18,17 @@ pub(crate) struct Claim {
 
 /// What a member knew when it requested a read. Later knowledge may be newer than the page.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Known {
+pub(crate) struct KnownHistory {
     /// The end of the local log.
     pub(crate) last: Position,
-    pub(crate) witness: Option<(Term, NodeId)>,
-    pub(crate) claim: Option<Claim>,
+    pub(crate) leader_record: Option<(Term, NodeId)>,
+    pub(crate) claim: Option<LeaderClaim>,
 }
 
-impl Known {
+impl KnownHistory {
     /// The term of the first reign that [`check`](Self::check) needs.
-    pub(crate) fn since(&self) -> Term {
-        let terms = [self.witness.map(|(term, _)| term), self.claim.map(|claim| claim.term)];
+    pub(crate) fn first_term(&self) -> Term {
+        let terms = [self.leader_record.map(|(term, _)| term), self.claim.map(|claim| claim.term)];
         terms.into_iter().flatten().fold(self.last.term, Ord::min)
     }
 
@@ -46,11 +46,12 @@ impl Known {
         if planted!(HistoryUnchecked) {
             return Ok(());
         }
-        let has_witness = self.witness.is_none_or(|(term, leader)| has_reign(page, term, leader));
-        if !has_witness || !has_position(page, self.last) {
+        let has_recorded_leader =
+            self.leader_record.is_none_or(|(term, leader)| has_reign(page, term, leader));
+        if !has_recorded_leader || !has_position(page, self.last) {
             return Err(Loss::History { known: self.last });
         }
-        if let Some(Claim { term, leader, commit }) = self.claim {
+        if let Some(LeaderClaim { term, leader, commit }) = self.claim {
             let known = Position { term, index: commit };
             if !has_reign(page, term, leader) || !has_position(page, known) {
                 return Err(Loss::History { known });

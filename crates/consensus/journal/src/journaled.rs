@@ -21,87 +21,87 @@ use units::{
     ClusterId, ConfChangeKind, ConfState, Entry, EntryKind, Index, NodeId, Position, Term, Time,
 };
 
-use crate::election::Election;
-use crate::feed::Feed;
-use crate::history::{Claim, Known};
-use crate::leader::Leader;
-use crate::local::LocalCopy;
-use crate::outbox::Outbox;
+use crate::election::JournalElection;
+use crate::feed::LeaderFeed;
+use crate::history::{KnownHistory, LeaderClaim};
+use crate::leader::JournalLeader;
+use crate::local::LocalReplica;
+use crate::outbox::JournalOutbox;
 use crate::peers::send_heartbeat;
-use crate::timing::Timing;
+use crate::timing::JournalTiming;
 
 /// A member whose entries a journal orders. See the [crate]'s documentation and [`Consensus`].
 #[derive(Debug)]
-pub struct Journaled {
+pub struct JournalConsensus {
     id: NodeId,
     cluster: ClusterId,
     limits: Limits,
-    timing: Timing,
+    timing: JournalTiming,
     /// The latest time that was passed to a call.
     now: Time,
     conf: ConfState,
     /// Whether this member has applied its own removal. It then never leads again.
     is_removed: bool,
-    standing: Standing,
-    local: LocalCopy,
+    state: JournalRole,
+    local: LocalReplica,
     /// The newest leader that has sent a message, or this member's newest acquisition.
-    feed: Option<Feed>,
+    feed: Option<LeaderFeed>,
     /// The newest term whose claim was verified.
-    verified: Term,
+    verified_term: Term,
     /// The commit index in the last page.
     journal_commit: Index,
-    election: Election,
+    election: JournalElection,
     /// The call in flight, which has the ticket `ticket`.
-    call: Option<Call>,
+    call: Option<InFlightJournalCall>,
     ticket: RequestTicket,
     called_at: Time,
     /// Follows from the duration of the last call that has succeeded.
-    allowance: Duration,
+    latency_allowance: Duration,
     /// The peers that have sent a message since they were last reported as down, and since this
     /// member last abstained. Only registered ones are kept.
-    running: BTreeSet<NodeId>,
+    running_peers: BTreeSet<NodeId>,
     /// A member that does not lead makes no call before this time.
     paused_until: Time,
     /// The last pause after a fault, or zero if the journal has worked since.
     backoff: Duration,
     /// The loss that the last page has shown, and its head. The next call probes that head.
-    doubt: Option<(Loss, Head)>,
+    suspected_loss: Option<(Loss, Head)>,
     /// The probes that were fenced since the last sound page.
     fenced_probes: u32,
-    fetch: Option<Fetch>,
-    outbox: Outbox,
+    fetch: Option<CheckpointFetch>,
+    outbox: JournalOutbox,
     /// The leadership that the last [`Effect::Changed`] reported.
-    told: Leadership,
+    reported_leadership: Leadership,
 }
 
 #[derive(Debug)]
-enum Standing {
+enum JournalRole {
     Following,
     /// This member has acquired a term, and reads the entries before it.
     Elected,
-    Leading(Box<Leader>),
+    Leading(Box<JournalLeader>),
     /// The journal has lost entries. The loss is taken out when it is reported.
     Stopped(Option<Loss>),
 }
 
 /// A call of the journal, with what its answer needs.
 #[derive(Clone, Copy, Debug)]
-enum Call {
+enum InFlightJournalCall {
     Acquire { seen: Head, term: Term },
     Append { last: Index },
     Probe(Loss),
-    Read { known: Known, bytes_max: usize },
+    Read { known: KnownHistory, bytes_max: usize },
 }
 
 /// A checkpoint that this member needs.
 #[derive(Clone, Copy, Debug)]
-enum Fetch {
+enum CheckpointFetch {
     /// It is requested when its reign is durable as the witness.
-    Wanted(Checkpoint),
+    Pending(Checkpoint),
     Requested(Position),
 }
 
-impl Journaled {
+impl JournalConsensus {
     /// Creates a member of the cluster with this ID. It starts with the state of its engine, and
     /// with the witness as its hard state. Its log must contain only committed entries.
     ///
@@ -110,7 +110,7 @@ impl Journaled {
     /// If the start or the configuration contradicts itself.
     #[must_use]
     pub fn new(now: Time, config: Config, start: Start, cluster: ClusterId) -> Self {
-        let (id, timing) = (config.id, Timing::new(&config));
+        let (id, timing) = (config.id, JournalTiming::new(&config));
         let conf = start.marker.conf_state.clone();
         let mut machine = Self {
             id,
@@ -118,43 +118,43 @@ impl Journaled {
             limits: config.limits,
             timing,
             now,
-            election: Election::new(id, timing, config.seed, conf.voters.len()),
+            election: JournalElection::new(id, timing, config.seed, conf.voters.len()),
             conf,
             is_removed: false,
-            standing: Standing::Following,
-            local: LocalCopy::new(config.limits, start),
+            state: JournalRole::Following,
+            local: LocalReplica::new(config.limits, start),
             feed: None,
-            verified: Term(0),
+            verified_term: Term(0),
             journal_commit: Index(0),
             call: None,
             ticket: RequestTicket(0),
             called_at: now,
-            allowance: Duration::ZERO,
-            running: BTreeSet::new(),
+            latency_allowance: Duration::ZERO,
+            running_peers: BTreeSet::new(),
             paused_until: now,
             backoff: Duration::ZERO,
-            doubt: None,
+            suspected_loss: None,
             fenced_probes: 0,
             fetch: None,
-            outbox: Outbox::new(id),
-            told: Leadership { term: Term(0), leader: None, role: Role::Follower },
+            outbox: JournalOutbox::new(id),
+            reported_leadership: Leadership { term: Term(0), leader: None, role: Role::Follower },
         };
-        machine.told = machine.leadership();
+        machine.reported_leadership = machine.leadership();
         machine
     }
 
-    fn advance(&mut self, now: Time) {
+    fn advance_clock(&mut self, now: Time) {
         self.now = self.now.max(now);
     }
 
     /// The newest term that is known to be durable.
     fn term(&self) -> Term {
-        let witnessed = self.local.witness().map_or(Term(0), |(term, _)| term);
-        self.verified.max(witnessed).max(self.local.last().term)
+        let recorded = self.local.leader_record().map_or(Term(0), |(term, _)| term);
+        self.verified_term.max(recorded).max(self.local.last().term)
     }
 
     fn is_stopped(&self) -> bool {
-        matches!(self.standing, Standing::Stopped(_))
+        matches!(self.state, JournalRole::Stopped(_))
     }
 
     /// Whether a checkpoint is being fetched or installed.
@@ -164,7 +164,7 @@ impl Journaled {
 
     /// The peer that leads, and when its last message arrived. A member that waits for a checkpoint
     /// follows none, because the checkpoint would hide the outcome of its proposals.
-    fn followed(&self) -> Option<(NodeId, Time)> {
+    fn current_leader(&self) -> Option<(NodeId, Time)> {
         let feed = self.feed.as_ref()?;
         let at = feed.received_at.filter(|at| self.now < *at + self.timing.election)?;
         let is_current = feed.is_verified && feed.claim.term == self.term();
@@ -173,7 +173,7 @@ impl Journaled {
     }
 
     fn forward(&mut self, term: Option<Term>, body: Body) -> Result<(), Refused> {
-        let (leader, _) = self.followed().ok_or(Refused::NoLeader)?;
+        let (leader, _) = self.current_leader().ok_or(Refused::NoLeader)?;
         self.outbox.send(leader, term, body);
         Ok(())
     }
@@ -182,7 +182,7 @@ impl Journaled {
         &mut self,
         proposals: impl Iterator<Item = (EntryKind, Bytes)>,
     ) -> Result<(), Refused> {
-        if let Standing::Leading(leader) = &mut self.standing {
+        if let JournalRole::Leading(leader) = &mut self.state {
             return leader.propose(proposals, self.limits.uncommitted_bytes_max);
         }
         if self.is_removed {
@@ -193,27 +193,30 @@ impl Journaled {
 
     /// Ends this member's leadership or its way to it.
     fn step_down(&mut self) {
-        if let Standing::Leading(leader) = &self.standing {
+        if let JournalRole::Leading(leader) = &self.state {
             leader.step_down(&mut self.outbox);
         }
         if !self.is_stopped() {
-            self.standing = Standing::Following;
+            self.state = JournalRole::Following;
         }
     }
 
     /// Handles committed entries or a heartbeat of a leader.
-    fn receive_append(&mut self, claim: Claim, entries: Vec<Entry>) {
-        let Claim { term, leader, commit } = claim;
-        if term < self.term() || entries.iter().any(|one| one.term != term || one.index > commit) {
+    fn receive_append(&mut self, claim: LeaderClaim, entries: Vec<Entry>) {
+        let LeaderClaim { term, leader, commit } = claim;
+        if term < self.term()
+            || entries.iter().any(|entry| entry.term != term || entry.index > commit)
+        {
             return;
         }
         if self.feed.as_ref().is_none_or(|feed| feed.claim.term < term) {
             self.step_down();
-            self.feed = Some(Feed::new(claim));
+            self.feed = Some(LeaderFeed::new(claim));
             // The journal has worked for this leader.
             (self.paused_until, self.backoff) = (self.now, Duration::ZERO);
         }
-        let is_sender = |feed: &&mut Feed| (feed.claim.term, feed.claim.leader) == (term, leader);
+        let is_sender =
+            |feed: &&mut LeaderFeed| (feed.claim.term, feed.claim.leader) == (term, leader);
         let Some(feed) = self.feed.as_mut().filter(is_sender) else { return };
         if entries.is_empty() {
             let matched = self.local.last().index;
@@ -221,15 +224,15 @@ impl Journaled {
         }
         feed.received_at = Some(self.now);
         feed.receive(commit, entries, self.limits.cached_bytes_max / 2);
-        self.election.leader_is_alive();
-        self.splice();
+        self.election.record_leader_message();
+        self.append_buffered_entries();
     }
 
     /// Moves the leader's entries that follow the local log into it, while there is room.
-    fn splice(&mut self) {
+    fn append_buffered_entries(&mut self) {
         let is_restoring = self.is_restoring();
         let Some(feed) = self.feed.as_mut().filter(|_| !is_restoring) else { return };
-        while self.local.has_room()
+        while self.local.has_capacity()
             && let Some(entry) = feed.take_after(self.local.last())
         {
             self.local.push(entry);
@@ -238,22 +241,22 @@ impl Journaled {
 
     /// Handles a message of a member that follows this one, or wants to. Forwarded requests that
     /// are refused are lost, as the contract allows.
-    fn serve(&mut self, from: NodeId, term: Option<Term>, body: Body) {
-        let Standing::Leading(leader) = &mut self.standing else { return };
-        if !leader.peers.received(self.now, from) {
+    fn handle_follower_message(&mut self, from: NodeId, term: Option<Term>, body: Body) {
+        let JournalRole::Leading(leader) = &mut self.state else { return };
+        if !leader.peers.record_message(self.now, from) {
             return;
         }
         let is_current = term == Some(leader.fence.term);
         match body {
             Body::AppendAccepted { matched } if is_current => {
-                leader.peers.answered(self.now, from, matched);
+                leader.peers.record_ack(self.now, from, matched);
             }
             // A member without a leader has found this one in the journal.
             Body::HeartbeatAnswer { .. } => {
                 send_heartbeat(from, self.local.last(), &mut self.outbox);
             }
             Body::Propose { entries } => _ = self.propose_entries(entries.into_iter()),
-            Body::ReadIndex { ticket } => _ = leader.read(from, ticket, &mut self.outbox),
+            Body::ReadIndex { ticket } => _ = leader.queue_read(from, ticket, &mut self.outbox),
             Body::TransferLeader { transferee } if is_current => {
                 _ = self.transfer(self.now, transferee);
             }
@@ -263,8 +266,7 @@ impl Journaled {
 
     /// Installs a checkpoint if it is the requested one.
     fn receive_checkpoint(&mut self, marker: Marker) {
-        let is_requested =
-            matches!(self.fetch, Some(Fetch::Requested(position)) if position == marker.position);
+        let is_requested = matches!(self.fetch, Some(CheckpointFetch::Requested(position)) if position == marker.position);
         let is_needed = marker.position.index > self.local.last().index;
         if is_requested && is_needed && !self.local.is_installing() {
             self.local.install(marker, &mut self.outbox);
@@ -275,9 +277,9 @@ impl Journaled {
     /// others need not wait for an election timeout.
     fn reconfigure(&mut self, conf: ConfState) {
         self.is_removed |= self.conf.contains(self.id) && !conf.contains(self.id);
-        self.running.retain(|id| conf.contains(*id));
+        self.running_peers.retain(|id| conf.contains(*id));
         self.conf = conf;
-        if let Standing::Leading(leader) = &mut self.standing {
+        if let JournalRole::Leading(leader) = &mut self.state {
             leader.peers.register(self.now, &self.conf);
             if self.is_removed
                 && let Some(to) = leader.peers.successor(self.now, &self.conf)
@@ -291,29 +293,34 @@ impl Journaled {
     }
 
     /// Creates the effects of all changes since the last call.
-    fn gather(&mut self) {
-        self.splice();
+    fn collect_effects(&mut self) {
+        self.append_buffered_entries();
         let leadership = self.leadership();
-        if leadership != self.told {
-            self.told = leadership;
+        if leadership != self.reported_leadership {
+            self.reported_leadership = leadership;
             self.outbox.push(Effect::Changed(leadership));
         }
-        if let Standing::Leading(leader) = &mut self.standing {
+        if let JournalRole::Leading(leader) = &mut self.state {
             if leader.peers.deadline().is_some_and(|at| at <= self.now) {
-                leader.peers.beat(self.now, &self.conf, self.local.last(), &mut self.outbox);
+                leader.peers.send_heartbeats(
+                    self.now,
+                    &self.conf,
+                    self.local.last(),
+                    &mut self.outbox,
+                );
             }
-            leader.invite(self.now, &mut self.outbox);
+            leader.send_timeout_now(self.now, &mut self.outbox);
         }
-        self.local.gather(&mut self.outbox);
+        self.local.collect_effects(&mut self.outbox);
     }
 }
 
-impl Consensus for Journaled {
+impl Consensus for JournalConsensus {
     fn step(&mut self, now: Time, message: Message) {
-        self.advance(now);
+        self.advance_clock(now);
         let is_from_peer = is_plausible(&message, self.id);
         if is_from_peer && self.conf.contains(message.from) {
-            self.running.insert(message.from);
+            self.running_peers.insert(message.from);
         }
         let Message { from, term, body, .. } = message;
         match (body, term) {
@@ -321,7 +328,7 @@ impl Consensus for Journaled {
             (Body::Snapshot { marker }, _) if from == self.id => self.receive_checkpoint(marker),
             _ if !is_from_peer => {}
             (Body::Append { entries, commit, .. }, Some(term)) => {
-                self.receive_append(Claim { term, leader: from, commit }, entries);
+                self.receive_append(LeaderClaim { term, leader: from, commit }, entries);
             }
             // A write has confirmed the index after the request, so its term does not matter.
             (Body::ReadIndexAnswer { ticket, index }, _) => {
@@ -330,26 +337,26 @@ impl Consensus for Journaled {
             (Body::TimeoutNow, Some(term)) => {
                 let claim = self.feed.as_ref().map(|feed| (feed.claim.term, feed.claim.leader));
                 if claim == Some((term, from)) {
-                    self.election.invite(self.now, term);
+                    self.election.record_transfer_request(self.now, term);
                 }
             }
-            (body, _) => self.serve(from, term, body),
+            (body, _) => self.handle_follower_message(from, term, body),
         }
     }
 
     fn propose(&mut self, now: Time, commands: Vec<Bytes>) -> Result<(), Refused> {
-        self.advance(now);
+        self.advance_clock(now);
         self.propose_entries(commands.into_iter().map(|data| (EntryKind::Normal, data)))
     }
 
     /// No majority depends on the configuration, so several changes may be unapplied at once.
     fn propose_change(&mut self, now: Time, kind: EntryKind, data: Bytes) -> Result<(), Refused> {
-        self.advance(now);
+        self.advance_clock(now);
         self.propose_entries(iter::once((kind, data)))
     }
 
     fn apply_change(&mut self, now: Time, change: &Change) -> ConfState {
-        self.advance(now);
+        self.advance_clock(now);
         let mut conf = self.conf.clone();
         for step in change.steps.iter().filter(|step| step.kind != ConfChangeKind::UpdateNode) {
             conf.voters.retain(|id| *id != step.node);
@@ -367,16 +374,16 @@ impl Consensus for Journaled {
     }
 
     fn read_index(&mut self, now: Time, ticket: ReadTicket) -> Result<(), Refused> {
-        self.advance(now);
-        match &mut self.standing {
-            Standing::Leading(leader) => leader.read(self.id, ticket, &mut self.outbox),
+        self.advance_clock(now);
+        match &mut self.state {
+            JournalRole::Leading(leader) => leader.queue_read(self.id, ticket, &mut self.outbox),
             _ => self.forward(None, Body::ReadIndex { ticket }),
         }
     }
 
     fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), Refused> {
-        self.advance(now);
-        let Standing::Leading(leader) = &mut self.standing else {
+        self.advance_clock(now);
+        let JournalRole::Leading(leader) = &mut self.state else {
             return self.forward(Some(self.term()), Body::TransferLeader { transferee: to });
         };
         if to != self.id && !self.conf.voters.contains(&to) {
@@ -387,19 +394,19 @@ impl Consensus for Journaled {
     }
 
     fn persisted(&mut self, now: Time, ticket: WriteTicket) {
-        self.advance(now);
+        self.advance_clock(now);
         self.local.persisted(ticket);
     }
 
     fn entries_read(&mut self, now: Time, first: Index, entries: Vec<Entry>) {
-        self.advance(now);
+        self.advance_clock(now);
         if let Some(effect) = self.local.entries_read(first, &entries) {
             self.outbox.push(effect);
         }
     }
 
     fn applied(&mut self, now: Time, index: Index) {
-        self.advance(now);
+        self.advance_clock(now);
         self.local.applied(index);
     }
 
@@ -412,14 +419,14 @@ impl Consensus for Journaled {
     fn snapshot_ended(&mut self, _now: Time, _to: NodeId, _arrived: bool) {}
 
     fn snapshot_installed(&mut self, now: Time, marker: &Marker) {
-        self.advance(now);
+        self.advance_clock(now);
         self.local.installed(marker.position);
         self.reconfigure(marker.conf_state.clone());
     }
 
     fn unreachable(&mut self, peer: NodeId) {
-        if let Standing::Leading(leader) = &mut self.standing {
-            leader.peers.unreachable(peer);
+        if let JournalRole::Leading(leader) = &mut self.state {
+            leader.peers.mark_unreachable(peer);
         }
     }
 
@@ -427,26 +434,26 @@ impl Consensus for Journaled {
     fn hasten_election(&mut self, _now: Time, _by: Duration) {}
 
     fn deadline(&self) -> Option<Time> {
-        let timer = match &self.standing {
-            Standing::Leading(leader) => Some(leader.deadline()),
-            _ => self.followed().map(|(_, at)| at + self.timing.election),
+        let timer = match &self.state {
+            JournalRole::Leading(leader) => Some(leader.deadline()),
+            _ => self.current_leader().map(|(_, at)| at + self.timing.election),
         };
-        timer.into_iter().chain(self.call_at()).min()
+        timer.into_iter().chain(self.next_call_at()).min()
     }
 
     fn handle_timeout(&mut self, now: Time) {
-        self.advance(now);
-        let Standing::Leading(leader) = &mut self.standing else { return };
+        self.advance_clock(now);
+        let JournalRole::Leading(leader) = &mut self.state else { return };
         if !leader.handle_timeout(self.now) {
             self.step_down();
-        } else if leader.peers.are_silent(self.now)
-            && self.conf.voters.iter().filter(|id| self.running.contains(id)).count() > 1
+        } else if leader.peers.are_all_silent(self.now)
+            && self.conf.voters.iter().filter(|id| self.running_peers.contains(id)).count() > 1
         {
             // Together they would serve more clients, and only the journal can tell whether they
             // still run. If none takes over, this member leads again, and stays.
             self.step_down();
-            self.running.clear();
-            self.paused_until = self.now + self.timing.abstention;
+            self.running_peers.clear();
+            self.paused_until = self.now + self.timing.isolation_pause;
         }
     }
 
@@ -455,7 +462,7 @@ impl Consensus for Journaled {
             return None;
         }
         if self.outbox.is_empty() {
-            self.gather();
+            self.collect_effects();
         }
         self.outbox.pop()
     }
@@ -463,31 +470,35 @@ impl Consensus for Journaled {
     fn status(&self) -> Status {
         let Leadership { term, leader, role } = self.leadership();
         let commit = self.local.last().index;
-        let leading = match &self.standing {
-            Standing::Leading(leading) => Some(&**leading),
+        let leading = match &self.state {
+            JournalRole::Leading(leading) => Some(&**leading),
             _ => None,
         };
         let peers = leading.map(|leading| leading.peers.status(self.now, &self.conf, commit));
         Status {
             id: self.id,
             term,
-            vote: self.local.witness().filter(|(of, _)| *of == term).map(|(_, leader)| leader),
+            vote: self
+                .local
+                .leader_record()
+                .filter(|(record_term, _)| *record_term == term)
+                .map(|(_, leader)| leader),
             leader,
             role,
             commit,
             applied: self.local.applied_index(),
-            last: leading.map_or(self.local.last(), Leader::last),
+            last: leading.map_or(self.local.last(), JournalLeader::last),
             persisted: self.local.persisted_index(),
             conf_state: self.conf.clone(),
-            transferee: leading.and_then(Leader::transferee),
+            transferee: leading.and_then(JournalLeader::transferee),
             peers: peers.unwrap_or_default(),
         }
     }
 
     fn leadership(&self) -> Leadership {
-        let (leader, role) = match self.standing {
-            Standing::Leading(_) => (Some(self.id), Role::Leader),
-            _ => (self.followed().map(|(leader, _)| leader), Role::Follower),
+        let (leader, role) = match self.state {
+            JournalRole::Leading(_) => (Some(self.id), Role::Leader),
+            _ => (self.current_leader().map(|(leader, _)| leader), Role::Follower),
         };
         Leadership { term: self.term(), leader, role }
     }
@@ -497,16 +508,18 @@ impl Consensus for Journaled {
     }
 
     fn peer_is_down(&mut self, peer: NodeId) {
-        self.running.remove(&peer);
+        self.running_peers.remove(&peer);
     }
 
     /// The follower then reads the head, and acquires a term if that stays unchanged for a few
     /// heartbeats. A live leader writes in that time, because it misses the follower's answers.
     fn forget_leader(&mut self, now: Time) -> bool {
-        self.advance(now);
-        let (Some((_, at)), Some(feed)) = (self.followed(), &mut self.feed) else { return false };
+        self.advance_clock(now);
+        let (Some((_, at)), Some(feed)) = (self.current_leader(), &mut self.feed) else {
+            return false;
+        };
         feed.received_at = None;
-        self.election.leader_is_down(feed.claim.term, at);
+        self.election.record_leader_down(feed.claim.term, at);
         true
     }
 
@@ -515,23 +528,23 @@ impl Consensus for Journaled {
     }
 
     fn poll_journal(&mut self) -> Option<JournalEffect> {
-        if let Standing::Stopped(loss) = &mut self.standing {
+        if let JournalRole::Stopped(loss) = &mut self.state {
             return loss.take().map(JournalEffect::Stop);
         }
-        if let Some(Fetch::Wanted(checkpoint)) = self.fetch
-            && self.local.is_witness_durable()
+        if let Some(CheckpointFetch::Pending(checkpoint)) = self.fetch
+            && self.local.is_leader_record_durable()
         {
-            self.fetch = Some(Fetch::Requested(checkpoint.position));
+            self.fetch = Some(CheckpointFetch::Requested(checkpoint.position));
             return Some(JournalEffect::Fetch(checkpoint));
         }
         self.start_call()
     }
 
     fn handle_journal(&mut self, now: Time, event: JournalEvent) {
-        self.advance(now);
+        self.advance_clock(now);
         match event {
-            JournalEvent::Answered { ticket, answer } => self.answered(ticket, answer),
-            JournalEvent::Fetched => self.fetched(),
+            JournalEvent::Answered { ticket, answer } => self.handle_response(ticket, answer),
+            JournalEvent::Fetched => self.handle_fetch_end(),
         }
     }
 }

@@ -18,9 +18,9 @@ use consensus::{Body, Effect, ReadTicket, Refused};
 use journal::{Batch, Fence, Head};
 use units::{Entry, EntryKind, Index, NodeId, Position, Time, planted};
 
-use crate::outbox::Outbox;
-use crate::peers::Peers;
-use crate::timing::Timing;
+use crate::outbox::JournalOutbox;
+use crate::peers::FollowerTracker;
+use crate::timing::JournalTiming;
 
 /// The most bytes in a batch, unless a single entry is larger. A database stores this much in a
 /// small part of an election timeout.
@@ -28,7 +28,7 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// The most read requests that wait for a write. A member has one at a time, and repeats it twice
 /// in a second.
-const READS_MAX: usize = 4096;
+const PENDING_READS_MAX: usize = 4096;
 
 /// A member that leads a term.
 ///
@@ -37,49 +37,55 @@ const READS_MAX: usize = 4096;
 /// - `pending` holds the entries after `commit`, without gaps.
 /// - `commit <= written <= last()`.
 #[derive(Debug)]
-pub(crate) struct Leader {
+pub(crate) struct JournalLeader {
     pub(crate) fence: Fence,
-    pub(crate) peers: Peers,
-    timing: Timing,
+    pub(crate) peers: FollowerTracker,
+    timing: JournalTiming,
     commit: Index,
     /// Where the journal probably ends. A wrong value only makes the next write fail.
     written: Index,
     pending: VecDeque<Entry>,
     pending_bytes: usize,
     /// The reads for the next write, each with the member that has requested it.
-    waiting: Vec<(NodeId, ReadTicket)>,
+    queued_reads: Vec<(NodeId, ReadTicket)>,
     /// The reads that arrived before the write in flight was requested.
-    confirming: Vec<(NodeId, ReadTicket)>,
-    due: Due,
+    in_flight_reads: Vec<(NodeId, ReadTicket)>,
+    due: RequiredCall,
     /// The calls without progress since the last done write.
     failures: u32,
     retry_at: Time,
     requested_at: Time,
-    done_at: Time,
+    succeeded_at: Time,
     /// Prolongs the tenure while the journal is slow.
-    pub(crate) allowance: Duration,
-    transfer: Option<Transfer>,
+    pub(crate) latency_allowance: Duration,
+    transfer: Option<PendingLeaderTransfer>,
 }
 
 /// The call that the leader must make next, even if it has no new entries and no reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Due {
+enum RequiredCall {
     Nothing,
     Read,
     Write,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Transfer {
+struct PendingLeaderTransfer {
     to: NodeId,
-    give_up_at: Time,
+    expires_at: Time,
     /// When to ask the successor next, once all entries are committed.
-    invite_at: Time,
+    send_at: Time,
 }
 
-impl Leader {
+impl JournalLeader {
     /// A leader whose reign begins with the committed entry `first`.
-    pub(crate) fn new(now: Time, timing: Timing, fence: Fence, first: Index, peers: Peers) -> Self {
+    pub(crate) fn new(
+        now: Time,
+        timing: JournalTiming,
+        fence: Fence,
+        first: Index,
+        peers: FollowerTracker,
+    ) -> Self {
         Self {
             fence,
             peers,
@@ -88,14 +94,14 @@ impl Leader {
             written: first,
             pending: VecDeque::new(),
             pending_bytes: 0,
-            waiting: Vec::new(),
-            confirming: Vec::new(),
-            due: Due::Write,
+            queued_reads: Vec::new(),
+            in_flight_reads: Vec::new(),
+            due: RequiredCall::Write,
             failures: 0,
             retry_at: now,
             requested_at: now,
-            done_at: now,
-            allowance: Duration::ZERO,
+            succeeded_at: now,
+            latency_allowance: Duration::ZERO,
             transfer: None,
         }
     }
@@ -127,16 +133,16 @@ impl Leader {
     }
 
     /// Lets the next write confirm a read request of this member or of a peer.
-    pub(crate) fn read(
+    pub(crate) fn queue_read(
         &mut self,
         from: NodeId,
         ticket: ReadTicket,
-        out: &mut Outbox,
+        out: &mut JournalOutbox,
     ) -> Result<(), Refused> {
         if planted!(ReadUnconfirmed) {
-            self.answer(from, ticket, out);
-        } else if self.waiting.len() + self.confirming.len() < READS_MAX {
-            self.waiting.push((from, ticket));
+            self.respond_to_read(from, ticket, out);
+        } else if self.queued_reads.len() + self.in_flight_reads.len() < PENDING_READS_MAX {
+            self.queued_reads.push((from, ticket));
         } else {
             return Err(Refused::TooMuchUncommitted);
         }
@@ -150,7 +156,7 @@ impl Leader {
 
     /// Whether the next call must read the head.
     pub(crate) fn must_read(&self) -> bool {
-        self.due == Due::Read
+        self.due == RequiredCall::Read
     }
 
     /// When the next call is due, if it is a write with entries.
@@ -159,57 +165,62 @@ impl Leader {
     }
 
     /// When the next call is due, if it has no entries.
-    pub(crate) fn beat_at(&self) -> Time {
+    pub(crate) fn empty_call_at(&self) -> Time {
         // Each write makes the successor's acquisition fail, so reads wait for a regular one.
-        let has_reads = !self.waiting.is_empty() && self.transfer.is_none();
-        if self.due != Due::Nothing || has_reads {
+        let has_reads = !self.queued_reads.is_empty() && self.transfer.is_none();
+        if self.due != RequiredCall::Nothing || has_reads {
             return self.retry_at;
         }
         let soon = self.requested_at + self.timing.heartbeat;
-        let regular = self.requested_at + self.timing.beat;
-        if self.peers.need_haste(soon) { soon.min(regular) } else { regular }
+        let regular = self.requested_at + self.timing.idle_write;
+        if self.peers.needs_fast_writes(soon) { soon.min(regular) } else { regular }
     }
 
     /// The next write, with the unwritten entries that fit.
-    pub(crate) fn batch(&mut self, now: Time) -> Batch {
+    pub(crate) fn next_batch(&mut self, now: Time) -> Batch {
         assert!(self.commit <= self.written, "commit {} is above {}", self.commit, self.written);
         let unwritten = self.pending.range((self.written.0 - self.commit.0) as usize..);
         let (entries, _) = fitting(unwritten, BATCH_BYTES_MAX);
-        Batch { entries, ..self.beat(now) }
+        Batch { entries, ..self.next_empty_batch(now) }
     }
 
     /// The next write, without entries.
-    pub(crate) fn beat(&mut self, now: Time) -> Batch {
+    pub(crate) fn next_empty_batch(&mut self, now: Time) -> Batch {
         self.requested_at = now;
-        self.confirming.append(&mut self.waiting);
+        self.in_flight_reads.append(&mut self.queued_reads);
         Batch { after: self.written, commit: self.commit, entries: Vec::new() }
     }
 
     /// Handles a done write after which the journal ends at `last`. Returns the entries that it has
     /// committed.
-    pub(crate) fn done(&mut self, now: Time, last: Index, out: &mut Outbox) -> Vec<Entry> {
+    pub(crate) fn handle_write_success(
+        &mut self,
+        now: Time,
+        last: Index,
+        out: &mut JournalOutbox,
+    ) -> Vec<Entry> {
         // The reads began before this write, so they need not wait until its entries are applied.
-        for (from, ticket) in mem::take(&mut self.confirming) {
-            self.answer(from, ticket, out);
+        for (from, ticket) in mem::take(&mut self.in_flight_reads) {
+            self.respond_to_read(from, ticket, out);
         }
         assert!(last >= self.commit, "the commit index went from {} back to {last}", self.commit);
         let entries: Vec<_> = self.pending.drain(..(last.0 - self.commit.0) as usize).collect();
         self.pending_bytes -= entries.iter().map(weight).sum::<usize>();
         (self.commit, self.written) = (last, last);
-        (self.due, self.failures, self.done_at) = (Due::Nothing, 0, now);
+        (self.due, self.failures, self.succeeded_at) = (RequiredCall::Nothing, 0, now);
         entries
     }
 
     /// Handles a fenced write. An earlier copy of its batch may have taken effect.
-    pub(crate) fn fenced(&mut self) {
-        self.due = Due::Read;
+    pub(crate) fn handle_fenced(&mut self) {
+        self.due = RequiredCall::Read;
     }
 
     /// Handles a call that has failed. The first retry is immediate, because the usual cause is a
     /// connection that has broken while it was idle.
-    pub(crate) fn failed(&mut self, now: Time) {
-        if self.due == Due::Nothing {
-            self.due = Due::Write;
+    pub(crate) fn handle_fault(&mut self, now: Time) {
+        if self.due == RequiredCall::Nothing {
+            self.due = RequiredCall::Write;
         }
         if self.failures > 0 {
             self.retry_at = now + self.timing.heartbeat;
@@ -220,8 +231,8 @@ impl Leader {
     /// Continues at the end of the journal. Entries that it has there are committed by the next
     /// done write. Returns `false` if the term is over.
     pub(crate) fn resume(&mut self, now: Time, head: &Head) -> bool {
-        let holds = (head.term, head.leader) == (self.fence.term, Some(self.fence.leader));
-        if !holds || !(self.commit..=self.last().index).contains(&head.last) {
+        let is_current = (head.term, head.leader) == (self.fence.term, Some(self.fence.leader));
+        if !is_current || !(self.commit..=self.last().index).contains(&head.last) {
             return false;
         }
         if planted!(FencedBatchRepeated) {
@@ -230,9 +241,9 @@ impl Leader {
             again.into_iter().for_each(|entry| self.push(entry.kind, entry.data));
         }
         if head.last == self.written {
-            self.failed(now);
+            self.handle_fault(now);
         }
-        (self.written, self.due) = (head.last, Due::Write);
+        (self.written, self.due) = (head.last, RequiredCall::Write);
         true
     }
 
@@ -241,8 +252,8 @@ impl Leader {
         if to == self.fence.leader {
             self.transfer = None;
         } else if self.transferee() != Some(to) {
-            let give_up_at = now + self.timing.election;
-            self.transfer = Some(Transfer { to, give_up_at, invite_at: now });
+            let expires_at = now + self.timing.election;
+            self.transfer = Some(PendingLeaderTransfer { to, expires_at, send_at: now });
         }
     }
 
@@ -251,12 +262,12 @@ impl Leader {
     }
 
     /// Asks the successor to acquire a term, once no proposal can be lost by that.
-    pub(crate) fn invite(&mut self, now: Time, out: &mut Outbox) {
+    pub(crate) fn send_timeout_now(&mut self, now: Time, out: &mut JournalOutbox) {
         if let Some(transfer) = &mut self.transfer
             && self.pending.is_empty()
-            && transfer.invite_at <= now
+            && transfer.send_at <= now
         {
-            transfer.invite_at = now + self.timing.heartbeat;
+            transfer.send_at = now + self.timing.heartbeat;
             out.send(transfer.to, Some(self.fence.term), Body::TimeoutNow);
         }
     }
@@ -264,27 +275,27 @@ impl Leader {
     /// Gives up a transfer that has taken too long. Returns `false` if the leader must step down,
     /// because no write was done for too long.
     pub(crate) fn handle_timeout(&mut self, now: Time) -> bool {
-        self.transfer = self.transfer.filter(|transfer| now < transfer.give_up_at);
-        now < self.tenure_end()
+        self.transfer = self.transfer.filter(|transfer| now < transfer.expires_at);
+        now < self.step_down_at()
     }
 
     /// The next timer, apart from that of calls.
     pub(crate) fn deadline(&self) -> Time {
-        let timers = [self.peers.deadline(), self.transfer.map(|transfer| transfer.give_up_at)];
-        timers.into_iter().flatten().fold(self.tenure_end(), Ord::min)
+        let timers = [self.peers.deadline(), self.transfer.map(|transfer| transfer.expires_at)];
+        timers.into_iter().flatten().fold(self.step_down_at(), Ord::min)
     }
 
     /// Ends the term for this member. A pending entry is committed if the next reign follows it.
-    pub(crate) fn step_down(&self, out: &mut Outbox) {
-        for &(from, ticket) in self.confirming.iter().chain(&self.waiting) {
+    pub(crate) fn step_down(&self, out: &mut JournalOutbox) {
+        for &(from, ticket) in self.in_flight_reads.iter().chain(&self.queued_reads) {
             if from == self.fence.leader {
                 out.push(Effect::ReadLost { ticket });
             }
         }
     }
 
-    fn tenure_end(&self) -> Time {
-        self.done_at + self.timing.tenure + self.allowance
+    fn step_down_at(&self) -> Time {
+        self.succeeded_at + self.timing.leader_timeout + self.latency_allowance
     }
 
     fn push(&mut self, kind: EntryKind, data: Bytes) {
@@ -293,7 +304,7 @@ impl Leader {
         self.pending.push_back(entry);
     }
 
-    fn answer(&self, to: NodeId, ticket: ReadTicket, out: &mut Outbox) {
+    fn respond_to_read(&self, to: NodeId, ticket: ReadTicket, out: &mut JournalOutbox) {
         let index = self.commit;
         if to == self.fence.leader {
             out.push(Effect::ReadReady { ticket, index });

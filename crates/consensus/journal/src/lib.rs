@@ -61,7 +61,7 @@
 //!
 //! # Where to start
 //!
-//! [`Journaled`] and its module `calls`; then the modules `leader`, `election` and `history`.
+//! [`JournalConsensus`] and its module `calls`; then the modules `leader`, `election` and `history`.
 
 #![no_std]
 
@@ -77,4 +77,4 @@ mod outbox;
 mod peers;
 mod timing;
 
-pub use journaled::Journaled;
+pub use journaled::JournalConsensus;

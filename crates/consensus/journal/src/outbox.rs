@@ -7,12 +7,12 @@ use units::{NodeId, Term};
 
 /// Effects in the order in which they must be carried out.
 #[derive(Debug)]
-pub(crate) struct Outbox {
+pub(crate) struct JournalOutbox {
     id: NodeId,
     effects: VecDeque<Effect>,
 }
 
-impl Outbox {
+impl JournalOutbox {
     /// An empty outbox of this member.
     pub(crate) fn new(id: NodeId) -> Self {
         Self { id, effects: VecDeque::new() }

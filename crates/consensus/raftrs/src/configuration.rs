@@ -11,22 +11,22 @@ use crate::translate::conf_from_library;
 impl Raftrs {
     /// The configuration, or the former one while a snapshot is being installed.
     pub(crate) fn conf_state(&self) -> ConfState {
-        conf_of(self.former.as_ref().unwrap_or(self.raw.raft.prs()))
+        conf_state_of(self.pre_snapshot_tracker.as_ref().unwrap_or(self.raw.raft.prs()))
     }
 
     /// Makes a configuration change take effect. An invalid change has no effect.
     ///
     /// The library adopts a snapshot's configuration before the snapshot is installed. The node may
     /// still apply earlier entries meanwhile. Changes in them apply to the former configuration.
-    pub(crate) fn change(&mut self, change: &Change) {
+    pub(crate) fn apply_conf_change(&mut self, change: &Change) {
         let raft = &mut self.raw.raft;
         let last = raft.raft_log.last_index();
-        match &mut self.former {
-            Some(former) => _ = make(change, former, last),
+        match &mut self.pre_snapshot_tracker {
+            Some(former) => _ = apply_to_tracker(change, former, last),
             None => {
-                if make(change, raft.mut_prs(), last) {
+                if apply_to_tracker(change, raft.mut_prs(), last) {
                     raft.post_conf_change();
-                    self.fit_role();
+                    self.step_down_if_ineligible();
                 }
             }
         }
@@ -39,33 +39,33 @@ impl Raftrs {
     /// committed entries and learn that they are committed. It steps down if its log contains
     /// uncommitted entries, because the library would look for the leader's own progress to commit
     /// them, and panic.
-    fn fit_role(&mut self) {
+    fn step_down_if_ineligible(&mut self) {
         let raft = &mut self.raw.raft;
         let is_all_committed = raft.raft_log.committed == raft.raft_log.last_index();
-        let goes_on = match raft.state {
+        let keeps_role = match raft.state {
             StateRole::Follower => true,
             StateRole::Candidate | StateRole::PreCandidate => false,
             StateRole::Leader => raft.prs().get(raft.id).is_none() && is_all_committed,
         };
-        if !goes_on && !raft.promotable() {
+        if !keeps_role && !raft.promotable() {
             raft.become_follower(raft.term, INVALID_ID);
         }
     }
 
     /// Whether this member leads without being part of the configuration. It appends no entries
-    /// then, see [`Self::fit_role`].
+    /// then, see [`Self::step_down_if_ineligible`].
     pub(crate) fn is_removed_leader(&self) -> bool {
-        self.leads() && self.raw.raft.prs().get(self.config.id.0).is_none()
+        self.is_leader() && self.raw.raft.prs().get(self.config.id.0).is_none()
     }
 }
 
-fn conf_of(tracker: &ProgressTracker) -> ConfState {
+fn conf_state_of(tracker: &ProgressTracker) -> ConfState {
     conf_from_library(&tracker.conf().to_conf_state())
 }
 
 /// Makes the change and returns whether it was valid. `last` is the last index of the log.
-fn make(change: &Change, tracker: &mut ProgressTracker, last: u64) -> bool {
-    let is_joint = conf_of(tracker).is_joint();
+fn apply_to_tracker(change: &Change, tracker: &mut ProgressTracker, last: u64) -> bool {
+    let is_joint = conf_state_of(tracker).is_joint();
     let steps: Vec<_> = change.steps.iter().filter_map(step_to_library).collect();
     let mut changer = Changer::new(tracker);
     let changed = match (change.steps.is_empty(), is_joint, change.transition) {

@@ -28,36 +28,37 @@ impl Raftrs {
             (_, term) => term,
         };
         if term.is_some_and(|term| term < self.term()) {
-            return self.meet_older_term((from, to, term), body);
+            return self.handle_stale_term((from, to, term), body);
         }
         match body {
             Body::Propose { entries } => self.receive_proposals(from, entries),
-            Body::ReadIndex { ticket } => self.receive_question(from, ticket),
+            Body::ReadIndex { ticket } => self.receive_read_request(from, ticket),
             Body::TransferLeader { transferee } => {
-                self.catch_up_with(term);
+                self.adopt_term(term);
                 if self.leader().is_some_and(|leader| leader != from) {
-                    self.hand_over(transferee).ok();
+                    self.transfer_leadership(transferee).ok();
                 }
             }
-            body if self.admits(from, term.unwrap_or_default(), &body) => {
-                let of_leader = matches!(
+            body if self.is_safe_to_step(from, term.unwrap_or_default(), &body) => {
+                let is_from_leader = matches!(
                     body,
                     Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. }
                 );
-                self.settle_snapshot(from, &body);
+                self.check_snapshot_response(from, &body);
                 let body = self.without_unknown_commit(term, body);
                 // The library adopts a snapshot's configuration during this step, so the former one
                 // is copied before it.
-                let former =
+                let tracker_before_step =
                     matches!(body, Body::Snapshot { .. }).then(|| self.raw.raft.prs().clone());
                 to_library(Message { from, to, term, body })
                     .into_iter()
                     .for_each(|it| self.step_library(it));
                 if self.raw.snap().is_some() {
-                    self.former = former.or(self.former.take());
+                    self.pre_snapshot_tracker =
+                        tracker_before_step.or(self.pre_snapshot_tracker.take());
                 }
-                if of_leader && self.leader() == Some(from) {
-                    self.timer.record_leader(self.now);
+                if is_from_leader && self.leader() == Some(from) {
+                    self.timer.record_leader_contact(self.now);
                 }
             }
             _ => {}
@@ -68,8 +69,8 @@ impl Raftrs {
     /// omits two of these answers. A member can then stay behind for ever, if the candidates do not
     /// know it or if it campaigns as often as they do. The library also does not say in its answer
     /// to a pre-vote which entry is committed.
-    fn meet_older_term(&mut self, (from, to, term): (NodeId, NodeId, Option<Term>), body: Body) {
-        let answer = match body {
+    fn handle_stale_term(&mut self, (from, to, term): (NodeId, NodeId, Option<Term>), body: Body) {
+        let response = match body {
             Body::Snapshot { .. } => Body::AppendAccepted { matched: Index(0) },
             Body::PreVote { .. } => {
                 Body::PreVoteAnswer { granted: false, committed: self.known_committed() }
@@ -82,28 +83,31 @@ impl Raftrs {
                 return message.into_iter().for_each(|message| self.step_library(message));
             }
         };
-        self.outbox.send(from, Some(self.term()), answer);
+        self.outbox.send(from, Some(self.term()), response);
     }
 
     /// Adopts the newer term of a message that the library does not receive.
-    fn catch_up_with(&mut self, term: Option<Term>) {
+    fn adopt_term(&mut self, term: Option<Term>) {
         if let Some(term) = term.filter(|term| *term > self.term()) {
             self.raw.raft.become_follower(term.0, INVALID_ID);
         }
     }
 
     /// Whether the library can handle this message. Its term is this member's term or a newer one.
-    fn admits(&self, from: NodeId, term: Term, body: &Body) -> bool {
+    fn is_safe_to_step(&self, from: NodeId, term: Term, body: &Body) -> bool {
         let raft = &self.raw.raft;
         let is_newer = term > self.term();
         match body {
             Body::Append { previous, entries, .. } => {
                 // The library represents a missing entry as one of term 0.
-                let rooted = previous.term > Term(0) || previous.index == Index(0);
+                let previous_is_valid = previous.term > Term(0) || previous.index == Index(0);
                 let agrees = entries
                     .iter()
                     .all(|entry| entry.term > Term(0) && self.agrees_with_committed(entry));
-                self.may_lead(from, is_newer) && !self.is_installing() && rooted && agrees
+                self.accepts_as_leader(from, is_newer)
+                    && !self.is_installing()
+                    && previous_is_valid
+                    && agrees
             }
             Body::AppendAccepted { matched } => is_newer || matched.0 <= raft.raft_log.last_index(),
             // If the peer rejects an entry that it has acknowledged, the answer is old, or the peer
@@ -112,14 +116,14 @@ impl Raftrs {
                 is_newer || raft.prs().get(from.0).is_none_or(|peer| refused.0 > peer.matched)
             }
             Body::HeartbeatAnswer { .. } => true,
-            Body::Heartbeat { .. } => self.may_lead(from, is_newer),
+            Body::Heartbeat { .. } => self.accepts_as_leader(from, is_newer),
             Body::PreVote { transfer, .. } | Body::Vote { transfer, .. } => {
                 *transfer || !is_newer || !self.ignores_candidates()
             }
             // A granted pre-vote counts only for the term that this member has asked for.
             Body::PreVoteAnswer { granted: true, .. } => {
-                let asks = raft.state == StateRole::PreCandidate;
-                asks && term == self.term().next() && self.may_campaign()
+                let is_pre_candidate = raft.state == StateRole::PreCandidate;
+                is_pre_candidate && term == self.term().next() && self.may_campaign()
             }
             Body::PreVoteAnswer { granted: false, .. } => true,
             Body::VoteAnswer { .. } => {
@@ -128,11 +132,13 @@ impl Raftrs {
                 is_newer || raft.state == StateRole::Candidate && self.may_campaign()
             }
             Body::Snapshot { marker } => {
-                self.may_lead(from, is_newer) && !self.is_installing() && self.can_hold(marker)
+                self.accepts_as_leader(from, is_newer)
+                    && !self.is_installing()
+                    && self.can_install(marker)
             }
             Body::TimeoutNow => {
-                let invited = is_newer || self.leader().is_none_or(|leader| leader == from);
-                invited && self.may_campaign()
+                let is_from_leader = is_newer || self.leader().is_none_or(|leader| leader == from);
+                is_from_leader && self.may_campaign()
             }
             Body::ReadIndexAnswer { .. } => true,
             Body::Propose { .. } | Body::ReadIndex { .. } | Body::TransferLeader { .. } => false,
@@ -140,14 +146,15 @@ impl Raftrs {
     }
 
     /// A term has one leader, so a second member that claims to lead is ignored.
-    fn may_lead(&self, from: NodeId, is_newer: bool) -> bool {
+    fn accepts_as_leader(&self, from: NodeId, is_newer: bool) -> bool {
         is_newer || self.leader().is_none_or(|leader| leader == from)
     }
 
     /// Whether this member ignores candidates (§4.2.3), because it leads or because its leader is
     /// alive.
     pub(crate) fn ignores_candidates(&self) -> bool {
-        self.config.check_quorum && (self.leads() || self.now < self.timer.ignore_candidates_until)
+        self.config.check_quorum
+            && (self.is_leader() || self.now < self.timer.ignore_candidates_until)
     }
 
     /// Committed entries never change, so a message with a different one is invalid.
@@ -179,13 +186,13 @@ impl Raftrs {
     /// Whether the snapshot can replace this member's log. Its configuration must be valid and
     /// contain this member, and it must agree with the committed entries. A snapshot below the
     /// commit index passes with any configuration.
-    fn can_hold(&self, marker: &Marker) -> bool {
+    fn can_install(&self, marker: &Marker) -> bool {
         let Marker { position: Position { term, index }, conf_state } = marker;
         let log = &self.raw.raft.raft_log;
         let contradicts = index.0 == log.committed && !log.match_term(index.0, term.0);
-        let old = index.0 < log.committed;
-        let known = conf_state.contains(self.config.id) && is_consistent(conf_state);
-        *index > Index(0) && *term > Term(0) && !contradicts && (old || known)
+        let is_stale = index.0 < log.committed;
+        let conf_is_valid = conf_state.contains(self.config.id) && is_consistent(conf_state);
+        *index > Index(0) && *term > Term(0) && !contradicts && (is_stale || conf_is_valid)
     }
 }
 

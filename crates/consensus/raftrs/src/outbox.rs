@@ -6,14 +6,14 @@ use consensus::{Body, Effect, Message, WriteTicket};
 use units::{NodeId, Term};
 
 /// The effects that are ready, in order, and the messages that wait for a write.
-pub(crate) struct Outbox {
+pub(crate) struct RaftrsOutbox {
     from: NodeId,
     ready: VecDeque<Effect>,
     /// Each message with the write for which it waits.
     held: Vec<(WriteTicket, Message)>,
 }
 
-impl Outbox {
+impl RaftrsOutbox {
     /// An empty outbox.
     pub(crate) fn new(from: NodeId) -> Self {
         Self { from, ready: VecDeque::new(), held: Vec::new() }
@@ -52,7 +52,7 @@ impl Outbox {
         });
         // The tickets are not sorted, because an acknowledgement can wait for a later write than
         // the messages after it.
-        let free = self.held.extract_if(.., |(write, _)| *write <= durable);
-        self.ready.extend(free.map(|(_, message)| Effect::Send(message)));
+        let released = self.held.extract_if(.., |(write, _)| *write <= durable);
+        self.ready.extend(released.map(|(_, message)| Effect::Send(message)));
     }
 }

@@ -12,26 +12,26 @@ use crate::translate::kind_to_library;
 
 /// The proposals of a leader that are not committed yet.
 #[derive(Default)]
-pub(crate) struct Backlog {
+pub(crate) struct UncommittedProposals {
     term: Term,
     /// The last entry and the bytes of each group of proposals.
-    waiting: VecDeque<(Index, usize)>,
+    batches: VecDeque<(Index, usize)>,
     bytes: usize,
 }
 
-impl Backlog {
+impl UncommittedProposals {
     /// Removes the groups up to `commit`, or all of them if the term is a new one.
-    fn settle(&mut self, term: Term, commit: Index) {
+    fn release_committed(&mut self, term: Term, commit: Index) {
         if self.term != term {
             *self = Self { term, ..Self::default() };
         }
-        while let Some((_, bytes)) = self.waiting.pop_front_if(|(last, _)| *last <= commit) {
+        while let Some((_, bytes)) = self.batches.pop_front_if(|(last, _)| *last <= commit) {
             self.bytes -= bytes;
         }
     }
 
     fn add(&mut self, last: Index, bytes: usize) {
-        self.waiting.push_back((last, bytes));
+        self.batches.push_back((last, bytes));
         self.bytes += bytes;
     }
 }
@@ -46,7 +46,7 @@ impl Raftrs {
         &mut self,
         entries: Vec<(EntryKind, Bytes)>,
     ) -> Result<(), Refused> {
-        if !self.leads() {
+        if !self.is_leader() {
             let leader = self.leader().ok_or(Refused::NoLeader)?;
             self.outbox.send(leader, None, Body::Propose { entries });
             return Ok(());
@@ -58,15 +58,17 @@ impl Raftrs {
             return Err(Refused::Transferring);
         }
         let (term, commit) = (self.term(), Index(self.raw.raft.raft_log.committed));
-        self.backlog.settle(term, commit);
+        self.uncommitted.release_committed(term, commit);
         let bytes: usize = entries.iter().map(|(_, data)| size_of::<Entry>() + data.len()).sum();
-        let waiting = self.backlog.bytes;
-        if waiting > 0 && waiting + bytes > self.config.limits.uncommitted_bytes_max {
+        let uncommitted_bytes = self.uncommitted.bytes;
+        if uncommitted_bytes > 0
+            && uncommitted_bytes + bytes > self.config.limits.uncommitted_bytes_max
+        {
             return Err(Refused::TooMuchUncommitted);
         }
         if !entries.is_empty() {
             self.append(entries);
-            self.backlog.add(Index(self.raw.raft.raft_log.last_index()), bytes);
+            self.uncommitted.add(Index(self.raw.raft.raft_log.last_index()), bytes);
         }
         Ok(())
     }
@@ -93,12 +95,12 @@ impl Raftrs {
             }
             batch.push(entry);
         }
-        let taken = self.raw.raft.append_entry(&mut batch);
+        let appended = self.raw.raft.append_entry(&mut batch);
         assert!(
-            taken,
+            appended,
             "the library rejected entries, although its limit of uncommitted bytes is off"
         );
-        self.unsent = true;
+        self.needs_broadcast = true;
     }
 
     /// Whether the leader may append this configuration change. The previous change must be
@@ -108,9 +110,9 @@ impl Raftrs {
     /// steps. The encoded change is opaque here, so this check is coarse: it recognizes a change
     /// without steps only if it has the kind `ConfChangeV2` and no data.
     fn may_change(&self, kind: EntryKind, data: &Bytes) -> bool {
-        let leaves = kind == EntryKind::ConfChangeV2 && data.is_empty();
+        let leaves_joint = kind == EntryKind::ConfChangeV2 && data.is_empty();
         let is_joint = self.conf_state().is_joint();
-        let fits = if is_joint { kind != EntryKind::ConfChange } else { !leaves };
-        fits && !self.raw.raft.has_pending_conf()
+        let is_valid_kind = if is_joint { kind != EntryKind::ConfChange } else { !leaves_joint };
+        is_valid_kind && !self.raw.raft.has_pending_conf()
     }
 }

@@ -17,12 +17,12 @@ use raftrs::{
 };
 use units::{ConfState, Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
 
-use crate::outbox::Outbox;
-use crate::proposals::Backlog;
-use crate::reads::Reads;
-use crate::snapshots::{Installing, Sending};
-use crate::store::{Read, Store};
-use crate::timer::Timer;
+use crate::outbox::RaftrsOutbox;
+use crate::proposals::UncommittedProposals;
+use crate::reads::PendingReadIndexes;
+use crate::snapshots::{PendingSnapshotInstall, SnapshotSendState};
+use crate::store::{LogReadRange, RaftrsStorage};
+use crate::timer::RaftrsTimers;
 use crate::translate::{conf_to_library, entry_from_library, from_library, ticket_from_library};
 
 /// A member of a cluster, based on the library's machine. See the [crate]'s documentation and
@@ -41,28 +41,28 @@ pub struct Raftrs {
     pub(crate) config: Config,
     /// The latest time that was passed to a call.
     pub(crate) now: Time,
-    pub(crate) raw: RawNode<Store>,
+    pub(crate) raw: RawNode<RaftrsStorage>,
     pub(crate) writes: Writes,
     /// The library's numbers of unfinished writes with entries.
-    numbers: VecDeque<(WriteTicket, u64)>,
+    ready_numbers: VecDeque<(WriteTicket, u64)>,
     /// The newest write of a term or a vote.
-    promise: (WriteTicket, (Term, Option<NodeId>)),
-    pub(crate) outbox: Outbox,
+    vote_write: (WriteTicket, (Term, Option<NodeId>)),
+    pub(crate) outbox: RaftrsOutbox,
     pub(crate) applying: ApplyProgress,
     /// The index up to which the log on disk is known to be committed.
     pub(crate) commit: Index,
-    pub(crate) installing: Option<Installing>,
+    pub(crate) installing: Option<PendingSnapshotInstall>,
     /// The configuration before the snapshot that is being installed.
-    pub(crate) former: Option<ProgressTracker>,
+    pub(crate) pre_snapshot_tracker: Option<ProgressTracker>,
     /// The peers that need or receive a snapshot.
-    pub(crate) snapshots: BTreeMap<NodeId, Sending>,
-    pub(crate) reads: Reads,
-    pub(crate) backlog: Backlog,
-    pub(crate) timer: Timer,
+    pub(crate) snapshots: BTreeMap<NodeId, SnapshotSendState>,
+    pub(crate) reads: PendingReadIndexes,
+    pub(crate) uncommitted: UncommittedProposals,
+    pub(crate) timer: RaftrsTimers,
     /// Whether the log contains entries or a commit index that were not sent to peers.
-    pub(crate) unsent: bool,
+    pub(crate) needs_broadcast: bool,
     /// The leadership that the last [`Effect::Changed`] reported.
-    told: Leadership,
+    reported_leadership: Leadership,
 }
 
 impl Raftrs {
@@ -77,37 +77,42 @@ impl Raftrs {
         let state = first_state(&config, &start);
         let (head, last) = (start.marker.position, start.last);
         let by_lease = config.reads == ReadPolicy::Lease;
-        let seed = RaftState::new(to_library(state), conf_to_library(&start.marker.conf_state));
-        let store = Store::new(Log::new(head, start.runs, last), seed);
+        let initial_state =
+            RaftState::new(hard_state_to_library(state), conf_to_library(&start.marker.conf_state));
+        let store = RaftrsStorage::new(Log::new(head, start.runs, last), initial_state);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raw = RawNode::new(&library_config(&config, start.applied), store, &logger)
             .expect("the configuration is valid, and the store answers from memory");
-        let mut timer = Timer::new(now, config.election_timeout, config.seed ^ config.id.0);
+        let mut timer = RaftrsTimers::new(now, config.election_timeout, config.seed ^ config.id.0);
         // After a restart, the member may have confirmed a leader's lease, so it must not vote
         // before the lease ends.
         if by_lease {
-            timer.record_leader(now);
+            timer.record_leader_contact(now);
         }
         let mut raftrs = Self {
             now,
             raw,
             writes: Writes::new(start.hard_state, last.index),
-            numbers: VecDeque::new(),
-            promise: (WriteTicket(0), (start.hard_state.term, start.hard_state.vote)),
-            outbox: Outbox::new(config.id),
+            ready_numbers: VecDeque::new(),
+            vote_write: (WriteTicket(0), (start.hard_state.term, start.hard_state.vote)),
+            outbox: RaftrsOutbox::new(config.id),
             applying: ApplyProgress::new(start.applied),
             commit: state.commit,
             installing: None,
-            former: None,
+            pre_snapshot_tracker: None,
             snapshots: BTreeMap::new(),
-            reads: Reads::default(),
-            backlog: Backlog::default(),
+            reads: PendingReadIndexes::default(),
+            uncommitted: UncommittedProposals::default(),
             timer,
-            unsent: false,
-            told: Leadership { term: state.term, leader: None, role: Role::Follower },
+            needs_broadcast: false,
+            reported_leadership: Leadership {
+                term: state.term,
+                leader: None,
+                role: Role::Follower,
+            },
             config,
         };
-        raftrs.watch_clock();
+        raftrs.sync_election_timer();
         raftrs.campaign_if_alone();
         raftrs
     }
@@ -117,14 +122,14 @@ impl Raftrs {
     }
 
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        node(self.raw.raft.leader_id)
+        to_node_id(self.raw.raft.leader_id)
     }
 
-    pub(crate) fn leads(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.raw.raft.state == StateRole::Leader
     }
 
-    fn advance(&mut self, now: Time) {
+    fn advance_time(&mut self, now: Time) {
         self.now = self.now.max(now);
     }
 
@@ -138,8 +143,8 @@ impl Raftrs {
 
     /// Transfers leadership to `to`, or forwards the request to the leader. A transfer to the
     /// leader itself cancels the current one.
-    pub(crate) fn hand_over(&mut self, to: NodeId) -> Result<(), Refused> {
-        if !self.leads() {
+    pub(crate) fn transfer_leadership(&mut self, to: NodeId) -> Result<(), Refused> {
+        if !self.is_leader() {
             let leader = self.leader().ok_or(Refused::NoLeader)?;
             let body = Body::TransferLeader { transferee: to };
             self.outbox.send(leader, Some(self.term()), body);
@@ -163,9 +168,9 @@ impl Raftrs {
     pub(crate) fn may_campaign(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         let (last, commit) = (log.last_index(), Index(log.committed));
-        let settled = log.persisted == last && self.writes.persisted().0 == last;
-        let informed = !self.raw.store().unapplied.any(self.applying.applied(), commit);
-        self.raw.raft.promotable() && !self.is_installing() && settled && informed
+        let is_durable = log.persisted == last && self.writes.persisted().0 == last;
+        let knows_voters = !self.raw.store().unapplied.any(self.applying.applied(), commit);
+        self.raw.raft.promotable() && !self.is_installing() && is_durable && knows_voters
     }
 
     fn campaign(&mut self) {
@@ -177,19 +182,19 @@ impl Raftrs {
     /// Campaigns at once if this member is the only voter, because no other member can lead.
     fn campaign_if_alone(&mut self) {
         let raft = &self.raw.raft;
-        let waits = raft.state == StateRole::Follower && raft.leader_id == INVALID_ID;
-        if waits && raft.prs().is_singleton() {
+        let is_leaderless = raft.state == StateRole::Follower && raft.leader_id == INVALID_ID;
+        if is_leaderless && raft.prs().is_singleton() {
             self.campaign();
         }
     }
 
     /// Creates the effects of all changes since the last call. It runs when the previous effects
     /// were taken, so all calls since then share one write and one message for each peer.
-    fn gather(&mut self) {
-        self.watch_clock();
+    fn collect_effects(&mut self) {
+        self.sync_election_timer();
         self.report_leadership();
-        self.pass_on_questions();
-        if std::mem::take(&mut self.unsent) && self.leads() {
+        self.submit_queued_reads();
+        if std::mem::take(&mut self.needs_broadcast) && self.is_leader() {
             self.raw.raft.bcast_append();
         }
         while self.raw.has_ready() && !self.leads_without_durable_vote() {
@@ -200,36 +205,37 @@ impl Raftrs {
         if let Some(effect) = self.write() {
             self.outbox.push(effect);
         }
-        self.want_snapshots();
-        for Read { first, last, bytes_max } in self.raw.mut_store().reads() {
+        self.request_snapshots();
+        for LogReadRange { first, last, bytes_max } in self.raw.mut_store().take_new_reads() {
             self.outbox.push(Effect::ReadLog { first, last, bytes_max });
         }
         if self.installing.is_none() {
-            self.hand_out();
+            self.deliver_committed();
         }
     }
 
     /// Draws a new election timeout if the library has reset its own. The library counts ticks, and
     /// zero ticks mean a reset. Setting the ticks to the full timeout also keeps the library from
-    /// using a lease of its own: [`Timer`] decides when to ignore candidates.
-    fn watch_clock(&mut self) {
+    /// using a lease of its own: [`RaftrsTimers`] decides when to ignore candidates.
+    fn sync_election_timer(&mut self) {
         let raft = &mut self.raw.raft;
         if raft.state != StateRole::Leader && raft.election_elapsed == 0 {
             raft.election_elapsed = raft.election_timeout();
-            self.timer.draw(self.now);
+            self.timer.reset_election(self.now);
         }
     }
 
     fn report_leadership(&mut self) {
         let leadership = self.leadership();
-        if leadership != self.told {
+        if leadership != self.reported_leadership {
             if leadership.role == Role::Leader {
                 self.timer.heartbeat_at = self.now + self.config.heartbeat;
             } else {
                 // The other snapshots stay, because the contract promises a report of their end.
-                self.snapshots.retain(|_, sending| !matches!(sending, Sending::Arrived(_)));
+                self.snapshots
+                    .retain(|_, sending| !matches!(sending, SnapshotSendState::Arrived(_)));
             }
-            self.told = leadership;
+            self.reported_leadership = leadership;
             self.outbox.push(Effect::Changed(leadership));
         }
     }
@@ -238,10 +244,10 @@ impl Raftrs {
     /// were durable, and learns later when they are.
     fn take_ready(&mut self) {
         let mut ready = self.raw.ready();
-        self.install(&ready);
+        self.start_install(&ready);
         let entries = ready.take_entries();
         let has_entries = !entries.is_empty();
-        self.keep(entries);
+        self.append_to_cache(entries);
         // `send` decides for which write each message waits, so the library's two lists are joined.
         let mut messages = ready.take_messages();
         messages.append(&mut ready.take_persisted_messages());
@@ -252,7 +258,7 @@ impl Raftrs {
         if let Some(Effect::Append { ticket, .. }) = &effect
             && has_entries
         {
-            self.numbers.push_back((*ticket, number));
+            self.ready_numbers.push_back((*ticket, number));
         }
         // Messages come before the write, so that the network and the disk work at the same time
         // (§10.2.1).
@@ -260,13 +266,13 @@ impl Raftrs {
         effect.into_iter().for_each(|effect| self.outbox.push(effect));
         for state in states {
             if let Some(ticket) = ticket_from_library(&state.request_ctx) {
-                self.answered(ticket, Index(state.index));
+                self.complete_read(ticket, Index(state.index));
             }
         }
     }
 
     /// Appends entries to the log in memory. They replace existing entries from the first index on.
-    fn keep(&mut self, entries: Vec<eraftpb::Entry>) {
+    fn append_to_cache(&mut self, entries: Vec<eraftpb::Entry>) {
         let Some(first) = entries.first().map(|entry| Index(entry.index)) else { return };
         let store = self.raw.mut_store();
         if first <= store.log.last().index {
@@ -288,7 +294,8 @@ impl Raftrs {
             self.commit = Index(self.raw.raft.raft_log.committed);
         }
         let raft = &self.raw.raft;
-        let state = HardState { term: Term(raft.term), vote: node(raft.vote), commit: self.commit };
+        let state =
+            HardState { term: Term(raft.term), vote: to_node_id(raft.vote), commit: self.commit };
         let log = match &self.installing {
             Some(installing) => &installing.log,
             None => &self.raw.store().log,
@@ -297,16 +304,16 @@ impl Raftrs {
         let urgent = change.is_some_and(|change| change <= self.commit);
         let effect = self.writes.write(&state, log, urgent);
         if let Some(Effect::Append { ticket, .. }) = &effect
-            && self.promise.1 != (state.term, state.vote)
+            && self.vote_write.1 != (state.term, state.vote)
         {
-            self.promise = (*ticket, (state.term, state.vote));
+            self.vote_write = (*ticket, (state.term, state.vote));
         }
         effect
     }
 
     /// The write of the newest term and vote, if it is not durable yet.
-    pub(crate) fn unkept_promise(&self) -> Option<WriteTicket> {
-        let (ticket, _) = self.promise;
+    pub(crate) fn pending_vote_write(&self) -> Option<WriteTicket> {
+        let (ticket, _) = self.vote_write;
         (ticket > self.writes.durable()).then_some(ticket)
     }
 
@@ -315,8 +322,8 @@ impl Raftrs {
     /// or send anything in this term yet.
     fn leads_without_durable_vote(&self) -> bool {
         let raft = &self.raw.raft;
-        let promised = self.promise.1 == (Term(raft.term), node(raft.vote));
-        self.leads() && (!promised || self.unkept_promise().is_some())
+        let vote_is_written = self.vote_write.1 == (Term(raft.term), to_node_id(raft.vote));
+        self.is_leader() && (!vote_is_written || self.pending_vote_write().is_some())
     }
 
     /// Sends a message of the library once its promise is durable.
@@ -325,28 +332,30 @@ impl Raftrs {
             from_library(message).expect("the contract has every message that the library sends");
         self.limit_commit(&mut message.body);
         // Index 0 covers no entries. It answers a message of an older term.
-        let accepts =
-            matches!(message.body, Body::AppendAccepted { matched } if matched > Index(0));
-        if accepts && let Some(installing) = &mut self.installing {
+        let is_ack = matches!(message.body, Body::AppendAccepted { matched } if matched > Index(0));
+        if is_ack && let Some(installing) = &mut self.installing {
             return installing.held.push(message);
         }
-        let write = if accepts {
+        let write = if is_ack {
             let raft = &self.raw.raft;
-            let state =
-                HardState { term: Term(raft.term), vote: node(raft.vote), commit: self.commit };
+            let state = HardState {
+                term: Term(raft.term),
+                vote: to_node_id(raft.vote),
+                commit: self.commit,
+            };
             self.writes.barrier(&state, self.log().last().index)
         } else {
-            self.unkept_promise()
+            self.pending_vote_write()
         };
         self.outbox.send_after(write, message);
     }
 
     /// Limits the commit index in a message to the one on which peers may act, see
-    /// [`Self::settled_commit`].
+    /// [`Self::safe_commit`].
     fn limit_commit(&self, body: &mut Body) {
         match body {
             Body::Append { commit, .. } | Body::Heartbeat { commit, .. } => {
-                *commit = (*commit).min(self.settled_commit());
+                *commit = (*commit).min(self.safe_commit());
             }
             Body::PreVote { committed, .. }
             | Body::PreVoteAnswer { committed, .. }
@@ -358,8 +367,8 @@ impl Raftrs {
         }
     }
 
-    fn hand_out(&mut self) {
-        let ready = self.ready();
+    fn deliver_committed(&mut self) {
+        let ready = self.applicable_index();
         let limits = self.config.limits;
         let log = &mut self.raw.mut_store().log;
         while let Some(effect) = self.applying.next(ready, log, limits.apply_bytes_max) {
@@ -369,9 +378,9 @@ impl Raftrs {
     }
 
     /// The index up to which the state machine may apply: committed and durable on this member.
-    fn ready(&self) -> Index {
+    fn applicable_index(&self) -> Index {
         let persisted = self.writes.persisted().min(Index(self.raw.raft.raft_log.persisted));
-        self.settled_commit().min(persisted)
+        self.safe_commit().min(persisted)
     }
 
     /// The commit index up to which this member may act and inform its peers. It ends before the
@@ -379,7 +388,7 @@ impl Raftrs {
     ///
     /// Without this limit, a member could act on the change and then forget in a crash that it is
     /// committed. It would then need votes from members that have left because of this change.
-    fn settled_commit(&self) -> Index {
+    fn safe_commit(&self) -> Index {
         match self.raw.store().unapplied.first_after(self.writes.commit()) {
             Some(change) => self.commit.min(change.previous()),
             None => self.commit,
@@ -389,7 +398,7 @@ impl Raftrs {
     /// The last entry that this member knows to be committed, or entry 0 if it does not know that
     /// entry's term.
     pub(crate) fn known_committed(&self) -> Position {
-        let index = self.settled_commit();
+        let index = self.safe_commit();
         self.log().term(index).map_or(Position::default(), |term| Position { term, index })
     }
 
@@ -427,45 +436,46 @@ impl Raftrs {
 
 impl Consensus for Raftrs {
     fn step(&mut self, now: Time, message: Message) {
-        self.advance(now);
+        self.advance_time(now);
         self.receive(message);
     }
 
     fn propose(&mut self, now: Time, commands: Vec<Bytes>) -> Result<(), Refused> {
-        self.advance(now);
+        self.advance_time(now);
         let entries = commands.into_iter().map(|data| (EntryKind::Normal, data)).collect();
         self.propose_entries(entries)
     }
 
     fn propose_change(&mut self, now: Time, kind: EntryKind, data: Bytes) -> Result<(), Refused> {
-        self.advance(now);
+        self.advance_time(now);
         self.propose_entries(Vec::from([(kind, data)]))
     }
 
     fn apply_change(&mut self, now: Time, change: &Change) -> ConfState {
-        self.advance(now);
-        self.change(change);
+        self.advance_time(now);
+        self.apply_conf_change(change);
         self.conf_state()
     }
 
     fn read_index(&mut self, now: Time, ticket: ReadTicket) -> Result<(), Refused> {
-        self.advance(now);
-        self.ask(ticket)
+        self.advance_time(now);
+        self.request_read_index(ticket)
     }
 
     fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), Refused> {
-        self.advance(now);
-        self.hand_over(to)
+        self.advance_time(now);
+        self.transfer_leadership(to)
     }
 
     fn persisted(&mut self, now: Time, ticket: WriteTicket) {
-        self.advance(now);
-        let settled = self.settled_commit();
+        self.advance_time(now);
+        let old_safe_commit = self.safe_commit();
         self.writes.done(ticket);
         // Peers may learn the new limit of the commit index, so they must be sent a message.
-        self.unsent |= self.settled_commit() > settled;
+        self.needs_broadcast |= self.safe_commit() > old_safe_commit;
         let mut newest = None;
-        while let Some((_, number)) = self.numbers.pop_front_if(|(write, _)| *write <= ticket) {
+        while let Some((_, number)) = self.ready_numbers.pop_front_if(|(write, _)| *write <= ticket)
+        {
             newest = Some(number);
         }
         if let Some(number) = newest {
@@ -481,9 +491,9 @@ impl Consensus for Raftrs {
     }
 
     fn entries_read(&mut self, now: Time, first: Index, entries: Vec<Entry>) {
-        self.advance(now);
-        let genuine = self.log().genuine(first, &entries);
-        if let Some(effect) = self.applying.read(first, genuine) {
+        self.advance_time(now);
+        let still_valid = self.log().genuine(first, &entries);
+        if let Some(effect) = self.applying.read(first, still_valid) {
             self.outbox.push(effect);
         }
         if let Some(context) = self.raw.mut_store().fetched(first, entries) {
@@ -492,7 +502,7 @@ impl Consensus for Raftrs {
     }
 
     fn applied(&mut self, now: Time, index: Index) {
-        self.advance(now);
+        self.advance_time(now);
         self.applying.done(index);
         let applied = self.applying.applied();
         self.raw.mut_store().unapplied.applied(applied);
@@ -502,7 +512,7 @@ impl Consensus for Raftrs {
         }
         // The library may have appended an entry that leaves a joint configuration. It would send
         // that entry only with the next heartbeat.
-        self.unsent |= self.raw.raft.raft_log.last_index() > last;
+        self.needs_broadcast |= self.raw.raft.raft_log.last_index() > last;
         self.campaign_if_alone();
     }
 
@@ -518,13 +528,13 @@ impl Consensus for Raftrs {
     }
 
     fn snapshot_ended(&mut self, now: Time, to: NodeId, arrived: bool) {
-        self.advance(now);
+        self.advance_time(now);
         self.end_snapshot(to, arrived);
     }
 
     fn snapshot_installed(&mut self, now: Time, marker: &Marker) {
-        self.advance(now);
-        self.go_on_after_snapshot(marker);
+        self.advance_time(now);
+        self.finish_install(marker);
     }
 
     fn unreachable(&mut self, peer: NodeId) {
@@ -532,8 +542,8 @@ impl Consensus for Raftrs {
     }
 
     fn hasten_election(&mut self, now: Time, by: Duration) {
-        self.advance(now);
-        self.watch_clock();
+        self.advance_time(now);
+        self.sync_election_timer();
         if self.leader().is_none() {
             self.timer.hasten(self.now, by);
         }
@@ -541,7 +551,7 @@ impl Consensus for Raftrs {
 
     fn deadline(&self) -> Option<Time> {
         let raft = &self.raw.raft;
-        if self.leads() {
+        if self.is_leader() {
             let alone = raft.prs().iter().all(|(id, _)| *id == raft.id);
             (!alone).then_some(self.timer.heartbeat_at)
         } else {
@@ -550,28 +560,28 @@ impl Consensus for Raftrs {
     }
 
     fn handle_timeout(&mut self, now: Time) {
-        self.advance(now);
+        self.advance_time(now);
         // Messages since the last poll may have reset the library's timers. A new leader has not
         // missed a heartbeat, and a member that has received a message from its leader need not
         // campaign.
-        self.watch_clock();
+        self.sync_election_timer();
         self.report_leadership();
         if self.deadline().is_none_or(|at| at > self.now) {
             return;
         }
-        if self.leads() {
+        if self.is_leader() {
             self.handle_heartbeat_timeout();
         } else {
             // The timer restarts even if this member may not campaign. Otherwise the deadline would
             // stay in the past.
-            self.timer.draw(self.now);
+            self.timer.reset_election(self.now);
             self.campaign();
         }
     }
 
     fn poll(&mut self) -> Option<Effect> {
         if self.outbox.is_empty() {
-            self.gather();
+            self.collect_effects();
         }
         self.outbox.pop()
     }
@@ -580,7 +590,7 @@ impl Consensus for Raftrs {
         let raft = &self.raw.raft;
         let conf_state = self.conf_state();
         let mut peers = Vec::new();
-        if self.leads() {
+        if self.is_leader() {
             let others = raft.prs().iter().filter(|(id, _)| **id != raft.id);
             peers.extend(others.map(|(id, peer)| self.peer_status(*id, peer, &conf_state)));
             peers.sort_unstable_by_key(|peer| peer.id);
@@ -589,21 +599,21 @@ impl Consensus for Raftrs {
         Status {
             id: self.config.id,
             term: self.term(),
-            vote: node(raft.vote),
+            vote: to_node_id(raft.vote),
             leader: self.leader(),
-            role: role(raft.state),
+            role: to_role(raft.state),
             commit: if self.is_installing() { self.commit } else { committed },
             applied: self.applying.applied(),
             last: self.log().last(),
             persisted: self.writes.persisted(),
             conf_state,
-            transferee: raft.lead_transferee.and_then(node),
+            transferee: raft.lead_transferee.and_then(to_node_id),
             peers,
         }
     }
 
     fn leadership(&self) -> Leadership {
-        Leadership { term: self.term(), leader: self.leader(), role: role(self.raw.raft.state) }
+        Leadership { term: self.term(), leader: self.leader(), role: to_role(self.raw.raft.state) }
     }
 
     fn failover_timing(&self) -> Option<FailoverTiming> {
@@ -611,7 +621,7 @@ impl Consensus for Raftrs {
     }
 
     fn forget_leader(&mut self, now: Time) -> bool {
-        self.advance(now);
+        self.advance_time(now);
         let follows = self.raw.raft.state == StateRole::Follower && self.leader().is_some();
         if !follows || !may_forget_leader(&self.config) {
             return false;
@@ -623,7 +633,7 @@ impl Consensus for Raftrs {
     }
 
     fn campaign_early(&mut self, now: Time) {
-        self.advance(now);
+        self.advance_time(now);
         // This excludes a leader, because it ignores candidates if `check_quorum` is set.
         if may_campaign_early(&self.config) && !self.ignores_candidates() {
             self.campaign();
@@ -636,11 +646,11 @@ impl Consensus for Raftrs {
 fn library_config(config: &Config, applied: Index) -> raftrs::Config {
     let limits = config.limits;
     let by_bytes = limits.inflight_bytes_max / limits.message_bytes_max.max(1);
-    let beats = config.election_timeout.as_nanos().div_ceil(config.heartbeat.as_nanos());
+    let election_ticks = config.election_timeout.as_nanos().div_ceil(config.heartbeat.as_nanos());
     raftrs::Config {
         id: config.id.0,
         // The library doubles this number, so the largest one must leave room for that.
-        election_tick: usize::try_from(beats).unwrap_or(usize::MAX / 4),
+        election_tick: usize::try_from(election_ticks).unwrap_or(usize::MAX / 4),
         heartbeat_tick: 1,
         applied: applied.0,
         max_size_per_msg: limits.message_bytes_max as u64,
@@ -653,7 +663,7 @@ fn library_config(config: &Config, applied: Index) -> raftrs::Config {
     }
 }
 
-fn to_library(state: HardState) -> eraftpb::HardState {
+fn hard_state_to_library(state: HardState) -> eraftpb::HardState {
     eraftpb::HardState {
         term: state.term.0,
         vote: state.vote.map_or(INVALID_ID, |node| node.0),
@@ -662,11 +672,11 @@ fn to_library(state: HardState) -> eraftpb::HardState {
     }
 }
 
-fn node(id: u64) -> Option<NodeId> {
+fn to_node_id(id: u64) -> Option<NodeId> {
     (id != INVALID_ID).then_some(NodeId(id))
 }
 
-fn role(state: StateRole) -> Role {
+fn to_role(state: StateRole) -> Role {
     match state {
         StateRole::Follower => Role::Follower,
         StateRole::PreCandidate => Role::PreCandidate,

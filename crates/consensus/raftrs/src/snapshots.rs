@@ -10,10 +10,10 @@ use crate::translate::{marker_from_library, snapshot_to_library};
 
 /// A snapshot that is being installed. The library continues as if the snapshot were installed
 /// already. Acknowledgements that depend on it wait in `held`.
-pub(crate) struct Installing {
+pub(crate) struct PendingSnapshotInstall {
     marker: Marker,
     /// The library's number for this write.
-    number: u64,
+    ready_number: u64,
     /// The log on disk until the snapshot is installed.
     pub(crate) log: Log,
     pub(crate) held: Vec<Message>,
@@ -21,11 +21,11 @@ pub(crate) struct Installing {
 
 /// The state of a snapshot for a peer.
 #[derive(Clone, Copy)]
-pub(crate) enum Sending {
+pub(crate) enum SnapshotSendState {
     /// It was requested.
-    Wanted,
+    Requested,
     /// It was taken and may be in transfer.
-    Taken(Position),
+    InFlight(Position),
     /// The peer has received it, but has not answered since then.
     Arrived(Position),
 }
@@ -37,7 +37,7 @@ impl Raftrs {
     }
 
     /// Starts to install a snapshot that the library has accepted.
-    pub(crate) fn install(&mut self, ready: &Ready) {
+    pub(crate) fn start_install(&mut self, ready: &Ready) {
         let snapshot = ready.snapshot();
         if snapshot.is_empty() {
             return;
@@ -50,13 +50,16 @@ impl Raftrs {
         self.applying.stop();
         let number = ready.number();
         self.outbox.push(Effect::InstallSnapshot { marker: marker.clone() });
-        self.installing = Some(Installing { marker, number, log, held: Vec::new() });
+        self.installing =
+            Some(PendingSnapshotInstall { marker, ready_number: number, log, held: Vec::new() });
     }
 
     /// Continues the log after an installed snapshot.
-    pub(crate) fn go_on_after_snapshot(&mut self, marker: &Marker) {
+    pub(crate) fn finish_install(&mut self, marker: &Marker) {
         let installed = self.installing.take_if(|installing| installing.marker == *marker);
-        let Some(Installing { number, held, .. }) = installed else { return };
+        let Some(PendingSnapshotInstall { ready_number: number, held, .. }) = installed else {
+            return;
+        };
         let index = marker.position.index;
         assert!(
             index > self.commit,
@@ -64,7 +67,7 @@ impl Raftrs {
             self.commit
         );
         self.commit = index;
-        self.former = None;
+        self.pre_snapshot_tracker = None;
         self.writes.reset(index);
         self.applying = ApplyProgress::new(index);
         self.raw.on_persist_ready(number);
@@ -79,15 +82,15 @@ impl Raftrs {
     /// A peer that has received a snapshot may install it for a long time and not answer meanwhile.
     /// An empty message asks it whether its log continues after the snapshot. Until it answers,
     /// another snapshot would be useless.
-    pub(crate) fn want_snapshots(&mut self) {
-        for to in self.raw.mut_store().wanted() {
+    pub(crate) fn request_snapshots(&mut self) {
+        for to in self.raw.mut_store().snapshot_requests() {
             match self.snapshots.get(&to) {
                 None => {
-                    self.snapshots.insert(to, Sending::Wanted);
+                    self.snapshots.insert(to, SnapshotSendState::Requested);
                     self.outbox.push(Effect::SnapshotWanted { to });
                 }
-                Some(Sending::Wanted | Sending::Taken(_)) => {}
-                Some(Sending::Arrived(at)) => {
+                Some(SnapshotSendState::Requested | SnapshotSendState::InFlight(_)) => {}
+                Some(SnapshotSendState::Arrived(at)) => {
                     let (previous, commit) = (*at, self.commit.min(at.index));
                     let body = Body::Append { previous, entries: Vec::new(), commit };
                     self.outbox.send(to, Some(self.term()), body);
@@ -98,14 +101,14 @@ impl Raftrs {
 
     /// Handles an answer of a peer that has received a snapshot: the answer may show whether the
     /// peer has installed it.
-    pub(crate) fn settle_snapshot(&mut self, from: NodeId, body: &Body) {
-        if let Some(Sending::Arrived(at)) = self.snapshots.get(&from) {
-            let settled = match body {
+    pub(crate) fn check_snapshot_response(&mut self, from: NodeId, body: &Body) {
+        if let Some(SnapshotSendState::Arrived(at)) = self.snapshots.get(&from) {
+            let is_resolved = match body {
                 Body::AppendAccepted { matched } => *matched >= at.index,
                 Body::AppendRejected { .. } => true,
                 _ => false,
             };
-            if settled {
+            if is_resolved {
                 self.snapshots.remove(&from);
             }
         }
@@ -114,16 +117,16 @@ impl Raftrs {
     /// Sends a snapshot that is ready, if the peer still needs it.
     pub(crate) fn send_snapshot(&mut self, to: NodeId, marker: &Marker) {
         if let Some(sending) = self.snapshots.get_mut(&to) {
-            *sending = Sending::Taken(marker.position);
+            *sending = SnapshotSendState::InFlight(marker.position);
         }
-        let promised = self.unkept_promise().is_some();
+        let vote_is_pending = self.pending_vote_write().is_some();
         let head = self.raw.store().log.head().index;
-        let leads = self.leads();
+        let is_leader = self.is_leader();
         let raft = &mut self.raw.raft;
         let Some(peer) = raft.mut_prs().get_mut(to.0) else { return };
-        let needs = peer.state != ProgressState::Snapshot && Index(peer.next_idx) <= head;
+        let needs_snapshot = peer.state != ProgressState::Snapshot && Index(peer.next_idx) <= head;
         // The message must be among the next effects, so it cannot wait until a vote is durable.
-        if !leads || !needs || promised {
+        if !is_leader || !needs_snapshot || vote_is_pending {
             return;
         }
         // The library sends nothing to a peer that is paused or has too many messages in flight.
@@ -131,17 +134,17 @@ impl Raftrs {
             peer.become_probe();
         }
         peer.resume();
-        self.raw.mut_store().offer(Some((to, snapshot_to_library(marker))));
+        self.raw.mut_store().set_offered_snapshot(Some((to, snapshot_to_library(marker))));
         self.raw.raft.send_append(to.0);
-        self.raw.mut_store().offer(None);
+        self.raw.mut_store().set_offered_snapshot(None);
     }
 
     /// Handles the end of a snapshot's transfer.
     pub(crate) fn end_snapshot(&mut self, to: NodeId, arrived: bool) {
-        if let Some(Sending::Taken(at)) = self.snapshots.remove(&to)
+        if let Some(SnapshotSendState::InFlight(at)) = self.snapshots.remove(&to)
             && arrived
         {
-            self.snapshots.insert(to, Sending::Arrived(at));
+            self.snapshots.insert(to, SnapshotSendState::Arrived(at));
         }
         let status = if arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         self.raw.report_snapshot(to.0, status);

@@ -11,10 +11,10 @@ use crate::translate::entry_to_library;
 
 /// Unfinished reads of the log for peers. There is one for each index at which a peer is behind. A
 /// peer beyond this limit is served after its next answer to a heartbeat.
-const ASKED_MAX: usize = 64;
+const PENDING_FETCHES_MAX: usize = 64;
 
 /// The most entries that one call describes to the library when the library only counts them.
-const DESCRIBED_MAX: u64 = 4_096;
+const PLACEHOLDER_ENTRIES_MAX: u64 = 4_096;
 
 /// The library's storage. It answers from memory and never waits.
 ///
@@ -22,53 +22,53 @@ const DESCRIBED_MAX: u64 = 4_096;
 /// that it must ask again later. In other cases it only needs to know that committed entries exist
 /// and which of them are configuration changes, because the machine hands out entries itself. The
 /// storage describes such entries without their data.
-pub(crate) struct Store {
+pub(crate) struct RaftrsStorage {
     pub(crate) log: Log,
     pub(crate) unapplied: Unapplied,
     /// The state with which the library starts.
-    start: RaftState,
+    initial_state: RaftState,
     /// The snapshot that the library may send during the current call.
-    offered: Option<(NodeId, Snapshot)>,
+    offered_snapshot: Option<(NodeId, Snapshot)>,
     /// The entries of the last read for a peer.
     fetched: Vec<Entry>,
-    asked: RefCell<Vec<PeerRead>>,
-    wanted: RefCell<Vec<NodeId>>,
+    pending_fetches: RefCell<Vec<PendingLogFetch>>,
+    snapshot_requests: RefCell<Vec<NodeId>>,
 }
 
 /// A read of the log for a peer.
-struct PeerRead {
-    read: Read,
-    /// Whether the read was returned by [`Store::reads`].
-    told: bool,
+struct PendingLogFetch {
+    read: LogReadRange,
+    /// Whether the read was returned by [`RaftrsStorage::reads`].
+    is_issued: bool,
     /// The library needs this value when the entries were read.
     context: GetEntriesContext,
 }
 
 /// The entries that a read must return.
 #[derive(Clone, Copy)]
-pub(crate) struct Read {
+pub(crate) struct LogReadRange {
     pub(crate) first: Index,
     pub(crate) last: Index,
     pub(crate) bytes_max: usize,
 }
 
-impl Store {
+impl RaftrsStorage {
     /// A log without entries in memory.
-    pub(crate) fn new(log: Log, start: RaftState) -> Self {
+    pub(crate) fn new(log: Log, initial_state: RaftState) -> Self {
         Self {
             unapplied: Unapplied::new(log.last().index),
             log,
-            start,
-            offered: None,
+            initial_state,
+            offered_snapshot: None,
             fetched: Vec::new(),
-            asked: RefCell::default(),
-            wanted: RefCell::default(),
+            pending_fetches: RefCell::default(),
+            snapshot_requests: RefCell::default(),
         }
     }
 
     /// Sets the snapshot that the library may send, or removes it.
-    pub(crate) fn offer(&mut self, offered: Option<(NodeId, Snapshot)>) {
-        self.offered = offered;
+    pub(crate) fn set_offered_snapshot(&mut self, offered_snapshot: Option<(NodeId, Snapshot)>) {
+        self.offered_snapshot = offered_snapshot;
     }
 
     /// Stores entries that were read. Returns the library's context for them if they are for a
@@ -78,9 +78,10 @@ impl Store {
         first: Index,
         entries: Vec<Entry>,
     ) -> Option<GetEntriesContext> {
-        let asked = self.asked.get_mut();
-        let place = asked.iter().position(|asked| asked.told && asked.read.first == first)?;
-        let context = asked.swap_remove(place).context;
+        let fetches = self.pending_fetches.get_mut();
+        let position =
+            fetches.iter().position(|fetches| fetches.is_issued && fetches.read.first == first)?;
+        let context = fetches.swap_remove(position).context;
         // The entries were trimmed meanwhile. The library finds that out after the peer's next
         // answer to a heartbeat.
         if entries.is_empty() {
@@ -91,38 +92,43 @@ impl Store {
     }
 
     /// The reads for peers that were not returned yet.
-    pub(crate) fn reads(&mut self) -> Vec<Read> {
-        let untold = self.asked.get_mut().iter_mut().filter(|asked| !asked.told);
-        untold
-            .map(|asked| {
-                asked.told = true;
-                asked.read
+    pub(crate) fn take_new_reads(&mut self) -> Vec<LogReadRange> {
+        let unissued = self.pending_fetches.get_mut().iter_mut().filter(|fetch| !fetch.is_issued);
+        unissued
+            .map(|fetch| {
+                fetch.is_issued = true;
+                fetch.read
             })
             .collect()
     }
 
     /// Takes the peers that need a snapshot.
-    pub(crate) fn wanted(&mut self) -> Vec<NodeId> {
-        std::mem::take(self.wanted.get_mut())
+    pub(crate) fn snapshot_requests(&mut self) -> Vec<NodeId> {
+        std::mem::take(self.snapshot_requests.get_mut())
     }
 
     /// The entries for a peer from `first` to `last` that fit, if they are in memory.
-    fn held(&self, first: Index, last: Index, bytes_max: usize) -> Option<Vec<eraftpb::Entry>> {
+    fn entries_in_memory(
+        &self,
+        first: Index,
+        last: Index,
+        bytes_max: usize,
+    ) -> Option<Vec<eraftpb::Entry>> {
         let (entries, _) = if first >= self.log.cache_first() {
             fitting(self.log.cached(first, last), bytes_max)
         } else {
             let skipped = self.fetched.iter().position(|entry| entry.index == first)?;
-            let genuine = self.log.genuine(first, &self.fetched[skipped..]);
-            fitting(genuine.iter().take_while(|entry| entry.index <= last), bytes_max)
+            let still_valid = self.log.genuine(first, &self.fetched[skipped..]);
+            fitting(still_valid.iter().take_while(|entry| entry.index <= last), bytes_max)
         };
         let entries: Vec<_> = entries.into_iter().map(entry_to_library).collect();
         (!entries.is_empty()).then_some(entries)
     }
 
     /// Describes the entries without their data.
-    fn describe(&self, first: Index, last: Index) -> Vec<eraftpb::Entry> {
-        let last = last.min(Index(first.0 + DESCRIBED_MAX - 1));
-        let describe = |index| eraftpb::Entry {
+    fn placeholders(&self, first: Index, last: Index) -> Vec<eraftpb::Entry> {
+        let last = last.min(Index(first.0 + PLACEHOLDER_ENTRIES_MAX - 1));
+        let placeholder = |index| eraftpb::Entry {
             entry_type: match self.unapplied.holds(Index(index)) {
                 true => EntryType::EntryConfChange,
                 false => EntryType::EntryNormal,
@@ -131,21 +137,21 @@ impl Store {
             index,
             ..eraftpb::Entry::default()
         };
-        (first.0..=last.0).map(describe).collect()
+        (first.0..=last.0).map(placeholder).collect()
     }
 
-    fn ask(&self, read: Read, context: GetEntriesContext) {
-        let mut asked = self.asked.borrow_mut();
-        let known = asked.iter().any(|asked| asked.read.first == read.first);
-        if !known && asked.len() < ASKED_MAX {
-            asked.push(PeerRead { read, told: false, context });
+    fn queue_fetch(&self, read: LogReadRange, context: GetEntriesContext) {
+        let mut fetches = self.pending_fetches.borrow_mut();
+        let is_duplicate = fetches.iter().any(|fetches| fetches.read.first == read.first);
+        if !is_duplicate && fetches.len() < PENDING_FETCHES_MAX {
+            fetches.push(PendingLogFetch { read, is_issued: false, context });
         }
     }
 }
 
-impl Storage for Store {
+impl Storage for RaftrsStorage {
     fn initial_state(&self) -> Result<RaftState> {
-        Ok(self.start.clone())
+        Ok(self.initial_state.clone())
     }
 
     fn entries(
@@ -160,20 +166,20 @@ impl Storage for Store {
             return Err(Error::Store(StorageError::Compacted));
         }
         if !context.can_async() {
-            return Ok(self.describe(first, last));
+            return Ok(self.placeholders(first, last));
         }
         let bytes_max = max_size.into().map_or(usize::MAX, |size| size as usize);
-        self.held(first, last, bytes_max).ok_or_else(|| {
+        self.entries_in_memory(first, last, bytes_max).ok_or_else(|| {
             let last = last.min(self.log.cache_first().previous());
-            self.ask(Read { first, last, bytes_max }, context);
+            self.queue_fetch(LogReadRange { first, last, bytes_max }, context);
             Error::Store(StorageError::LogTemporarilyUnavailable)
         })
     }
 
     fn term(&self, index: u64) -> Result<u64> {
-        let gone = index < self.log.head().index.0;
-        let why = if gone { StorageError::Compacted } else { StorageError::Unavailable };
-        self.log.term(Index(index)).map(|term| term.0).ok_or(Error::Store(why))
+        let is_trimmed = index < self.log.head().index.0;
+        let error = if is_trimmed { StorageError::Compacted } else { StorageError::Unavailable };
+        self.log.term(Index(index)).map(|term| term.0).ok_or(Error::Store(error))
     }
 
     fn first_index(&self) -> Result<u64> {
@@ -185,10 +191,10 @@ impl Storage for Store {
     }
 
     fn snapshot(&self, _: u64, to: u64) -> Result<Snapshot> {
-        match &self.offered {
+        match &self.offered_snapshot {
             Some((peer, snapshot)) if peer.0 == to => Ok(snapshot.clone()),
             _ => {
-                self.wanted.borrow_mut().push(NodeId(to));
+                self.snapshot_requests.borrow_mut().push(NodeId(to));
                 Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
             }
         }

@@ -8,11 +8,11 @@ use units::Time;
 /// The library counts ticks and draws its own random timeouts. This type uses time, and random
 /// numbers from a seed. It alone decides when a member campaigns. A leader gives the library one
 /// tick for each heartbeat.
-pub(crate) struct Timer {
+pub(crate) struct RaftrsTimers {
     random: Random,
     election_timeout: Duration,
     /// The election timeout, drawn from one to two configured timeouts.
-    span: Duration,
+    randomized_timeout: Duration,
     /// When to campaign, unless a message from a leader arrives before that.
     pub(crate) election_at: Time,
     /// When a leader sends the next heartbeats.
@@ -22,36 +22,37 @@ pub(crate) struct Timer {
     pub(crate) ignore_candidates_until: Time,
 }
 
-impl Timer {
+impl RaftrsTimers {
     pub(crate) fn new(now: Time, election_timeout: Duration, seed: u64) -> Self {
         let mut timer = Self {
             random: Random::new(seed),
             election_timeout,
-            span: election_timeout,
+            randomized_timeout: election_timeout,
             election_at: now,
             heartbeat_at: now,
             ignore_candidates_until: now,
         };
-        timer.draw(now);
+        timer.reset_election(now);
         timer
     }
 
     /// Draws a new election timeout and waits for it.
-    pub(crate) fn draw(&mut self, now: Time) {
-        self.span = self.random.one_to_two(self.election_timeout);
-        self.election_at = now + self.span;
+    pub(crate) fn reset_election(&mut self, now: Time) {
+        self.randomized_timeout = self.random.one_to_two(self.election_timeout);
+        self.election_at = now + self.randomized_timeout;
     }
 
     /// Records a message from the leader.
-    pub(crate) fn record_leader(&mut self, now: Time) {
+    pub(crate) fn record_leader_contact(&mut self, now: Time) {
         self.ignore_candidates_until = now + self.election_timeout;
     }
 
     /// Shortens the wait for an election. The timeout is drawn from one to two configured ones, so
     /// it is shortened in proportion.
     pub(crate) fn hasten(&mut self, now: Time, by: Duration) {
-        let sooner = by.as_nanos() * self.span.as_nanos() / self.election_timeout.as_nanos();
-        let sooner = u64::try_from(sooner).map_or(Duration::MAX, Duration::from_nanos);
-        self.election_at = now.max(self.election_at - sooner);
+        let reduction =
+            by.as_nanos() * self.randomized_timeout.as_nanos() / self.election_timeout.as_nanos();
+        let reduction = u64::try_from(reduction).map_or(Duration::MAX, Duration::from_nanos);
+        self.election_at = now.max(self.election_at - reduction);
     }
 }

@@ -11,7 +11,7 @@ use raftrs::eraftpb::{self, EntryType, MessageType};
 use units::{ConfState, Entry, EntryKind, Index, NodeId, Position, Term};
 
 /// The context by which the library marks a campaign that the leader requested.
-const TRANSFER: &[u8] = b"CampaignTransfer";
+const TRANSFER_CONTEXT: &[u8] = b"CampaignTransfer";
 
 /// The library's form of a message; `None` if the library does not handle it.
 pub(crate) fn to_library(message: Message) -> Option<eraftpb::Message> {
@@ -24,7 +24,7 @@ pub(crate) fn to_library(message: Message) -> Option<eraftpb::Message> {
     };
     let kind = match body {
         Body::Append { previous, entries, commit } => {
-            place(&mut out, previous);
+            set_log_position(&mut out, previous);
             out.entries = entries.into_iter().map(entry_to_library).collect();
             out.commit = commit.0;
             MessageType::MsgAppend
@@ -47,20 +47,20 @@ pub(crate) fn to_library(message: Message) -> Option<eraftpb::Message> {
             MessageType::MsgHeartbeatResponse
         }
         Body::PreVote { last, transfer, committed } => {
-            candidacy(&mut out, (last, committed), transfer);
+            set_vote_request(&mut out, (last, committed), transfer);
             MessageType::MsgRequestPreVote
         }
         Body::PreVoteAnswer { granted, committed } => {
-            vote(&mut out, granted, committed);
+            set_vote_response(&mut out, granted, committed);
             MessageType::MsgRequestPreVoteResponse
         }
         Body::ReadIndex { ticket } => {
-            out.entries = vec![question(ticket)].into();
+            out.entries = vec![read_request_entry(ticket)].into();
             MessageType::MsgReadIndex
         }
         Body::ReadIndexAnswer { ticket, index } => {
             out.index = index.0;
-            out.entries = vec![question(ticket)].into();
+            out.entries = vec![read_request_entry(ticket)].into();
             MessageType::MsgReadIndexResp
         }
         Body::Snapshot { marker } => {
@@ -69,11 +69,11 @@ pub(crate) fn to_library(message: Message) -> Option<eraftpb::Message> {
         }
         Body::TimeoutNow => MessageType::MsgTimeoutNow,
         Body::Vote { last, transfer, committed } => {
-            candidacy(&mut out, (last, committed), transfer);
+            set_vote_request(&mut out, (last, committed), transfer);
             MessageType::MsgRequestVote
         }
         Body::VoteAnswer { granted, committed } => {
-            vote(&mut out, granted, committed);
+            set_vote_response(&mut out, granted, committed);
             MessageType::MsgRequestVoteResponse
         }
         Body::Propose { .. } | Body::TransferLeader { .. } => return None,
@@ -85,38 +85,41 @@ pub(crate) fn to_library(message: Message) -> Option<eraftpb::Message> {
 /// The contract's form of a library's message; `None` if the contract does not have it.
 pub(crate) fn from_library(message: eraftpb::Message) -> Option<Message> {
     let (from, to) = (NodeId(message.from), NodeId(message.to));
-    let carries_none = message.msg_type == MessageType::MsgReadIndex;
-    let term = (!carries_none).then_some(Term(message.term));
-    let place = position(message.log_term, message.index);
-    let transfer = message.context == TRANSFER;
+    let has_no_term = message.msg_type == MessageType::MsgReadIndex;
+    let term = (!has_no_term).then_some(Term(message.term));
+    let log_position = position(message.log_term, message.index);
+    let transfer = message.context == TRANSFER_CONTEXT;
     let granted = !message.reject;
     let committed = position(message.commit_term, message.commit);
     let body = match message.msg_type {
         MessageType::MsgAppend => Body::Append {
-            previous: place,
+            previous: log_position,
             entries: message.entries.into_iter().map(entry_from_library).collect(),
             commit: Index(message.commit),
         },
-        MessageType::MsgAppendResponse if granted => Body::AppendAccepted { matched: place.index },
+        MessageType::MsgAppendResponse if granted => {
+            Body::AppendAccepted { matched: log_position.index }
+        }
         MessageType::MsgAppendResponse => Body::AppendRejected {
-            refused: place.index,
+            refused: log_position.index,
             hint: position(message.log_term, message.reject_hint),
         },
         MessageType::MsgHeartbeat => {
             Body::Heartbeat { commit: Index(message.commit), context: message.context }
         }
         MessageType::MsgHeartbeatResponse => Body::HeartbeatAnswer { context: message.context },
-        MessageType::MsgRequestPreVote => Body::PreVote { last: place, transfer, committed },
+        MessageType::MsgRequestPreVote => Body::PreVote { last: log_position, transfer, committed },
         MessageType::MsgRequestPreVoteResponse => Body::PreVoteAnswer { granted, committed },
-        MessageType::MsgReadIndex => Body::ReadIndex { ticket: asked(&message)? },
-        MessageType::MsgReadIndexResp => {
-            Body::ReadIndexAnswer { ticket: asked(&message)?, index: place.index }
-        }
+        MessageType::MsgReadIndex => Body::ReadIndex { ticket: read_request_ticket(&message)? },
+        MessageType::MsgReadIndexResp => Body::ReadIndexAnswer {
+            ticket: read_request_ticket(&message)?,
+            index: log_position.index,
+        },
         MessageType::MsgSnapshot => {
             Body::Snapshot { marker: marker_from_library(message.get_snapshot()) }
         }
         MessageType::MsgTimeoutNow => Body::TimeoutNow,
-        MessageType::MsgRequestVote => Body::Vote { last: place, transfer, committed },
+        MessageType::MsgRequestVote => Body::Vote { last: log_position, transfer, committed },
         MessageType::MsgRequestVoteResponse => Body::VoteAnswer { granted, committed },
         // Messages of a member to itself, and messages that the library does not send.
         MessageType::MsgBeat
@@ -130,23 +133,23 @@ pub(crate) fn from_library(message: eraftpb::Message) -> Option<Message> {
     Some(Message { from, to, term, body })
 }
 
-fn place(message: &mut eraftpb::Message, place: Position) {
-    (message.index, message.log_term) = (place.index.0, place.term.0);
+fn set_log_position(message: &mut eraftpb::Message, log_position: Position) {
+    (message.index, message.log_term) = (log_position.index.0, log_position.term.0);
 }
 
-fn candidacy(
+fn set_vote_request(
     message: &mut eraftpb::Message,
     (last, committed): (Position, Position),
     transfer: bool,
 ) {
-    place(message, last);
+    set_log_position(message, last);
     (message.commit, message.commit_term) = (committed.index.0, committed.term.0);
     if transfer {
-        message.context = TRANSFER.into();
+        message.context = TRANSFER_CONTEXT.into();
     }
 }
 
-fn vote(message: &mut eraftpb::Message, granted: bool, committed: Position) {
+fn set_vote_response(message: &mut eraftpb::Message, granted: bool, committed: Position) {
     message.reject = !granted;
     (message.commit, message.commit_term) = (committed.index.0, committed.term.0);
 }
@@ -155,12 +158,12 @@ fn position(term: u64, index: u64) -> Position {
     Position { term: Term(term), index: Index(index) }
 }
 
-fn question(ticket: ReadTicket) -> eraftpb::Entry {
+fn read_request_entry(ticket: ReadTicket) -> eraftpb::Entry {
     let data = ticket_to_library(ticket).into();
     eraftpb::Entry { data, ..eraftpb::Entry::default() }
 }
 
-fn asked(message: &eraftpb::Message) -> Option<ReadTicket> {
+fn read_request_ticket(message: &eraftpb::Message) -> Option<ReadTicket> {
     ticket_from_library(&message.entries.first()?.data)
 }
 
@@ -170,8 +173,8 @@ pub(crate) fn ticket_to_library(ticket: ReadTicket) -> Vec<u8> {
 }
 
 /// The read ticket in the library's form.
-pub(crate) fn ticket_from_library(name: &[u8]) -> Option<ReadTicket> {
-    name.try_into().ok().map(|name| ReadTicket(u64::from_be_bytes(name)))
+pub(crate) fn ticket_from_library(bytes: &[u8]) -> Option<ReadTicket> {
+    bytes.try_into().ok().map(|bytes| ReadTicket(u64::from_be_bytes(bytes)))
 }
 
 pub(crate) fn entry_to_library(entry: Entry) -> eraftpb::Entry {

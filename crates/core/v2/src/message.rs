@@ -88,13 +88,13 @@ impl Request {
     /// What the request does if it succeeds.
     #[must_use]
     pub fn action(&self) -> Action {
-        let compares = self.prev_index != 0 || !self.prev_value.is_empty();
+        let has_condition = self.prev_index != 0 || !self.prev_value.is_empty();
         match (self.method(), self.prev_exist) {
             (Method::Sync, _) => Action::Expire,
-            (Method::Delete, _) if compares => Action::CompareAndDelete,
+            (Method::Delete, _) if has_condition => Action::CompareAndDelete,
             (Method::Delete, _) => Action::Delete,
             (Method::Post, _) | (Method::Put, Some(false)) => Action::Create,
-            (Method::Put, _) if compares => Action::CompareAndSwap,
+            (Method::Put, _) if has_condition => Action::CompareAndSwap,
             (Method::Put, Some(true)) => Action::Update,
             (Method::Put, None) => Action::Set,
         }
@@ -119,8 +119,8 @@ impl Request {
     /// The length of the path and the value if the request stores them, and `None` if it removes.
     #[must_use]
     pub fn stored_bytes(&self) -> Option<usize> {
-        let stores = matches!(self.method(), Method::Put | Method::Post);
-        stores.then_some(self.path.len() + self.value.len())
+        let is_store = matches!(self.method(), Method::Put | Method::Post);
+        is_store.then_some(self.path.len() + self.value.len())
     }
 }
 
@@ -176,8 +176,9 @@ impl Node {
     /// The seconds until the node expires, rounded up; `None` if it does not expire.
     #[must_use]
     pub fn ttl_s(&self, now_ns: i64) -> Option<i64> {
-        let left_ns = self.expiry_ns.saturating_sub(now_ns);
-        (self.expiry_ns > 0).then_some(left_ns / SECOND_NS + i64::from(left_ns % SECOND_NS > 0))
+        let remaining_ns = self.expiry_ns.saturating_sub(now_ns);
+        (self.expiry_ns > 0)
+            .then_some(remaining_ns / SECOND_NS + i64::from(remaining_ns % SECOND_NS > 0))
     }
 }
 
@@ -305,15 +306,15 @@ impl Counters {
     }
 
     pub(crate) fn count_success(&mut self, action: Action) {
-        count(&mut self.successes, action);
+        increment(&mut self.successes, action);
     }
 
     pub(crate) fn count_failure(&mut self, action: Action) {
-        count(&mut self.failures, action);
+        increment(&mut self.failures, action);
     }
 }
 
-fn count(counts: &mut Vec<u64>, action: Action) {
+fn increment(counts: &mut Vec<u64>, action: Action) {
     let at = action as usize;
     counts.resize(counts.len().max(at + 1), 0);
     counts[at] += 1;

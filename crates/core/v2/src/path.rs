@@ -47,7 +47,7 @@ impl Path {
     #[must_use]
     pub fn stored(path: &[u8]) -> Option<Self> {
         let path = clean(b"", path);
-        let is_in = |top: &[u8]| path == top || below(top, &path).is_some();
+        let is_in = |root: &[u8]| path == root || strip_directory(root, &path).is_some();
         (is_in(KEYS) || is_in(AUTH)).then_some(Self(path))
     }
 
@@ -76,24 +76,24 @@ pub(crate) fn relative(path: &[u8]) -> &[u8] {
 }
 
 /// The rest of a path that is below the directory. It begins with a slash.
-pub(crate) fn below<'a>(directory: &[u8], path: &'a [u8]) -> Option<&'a [u8]> {
+pub(crate) fn strip_directory<'a>(directory: &[u8], path: &'a [u8]) -> Option<&'a [u8]> {
     path.strip_prefix(directory).filter(|rest| rest.starts_with(b"/"))
 }
 
 /// Whether a name in this part of a path begins with an underscore.
-pub(crate) fn has_hidden_name(part: &[u8]) -> bool {
-    part.windows(2).any(|pair| pair == b"/_")
+pub(crate) fn has_hidden_name(suffix: &[u8]) -> bool {
+    suffix.windows(2).any(|pair| pair == b"/_")
 }
 
-fn clean(top: &[u8], path: &[u8]) -> Bytes {
-    let mut cleaned = Vec::with_capacity(top.len() + path.len() + 1);
-    cleaned.extend_from_slice(top);
+fn clean(root: &[u8], path: &[u8]) -> Bytes {
+    let mut cleaned = Vec::with_capacity(root.len() + path.len() + 1);
+    cleaned.extend_from_slice(root);
     for name in path.split(|byte| *byte == b'/') {
         match name {
             b"" | b"." => {}
             b".." => {
                 let last = cleaned.iter().rposition(|byte| *byte == b'/');
-                cleaned.truncate(last.unwrap_or(0).max(top.len()));
+                cleaned.truncate(last.unwrap_or(0).max(root.len()));
             }
             _ => {
                 cleaned.push(b'/');

@@ -7,7 +7,7 @@ use backend::{Fault, Step, View};
 
 use crate::message::{Code, Counters, Node, Rejection};
 use crate::path::{ENABLED, KEYS, Path, ROLES, USERS};
-use crate::table::{self, Header, Summary};
+use crate::table::{self, StoreHeader, Summary};
 
 /// The most memory of a listing. Its JSON takes about as much again, and both must fit into a
 /// member with 1 GiB. Small in tests, so that it is reached there.
@@ -35,7 +35,7 @@ pub struct Listing {
 /// The store in one view of the engine.
 pub struct Store<'a> {
     pub(crate) view: &'a dyn View,
-    pub(crate) header: Header,
+    pub(crate) header: StoreHeader,
 }
 
 impl<'a> Store<'a> {
@@ -45,7 +45,7 @@ impl<'a> Store<'a> {
     ///
     /// A fault of the engine.
     pub fn open(view: &'a dyn View) -> Result<Self, Fault> {
-        Ok(Self { view, header: Header::read(view)? })
+        Ok(Self { view, header: StoreHeader::read(view)? })
     }
 
     /// The index and the size.
@@ -149,9 +149,9 @@ impl<'a> Store<'a> {
     ///
     /// A fault of the engine.
     pub fn has_data(&self) -> Result<bool, Fault> {
-        Ok(table::has_content(self.view, KEYS)?
-            || table::has_content(self.view, &Path::auth(USERS.as_bytes()).0)?
-            || table::has_content(self.view, &Path::auth(ROLES.as_bytes()).0)?)
+        Ok(table::has_children(self.view, KEYS)?
+            || table::has_children(self.view, &Path::auth(USERS.as_bytes()).0)?
+            || table::has_children(self.view, &Path::auth(ROLES.as_bytes()).0)?)
     }
 
     /// Adds the children to a listing, and their memory to `bytes`. Stops above the limit.
@@ -159,7 +159,7 @@ impl<'a> Store<'a> {
         if !listing.node.is_directory || *bytes > LISTING_BYTES_MAX {
             return Ok(());
         }
-        let prefix = table::content_prefix(&listing.node.path);
+        let prefix = table::children_prefix(&listing.node.path);
         table::scan(self.view, &prefix, &prefix, &mut |key, record| {
             let name = &key[prefix.len()..];
             if let Some(slash) = name.iter().position(|byte| *byte == b'/') {

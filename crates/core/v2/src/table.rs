@@ -71,7 +71,7 @@ impl View for NoRecords {
 
 /// The record that describes the whole store.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Header {
+pub(crate) struct StoreHeader {
     #[prost(uint64, tag = "1")]
     pub(crate) index: u64,
     /// The history begins after this index.
@@ -85,17 +85,18 @@ pub(crate) struct Header {
     pub(crate) counters: Counters,
     /// The path of a removed directory whose content still has records; empty if there is none.
     #[prost(bytes = "bytes", tag = "6")]
-    pub(crate) removed: Bytes,
+    pub(crate) removing_directory: Bytes,
 }
 
-impl Header {
+impl StoreHeader {
     pub(crate) fn unused() -> Self {
         Self { index: FIRST_INDEX, ..Self::default() }
     }
 
     pub(crate) fn read(view: &dyn View) -> Result<Self, Fault> {
         let stored = view.get(TABLE, HEADER)?;
-        stored.map_or_else(|| Ok(Self::unused()), |bytes| Self::decode(bytes).map_err(damaged))
+        stored
+            .map_or_else(|| Ok(Self::unused()), |bytes| Self::decode(bytes).map_err(corrupt_record))
     }
 
     pub(crate) fn summary(&self) -> Summary {
@@ -104,7 +105,7 @@ impl Header {
 }
 
 /// The result of following a path.
-pub(crate) enum Located {
+pub(crate) enum PathLookup {
     Found(Node),
     /// This is the first node on the path that does not exist.
     Missing(Path),
@@ -112,7 +113,7 @@ pub(crate) enum Located {
     Blocked(Path),
 }
 
-impl Located {
+impl PathLookup {
     /// The node, or the rejection of a request that needs it.
     pub(crate) fn existing(self, index: u64) -> Result<Node, Rejection> {
         match self {
@@ -123,18 +124,18 @@ impl Located {
     }
 }
 
-pub(crate) fn locate(view: &dyn View, path: &Path) -> Result<Located, Fault> {
+pub(crate) fn locate(view: &dyn View, path: &Path) -> Result<PathLookup, Fault> {
     if let Some(node) = node(view, path)? {
-        return Ok(Located::Found(node));
+        return Ok(PathLookup::Found(node));
     }
     for ancestor in path.ancestors() {
         match node(view, &ancestor)? {
             Some(node) if node.is_directory => {}
-            Some(_) => return Ok(Located::Blocked(ancestor)),
-            None => return Ok(Located::Missing(ancestor)),
+            Some(_) => return Ok(PathLookup::Blocked(ancestor)),
+            None => return Ok(PathLookup::Missing(ancestor)),
         }
     }
-    Ok(Located::Missing(path.clone()))
+    Ok(PathLookup::Missing(path.clone()))
 }
 
 pub(crate) fn node(view: &dyn View, path: &Path) -> Result<Option<Node>, Fault> {
@@ -142,18 +143,18 @@ pub(crate) fn node(view: &dyn View, path: &Path) -> Result<Option<Node>, Fault> 
         return Ok(Some(Node::directory(path, 0)));
     }
     let Some(record) = Unfolded(view).get(TABLE, &node_key(&path.0))? else { return Ok(None) };
-    Ok(Some(Node { path: path.0.clone(), ..Node::decode(record).map_err(damaged)? }))
+    Ok(Some(Node { path: path.0.clone(), ..Node::decode(record).map_err(corrupt_record)? }))
 }
 
 /// Parses a record that a scan has found.
 pub(crate) fn scanned_node(key: &[u8], record: &[u8]) -> Result<Node, Fault> {
     let path = Bytes::copy_from_slice(&key[NODES.len()..]);
-    Ok(Node { path, ..Node::decode(record).map_err(damaged)? })
+    Ok(Node { path, ..Node::decode(record).map_err(corrupt_record)? })
 }
 
 /// Whether there are nodes below this path.
-pub(crate) fn has_content(view: &dyn View, path: &[u8]) -> Result<bool, Fault> {
-    let (prefix, mut found) = (content_prefix(path), false);
+pub(crate) fn has_children(view: &dyn View, path: &[u8]) -> Result<bool, Fault> {
+    let (prefix, mut found) = (children_prefix(path), false);
     scan(view, &prefix, &prefix, &mut |_, _| {
         found = true;
         Ok(Step::Stop)
@@ -165,8 +166,9 @@ pub(crate) fn has_content(view: &dyn View, path: &[u8]) -> Result<bool, Fault> {
 pub(crate) fn first_expiry(view: &dyn View, from: &[u8]) -> Result<Option<(i64, Path)>, Fault> {
     let mut first = None;
     scan(view, EXPIRIES, from, &mut |key, _| {
-        let parts = key[EXPIRIES.len()..].split_first_chunk::<8>();
-        let (time, path) = parts.ok_or_else(|| damaged("the key of an expiry is too short"))?;
+        let split = key[EXPIRIES.len()..].split_first_chunk::<8>();
+        let (time, path) =
+            split.ok_or_else(|| corrupt_record("the key of an expiry is too short"))?;
         first = Some((i64::from_be_bytes(*time), Path(Bytes::copy_from_slice(path))));
         Ok(Step::Stop)
     })?;
@@ -174,14 +176,14 @@ pub(crate) fn first_expiry(view: &dyn View, from: &[u8]) -> Result<Option<(i64, 
 }
 
 /// Called with the key and the value of each record.
-type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<Step, Fault>;
+type RecordCallback<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<Step, Fault>;
 
 /// Visits the records with a prefix, from the key `first` on. The prefix ends with an ASCII byte.
 pub(crate) fn scan(
     view: &dyn View,
     prefix: &[u8],
     first: &[u8],
-    visit: Visitor<'_>,
+    visit: RecordCallback<'_>,
 ) -> Result<(), Fault> {
     let (end, mut fault) = (after_prefix(prefix), None);
     let bounds = (Bound::Included(first), Bound::Excluded(&end[..]));
@@ -191,8 +193,8 @@ pub(crate) fn scan(
         Direction::Ascending,
         Projection::Records,
         &mut |key, value| {
-            visit(key, value).unwrap_or_else(|found| {
-                fault = Some(found);
+            visit(key, value).unwrap_or_else(|error| {
+                fault = Some(error);
                 Step::Stop
             })
         },
@@ -212,7 +214,7 @@ pub(crate) fn node_key(path: &[u8]) -> Vec<u8> {
 }
 
 /// The prefix of the keys of all nodes below a directory.
-pub(crate) fn content_prefix(path: &[u8]) -> Vec<u8> {
+pub(crate) fn children_prefix(path: &[u8]) -> Vec<u8> {
     [NODES, path, &b"/"[..]].concat()
 }
 
@@ -232,6 +234,6 @@ pub(crate) fn size(node: &Node) -> usize {
 }
 
 /// The fault for a malformed record.
-pub(crate) fn damaged(what: impl Display) -> Fault {
+pub(crate) fn corrupt_record(what: impl Display) -> Fault {
     Fault::Corrupt { file: format!("table {}", TABLE.name), what: format!("{what}") }
 }

@@ -6,7 +6,7 @@ use backend::{Fault, Step};
 use prost::Message;
 
 use crate::message::{Action, Code, Event, Rejection};
-use crate::path::{Path, below, has_hidden_name};
+use crate::path::{Path, has_hidden_name, strip_directory};
 use crate::read::{Scope, Store};
 use crate::table::{self, HISTORY};
 
@@ -16,7 +16,7 @@ pub struct Watch {
     path: Path,
     scope: Scope,
     /// The index of the store when the watch began.
-    began: u64,
+    start_index: u64,
     /// The first index that was not examined.
     next: u64,
 }
@@ -26,7 +26,7 @@ impl Watch {
     #[must_use]
     pub fn new(path: Path, scope: Scope, wait_index: u64, index: u64) -> Self {
         let next = if wait_index == 0 { index + 1 } else { wait_index };
-        Self { path, scope, began: index, next }
+        Self { path, scope, start_index: index, next }
     }
 
     /// The index that the store must reach before [`poll`](Self::poll) can return an event.
@@ -45,8 +45,8 @@ impl Watch {
     pub fn poll(&mut self, store: &Store<'_>) -> Result<Result<Option<Event>, Rejection>, Fault> {
         let (index, cleared) = (store.header.index, store.header.cleared);
         if self.next <= cleared {
-            let (oldest, asked) = (cleared + 1, self.next);
-            let cause = format!("the requested history has been cleared [{oldest}/{asked}]");
+            let (oldest, requested) = (cleared + 1, self.next);
+            let cause = format!("the requested history has been cleared [{oldest}/{requested}]");
             return Ok(Err(Rejection::new(Code::HistoryCleared, cause.as_bytes(), index)));
         }
         if self.next > index {
@@ -54,7 +54,7 @@ impl Watch {
         }
         let mut found = None;
         table::scan(store.view, HISTORY, &table::history_key(self.next), &mut |_, record| {
-            found = Some(Event::decode(record).map_err(table::damaged)?)
+            found = Some(Event::decode(record).map_err(table::corrupt_record)?)
                 .filter(|event| self.matches(event));
             Ok(if found.is_some() { Step::Stop } else { Step::Next })
         })?;
@@ -63,17 +63,17 @@ impl Watch {
     }
 
     fn matches(&self, event: &Event) -> bool {
-        let (own, node) = (&self.path.0[..], &event.node);
+        let (watched, node) = (&self.path.0[..], &event.node);
         if event.is_refresh {
             return false;
         }
-        if let Some(rest) = below(own, &node.path) {
+        if let Some(rest) = strip_directory(watched, &node.path) {
             // etcd hides nodes only from a watch that is already waiting.
-            let is_hidden = node.modified > self.began && has_hidden_name(rest);
+            let is_hidden = node.modified > self.start_index && has_hidden_name(rest);
             return self.scope == Scope::Tree && !is_hidden;
         }
         let removes_tree =
             node.is_directory && matches!(event.action(), Action::Delete | Action::Expire);
-        node.path == own || (removes_tree && below(&node.path, own).is_some())
+        node.path == watched || (removes_tree && strip_directory(&node.path, watched).is_some())
     }
 }

@@ -10,7 +10,7 @@ use prost::Message;
 
 use crate::message::{Action, Code, Event, Method, Node, Rejection, Request};
 use crate::path::{DEPTH_MAX, KEYS, Path};
-use crate::table::{self, EVENTS_MAX, HEADER, Header, Located, Summary, TABLE};
+use crate::table::{self, EVENTS_MAX, HEADER, PathLookup, StoreHeader, Summary, TABLE};
 
 /// The history is shorter than [`EVENTS_MAX`] if it would exceed this size, because it does not
 /// count against the quota. It is enough for values of 30 KiB. Small in tests.
@@ -25,7 +25,7 @@ const IMPORT_STEP: u64 = 1_000_000;
 #[non_exhaustive]
 pub struct Written {
     /// The answer for the client. A sync has no event.
-    pub answer: Result<Option<Event>, Rejection>,
+    pub result: Result<Option<Event>, Rejection>,
     /// The index and the size afterwards.
     pub summary: Summary,
     /// The number of events.
@@ -43,16 +43,18 @@ pub struct Written {
 ///
 /// A fault of the engine.
 pub fn apply(tables: &mut Overlay, request: &Request, bytes_max: usize) -> Result<Written, Fault> {
-    let before = Header::read(&*tables)?;
+    let before = StoreHeader::read(&*tables)?;
     let is_imported = request.imported_after.is_some();
-    let mut writer = Writer { tables, header: before.clone(), is_imported, memory_bytes: 0 };
+    let mut writer = StoreWriter { tables, header: before.clone(), is_imported, memory_bytes: 0 };
     let first = request.imported_after.unwrap_or(before.index);
     writer.header.index = first;
-    let (answer, time_ns) = match request.method() {
+    let (result, time_ns) = match request.method() {
         Method::Sync => (Ok(None), request.time_ns),
-        Method::Put | Method::Post | Method::Delete => (writer.request(request)?.map(Some), 0),
+        Method::Put | Method::Post | Method::Delete => {
+            (writer.apply_request(request)?.map(Some), 0)
+        }
     };
-    let is_done = writer.remove_due(time_ns, bytes_max)?;
+    let is_done = writer.remove_pending(time_ns, bytes_max)?;
     let last = writer.header.index;
     let rest = (!is_done).then(|| {
         let mut rest = Request::sync(time_ns);
@@ -61,7 +63,7 @@ pub fn apply(tables: &mut Overlay, request: &Request, bytes_max: usize) -> Resul
     });
     let memory_bytes = writer.memory_bytes;
     let summary = writer.finish(&before);
-    Ok(Written { answer, summary, events: last - first, memory_bytes, rest })
+    Ok(Written { result, summary, events: last - first, memory_bytes, rest })
 }
 
 /// Fills an empty table with the nodes of a store of etcd. `last_write` is the index of the last
@@ -74,12 +76,12 @@ pub fn apply(tables: &mut Overlay, request: &Request, bytes_max: usize) -> Resul
 /// write, which is above every index that a client has seen. The rounding also hides the difference
 /// if a member does not know the last write any more, and passes a later index.
 pub fn load(tables: &mut Overlay, nodes: &[Node], last_write: u64) {
-    let header = Header { index: last_write, ..Header::unused() };
-    let mut writer = Writer { tables, header, is_imported: true, memory_bytes: 0 };
+    let header = StoreHeader { index: last_write, ..StoreHeader::unused() };
+    let mut writer = StoreWriter { tables, header, is_imported: true, memory_bytes: 0 };
     for node in nodes {
         writer.insert(node);
     }
-    writer.finish(&Header::unused());
+    writer.finish(&StoreHeader::unused());
 }
 
 /// Leaves the table as if its nodes were [loaded](load) at the present index.
@@ -88,7 +90,7 @@ pub fn load(tables: &mut Overlay, nodes: &[Node], last_write: u64) {
 ///
 /// A fault of the engine.
 pub fn forget_history(tables: &mut Overlay) -> Result<(), Fault> {
-    let Header { index, node_bytes, .. } = Header::read(&*tables)?;
+    let StoreHeader { index, node_bytes, .. } = StoreHeader::read(&*tables)?;
     let mut keys = alloc::vec![HEADER.to_vec()];
     table::scan(&*tables, table::HISTORY, table::HISTORY, &mut |key, _| {
         keys.push(key.to_vec());
@@ -97,61 +99,66 @@ pub fn forget_history(tables: &mut Overlay) -> Result<(), Fault> {
     for key in keys {
         tables.delete(TABLE, key);
     }
-    let header = Header { index, node_bytes, ..Header::unused() };
-    Writer { tables, header, is_imported: true, memory_bytes: 0 }.finish(&Header::unused());
+    let header = StoreHeader { index, node_bytes, ..StoreHeader::unused() };
+    StoreWriter { tables, header, is_imported: true, memory_bytes: 0 }
+        .finish(&StoreHeader::unused());
     Ok(())
 }
 
 /// Why a request ends early.
-enum End {
+enum WriteAbort {
     Fault(Fault),
     Rejected(Rejection),
 }
 
-impl From<Fault> for End {
+impl From<Fault> for WriteAbort {
     fn from(fault: Fault) -> Self {
         Self::Fault(fault)
     }
 }
 
-impl From<Rejection> for End {
+impl From<Rejection> for WriteAbort {
     fn from(rejection: Rejection) -> Self {
         Self::Rejected(rejection)
     }
 }
 
 /// The node after a change, and the node before it.
-type Change = (Node, Option<Node>);
+type NodeChange = (Node, Option<Node>);
 
-struct Writer<'a> {
+struct StoreWriter<'a> {
     tables: &'a mut Overlay,
-    header: Header,
+    header: StoreHeader,
     is_imported: bool,
     memory_bytes: usize,
 }
 
-impl Writer<'_> {
-    fn request(&mut self, request: &Request) -> Result<Result<Event, Rejection>, Fault> {
+impl StoreWriter<'_> {
+    fn apply_request(&mut self, request: &Request) -> Result<Result<Event, Rejection>, Fault> {
         let action = request.action();
-        match self.change(request, action) {
+        match self.apply_change(request, action) {
             Ok((node, previous)) => {
                 let refreshes =
                     matches!(action, Action::Set | Action::Update | Action::CompareAndSwap);
                 let is_refresh = request.is_refresh && refreshes;
                 let event = Event { action: action.into(), node, previous, is_refresh };
-                self.record(&event)?;
+                self.record_event(&event)?;
                 Ok(Ok(event))
             }
-            Err(End::Rejected(rejection)) => {
+            Err(WriteAbort::Rejected(rejection)) => {
                 self.header.counters.count_failure(action);
                 Ok(Err(rejection))
             }
-            Err(End::Fault(fault)) => Err(fault),
+            Err(WriteAbort::Fault(fault)) => Err(fault),
         }
     }
 
     /// All checks come before the first change.
-    fn change(&mut self, request: &Request, action: Action) -> Result<Change, End> {
+    fn apply_change(
+        &mut self,
+        request: &Request,
+        action: Action,
+    ) -> Result<NodeChange, WriteAbort> {
         let path = request.target(self.header.index + 1);
         let path = path.ok_or_else(|| self.reject(Code::InvalidField, b"invalid path"))?;
         if path.0 == KEYS && action != Action::CompareAndDelete {
@@ -161,29 +168,34 @@ impl Writer<'_> {
         if matches!(action, Action::Set | Action::Create) {
             return self.create(request, &path, located);
         }
-        let former = located.existing(self.header.index)?;
+        let old_node = located.existing(self.header.index)?;
         if matches!(action, Action::CompareAndSwap | Action::CompareAndDelete) {
-            self.compare(request, &former)?;
+            self.compare(request, &old_node)?;
         }
         match request.method() {
-            Method::Delete => self.delete(request, former),
-            Method::Put | Method::Post | Method::Sync => self.update(request, former),
+            Method::Delete => self.delete(request, old_node),
+            Method::Put | Method::Post | Method::Sync => self.update(request, old_node),
         }
     }
 
-    fn create(&mut self, request: &Request, path: &Path, located: Located) -> Result<Change, End> {
+    fn create(
+        &mut self,
+        request: &Request,
+        path: &Path,
+        located: PathLookup,
+    ) -> Result<NodeChange, WriteAbort> {
         let (replaces, index) = (request.action() == Action::Set, self.header.index + 1);
         let keeps_value = replaces && request.is_refresh;
-        let (former, missing) = match located {
-            Located::Missing(first) if !keeps_value => (None, Some(first)),
+        let (old_node, missing) = match located {
+            PathLookup::Missing(first) if !keeps_value => (None, Some(first)),
             other => (Some(other.existing(self.header.index)?), None),
         };
-        match &former {
+        match &old_node {
             Some(_) if !replaces => return Err(self.reject(Code::KeyExists, path.relative())),
-            Some(former) if former.is_directory => {
+            Some(old_node) if old_node.is_directory => {
                 return Err(self.reject(Code::NotAFile, path.relative()));
             }
-            Some(former) => self.erase(former),
+            Some(old_node) => self.erase(old_node),
             None if path.is_too_long() => {
                 let cause = format!("the key is too long, or has more than {DEPTH_MAX} levels");
                 return Err(self.reject(Code::InvalidField, cause.as_bytes()));
@@ -195,39 +207,40 @@ impl Writer<'_> {
                 self.insert(&Node::directory(&parent, index));
             }
         }
-        let kept = former.as_ref().filter(|_| keeps_value).and_then(|node| node.value.clone());
+        let retained_value =
+            old_node.as_ref().filter(|_| keeps_value).and_then(|node| node.value.clone());
         let mut node = if request.is_directory {
             Node::directory(path, index)
         } else {
-            Node::file(path, kept.unwrap_or_else(|| request.value.clone()), index)
+            Node::file(path, retained_value.unwrap_or_else(|| request.value.clone()), index)
         };
         node.expiry_ns = request.expiry_ns.max(0);
         self.insert(&node);
-        Ok((node, former))
+        Ok((node, old_node))
     }
 
-    fn compare(&self, request: &Request, node: &Node) -> Result<(), End> {
+    fn compare(&self, request: &Request, node: &Node) -> Result<(), WriteAbort> {
         let Some(value) = &node.value else { return Err(self.reject(Code::NotAFile, node.key())) };
-        let mut parts: Vec<Vec<u8>> = Vec::new();
+        let mut mismatches: Vec<Vec<u8>> = Vec::new();
         if !request.prev_value.is_empty() && request.prev_value != *value {
-            let part: [&[u8]; 5] = [b"[", &request.prev_value, b" != ", value, b"]"];
-            parts.push(part.concat());
+            let mismatch: [&[u8]; 5] = [b"[", &request.prev_value, b" != ", value, b"]"];
+            mismatches.push(mismatch.concat());
         }
         if request.prev_index != 0 && request.prev_index != node.modified {
-            parts.push(format!("[{} != {}]", request.prev_index, node.modified).into_bytes());
+            mismatches.push(format!("[{} != {}]", request.prev_index, node.modified).into_bytes());
         }
-        if parts.is_empty() {
+        if mismatches.is_empty() {
             return Ok(());
         }
-        Err(self.reject(Code::CompareFailed, &parts.join(&b' ')))
+        Err(self.reject(Code::CompareFailed, &mismatches.join(&b' ')))
     }
 
-    fn update(&mut self, request: &Request, former: Node) -> Result<Change, End> {
-        if former.is_directory && !request.value.is_empty() {
-            return Err(self.reject(Code::NotAFile, former.key()));
+    fn update(&mut self, request: &Request, old_node: Node) -> Result<NodeChange, WriteAbort> {
+        if old_node.is_directory && !request.value.is_empty() {
+            return Err(self.reject(Code::NotAFile, old_node.key()));
         }
         let modified = self.header.index + 1;
-        let mut node = Node { expiry_ns: request.expiry_ns.max(0), ..former.clone() };
+        let mut node = Node { expiry_ns: request.expiry_ns.max(0), ..old_node.clone() };
         // As in etcd, a directory keeps its index, and only the event has the new one.
         if !node.is_directory {
             node.modified = modified;
@@ -235,39 +248,39 @@ impl Writer<'_> {
                 node.value = Some(request.value.clone());
             }
         }
-        self.erase(&former);
+        self.erase(&old_node);
         self.insert(&node);
-        Ok((Node { modified, ..node }, Some(former)))
+        Ok((Node { modified, ..node }, Some(old_node)))
     }
 
-    fn delete(&mut self, request: &Request, former: Node) -> Result<Change, End> {
-        if former.is_directory && !request.is_recursive {
+    fn delete(&mut self, request: &Request, old_node: Node) -> Result<NodeChange, WriteAbort> {
+        if old_node.is_directory && !request.is_recursive {
             if !request.is_directory {
-                return Err(self.reject(Code::NotAFile, former.key()));
+                return Err(self.reject(Code::NotAFile, old_node.key()));
             }
-            if table::has_content(&*self.tables, &former.path)? {
-                return Err(self.reject(Code::DirectoryNotEmpty, former.key()));
+            if table::has_children(&*self.tables, &old_node.path)? {
+                return Err(self.reject(Code::DirectoryNotEmpty, old_node.key()));
             }
         }
-        Ok(self.remove(former))
+        Ok(self.remove(old_node))
     }
 
-    /// Removes a node. [`remove_due`](Self::remove_due) removes the content of a directory.
-    fn remove(&mut self, former: Node) -> Change {
-        self.erase(&former);
-        if former.is_directory {
-            self.header.removed = former.path.clone();
+    /// Removes a node. [`remove_pending`](Self::remove_pending) removes the content of a directory.
+    fn remove(&mut self, old_node: Node) -> NodeChange {
+        self.erase(&old_node);
+        if old_node.is_directory {
+            self.header.removing_directory = old_node.path.clone();
         }
         let modified = self.header.index + 1;
-        (Node { value: None, expiry_ns: 0, modified, ..former.clone() }, Some(former))
+        (Node { value: None, expiry_ns: 0, modified, ..old_node.clone() }, Some(old_node))
     }
 
     /// Removes the content of a removed directory, and the nodes that expire up to this time.
     /// Returns whether all are removed. Each call makes progress.
-    fn remove_due(&mut self, time_ns: i64, bytes_max: usize) -> Result<bool, Fault> {
+    fn remove_pending(&mut self, time_ns: i64, bytes_max: usize) -> Result<bool, Fault> {
         // A scan from the beginning would pass all removed records again for each node.
         let mut from = table::EXPIRIES.to_vec();
-        while self.remove_content(bytes_max)? {
+        while self.remove_descendants(bytes_max)? {
             let first = if time_ns > 0 { table::first_expiry(&*self.tables, &from)? } else { None };
             let Some((_, path)) = first.filter(|(expiry_ns, _)| *expiry_ns <= time_ns) else {
                 return Ok(true);
@@ -275,25 +288,26 @@ impl Writer<'_> {
             if self.memory_bytes >= bytes_max.max(1) {
                 break;
             }
-            let former = table::node(&*self.tables, &path)?;
-            let former = former.ok_or_else(|| table::damaged("an expiry has no node"))?;
-            from = table::expiry_key(&former);
-            let ((node, previous), action) = (self.remove(former), Action::Expire.into());
-            self.record(&Event { action, node, previous, is_refresh: false })?;
+            let old_node = table::node(&*self.tables, &path)?;
+            let old_node =
+                old_node.ok_or_else(|| table::corrupt_record("an expiry has no node"))?;
+            from = table::expiry_key(&old_node);
+            let ((node, previous), action) = (self.remove(old_node), Action::Expire.into());
+            self.record_event(&Event { action, node, previous, is_refresh: false })?;
         }
         Ok(false)
     }
 
     /// Removes at least one node below the removed directory. Returns whether none is left.
-    fn remove_content(&mut self, bytes_max: usize) -> Result<bool, Fault> {
-        if self.header.removed.is_empty() {
+    fn remove_descendants(&mut self, bytes_max: usize) -> Result<bool, Fault> {
+        if self.header.removing_directory.is_empty() {
             return Ok(true);
         }
-        let prefix = table::content_prefix(&self.header.removed);
-        let (mut nodes, mut bytes, mut is_all) = (Vec::new(), self.memory_bytes, true);
+        let prefix = table::children_prefix(&self.header.removing_directory);
+        let (mut nodes, mut bytes, mut is_complete) = (Vec::new(), self.memory_bytes, true);
         table::scan(&*self.tables, &prefix, &prefix, &mut |key, record| {
             if bytes >= bytes_max && !nodes.is_empty() {
-                is_all = false;
+                is_complete = false;
                 return Ok(Step::Stop);
             }
             bytes += change_memory(key.len(), record.len());
@@ -303,14 +317,14 @@ impl Writer<'_> {
         for node in &nodes {
             self.erase(node);
         }
-        if is_all {
-            self.header.removed = Bytes::new();
+        if is_complete {
+            self.header.removing_directory = Bytes::new();
         }
-        Ok(is_all)
+        Ok(is_complete)
     }
 
     /// Raises the index, and adds the event to the history.
-    fn record(&mut self, event: &Event) -> Result<(), Fault> {
+    fn record_event(&mut self, event: &Event) -> Result<(), Fault> {
         let header = &mut self.header;
         header.index += 1;
         if self.is_imported {
@@ -354,13 +368,14 @@ impl Writer<'_> {
     }
 
     /// Writes the header if it has changed.
-    fn finish(self, before: &Header) -> Summary {
+    fn finish(self, before: &StoreHeader) -> Summary {
         let Self { tables, mut header, is_imported, .. } = self;
         if is_imported && header.node_bytes == 0 {
-            header = Header::unused();
+            header = StoreHeader::unused();
         } else if is_imported {
             let index = (header.index / IMPORT_STEP + 2) * IMPORT_STEP;
-            header = Header { index, cleared: index, counters: before.counters.clone(), ..header };
+            header =
+                StoreHeader { index, cleared: index, counters: before.counters.clone(), ..header };
         }
         let summary = header.summary();
         if header != *before {
@@ -373,7 +388,7 @@ impl Writer<'_> {
         summary
     }
 
-    fn reject(&self, code: Code, cause: &[u8]) -> End {
-        End::Rejected(Rejection::new(code, cause, self.header.index))
+    fn reject(&self, code: Code, cause: &[u8]) -> WriteAbort {
+        WriteAbort::Rejected(Rejection::new(code, cause, self.header.index))
     }
 }

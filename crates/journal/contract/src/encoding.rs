@@ -97,9 +97,9 @@ impl Batch {
     }
 }
 
-fn checksum(data: &[u8], place: Option<(Term, Index)>) -> [u8; CHECKSUM_BYTES] {
+fn checksum(data: &[u8], position: Option<(Term, Index)>) -> [u8; CHECKSUM_BYTES] {
     let mut sum = crc32c::crc32c(data);
-    if let Some((term, first)) = place {
+    if let Some((term, first)) = position {
         sum = crc32c::crc32c_append(sum, &term.0.to_le_bytes());
         sum = crc32c::crc32c_append(sum, &first.0.to_le_bytes());
     }
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_form_is_stable() {
+    fn the_encoding_is_stable() {
         let data = Bytes::from_static(b"ab");
         let entry = Entry { kind: EntryKind::ConfChange, term: TERM, index: FIRST, data };
         let sum = crc32c::crc32c(b"\x01\x02\0\0\0ab\x07\0\0\0\0\0\0\0\x28\0\0\0\0\0\0\0");
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn random_data_with_a_right_checksum_is_rejected_or_canonical() {
+    fn random_data_with_a_valid_checksum_is_rejected_or_canonical() {
         for seed in 0..2_000 {
             let mut rng = Rng::with_seed(seed);
             let mut data = encode_entries(&random_entries(&mut rng));

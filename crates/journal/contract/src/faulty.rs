@@ -45,8 +45,8 @@ pub struct Faulty {
     primary: Memory,
     standby: Memory,
     /// The writes that the primary has and the standby lacks, in order.
-    unsent: Vec<Write>,
-    held: Vec<Write>,
+    unreplicated: Vec<JournalWrite>,
+    held: Vec<JournalWrite>,
     deposed: Option<Memory>,
 }
 
@@ -58,7 +58,7 @@ pub struct FaultyConnection<'a> {
 }
 
 #[derive(Clone, Debug)]
-enum Write {
+enum JournalWrite {
     Create(ClusterId, Option<Checkpoint>),
     Acquire(Head, Term, NodeId),
     Append(Fence, Batch),
@@ -113,14 +113,14 @@ impl Faulty {
     ///
     /// If the standby rejects a write that the primary has accepted, which is a bug of this model.
     pub fn replicate(&mut self) {
-        for write in self.unsent.drain(..) {
+        for write in self.unreplicated.drain(..) {
             write.apply(&mut self.standby).expect("the standby follows the primary's history");
         }
     }
 
     /// Promotes the standby. This takes back the writes that are not durable.
     pub fn fail_over(&mut self) {
-        self.unsent.clear();
+        self.unreplicated.clear();
         self.deposed = Some(mem::replace(&mut self.primary, self.standby.clone()));
     }
 
@@ -131,13 +131,13 @@ impl Faulty {
         self.fail_over();
     }
 
-    fn apply(&mut self, write: Write) -> Result<Option<Head>, Error> {
+    fn apply(&mut self, write: JournalWrite) -> Result<Option<Head>, Error> {
         let head = write.apply(&mut self.primary)?;
-        self.unsent.push(write);
+        self.unreplicated.push(write);
         Ok(head)
     }
 
-    fn commit(&mut self, write: Write) -> Result<Option<Head>, Error> {
+    fn commit(&mut self, write: JournalWrite) -> Result<Option<Head>, Error> {
         let head = self.apply(write)?;
         self.replicate();
         Ok(head)
@@ -156,7 +156,7 @@ impl Mishap {
     }
 }
 
-impl Write {
+impl JournalWrite {
     /// Returns the head after the write. A piece can be stored without one.
     fn apply(&self, memory: &mut Memory) -> Result<Option<Head>, Error> {
         match self {
@@ -174,7 +174,7 @@ impl Write {
 }
 
 impl FaultyConnection<'_> {
-    fn server(&mut self) -> Result<&mut Memory, Fault> {
+    fn read_target(&mut self) -> Result<&mut Memory, Fault> {
         let Faulty { primary, deposed, .. } = &mut *self.journal;
         match self.mishap {
             Mishap::None | Mishap::Twice | Mishap::NotDurable | Mishap::Full => Ok(primary),
@@ -187,13 +187,13 @@ impl FaultyConnection<'_> {
         }
     }
 
-    fn write(&mut self, write: Write) -> Result<Option<Head>, Error> {
+    fn write(&mut self, write: JournalWrite) -> Result<Option<Head>, Error> {
         let journal = &mut *self.journal;
         match self.mishap {
             Mishap::None => return journal.commit(write),
             Mishap::Twice => {
                 let first = journal.commit(write.clone());
-                let _unanswered = journal.commit(write);
+                let _duplicate = journal.commit(write);
                 return first;
             }
             Mishap::AnswerLost => {
@@ -213,34 +213,34 @@ impl FaultyConnection<'_> {
         Err(self.mishap.fault().into())
     }
 
-    fn write_head(&mut self, write: Write) -> Result<Head, Error> {
+    fn write_returning_head(&mut self, write: JournalWrite) -> Result<Head, Error> {
         self.write(write).map(|head| head.expect("each write but that of a piece leaves a head"))
     }
 }
 
 impl Journal for FaultyConnection<'_> {
     fn head(&mut self) -> Result<Option<Head>, Fault> {
-        self.server()?.head()
+        self.read_target()?.head()
     }
 
     fn create(&mut self, cluster: ClusterId, from: Option<Checkpoint>) -> Result<Head, Error> {
-        self.write_head(Write::Create(cluster, from))
+        self.write_returning_head(JournalWrite::Create(cluster, from))
     }
 
     fn acquire(&mut self, seen: &Head, term: Term, leader: NodeId) -> Result<Head, Error> {
-        self.write_head(Write::Acquire(*seen, term, leader))
+        self.write_returning_head(JournalWrite::Acquire(*seen, term, leader))
     }
 
     fn append(&mut self, fence: Fence, batch: &Batch) -> Result<Head, Error> {
-        self.write_head(Write::Append(fence, batch.clone()))
+        self.write_returning_head(JournalWrite::Append(fence, batch.clone()))
     }
 
     fn read(&mut self, first: Index, since: Term, bytes_max: usize) -> Result<Option<Page>, Fault> {
-        self.server()?.read(first, since, bytes_max)
+        self.read_target()?.read(first, since, bytes_max)
     }
 
     fn put_piece(&mut self, id: CheckpointId, number: u32, data: &[u8]) -> Result<(), Fault> {
-        match self.write(Write::Piece(id, number, Bytes::copy_from_slice(data))) {
+        match self.write(JournalWrite::Piece(id, number, Bytes::copy_from_slice(data))) {
             Ok(_) => Ok(()),
             Err(Error::Unknown(fault)) => Err(fault),
             Err(Error::Fenced) => unreachable!("storing a piece has no condition"),
@@ -248,14 +248,14 @@ impl Journal for FaultyConnection<'_> {
     }
 
     fn put_checkpoint(&mut self, fence: Fence, checkpoint: Checkpoint) -> Result<Head, Error> {
-        self.write_head(Write::Checkpoint(fence, checkpoint))
+        self.write_returning_head(JournalWrite::Checkpoint(fence, checkpoint))
     }
 
     fn piece(&mut self, id: CheckpointId, number: u32) -> Result<Option<Bytes>, Fault> {
-        self.server()?.piece(id, number)
+        self.read_target()?.piece(id, number)
     }
 
     fn trim(&mut self, fence: Fence) -> Result<Head, Error> {
-        self.write_head(Write::Trim(fence))
+        self.write_returning_head(JournalWrite::Trim(fence))
     }
 }

@@ -49,6 +49,10 @@ pub use encoding::{decode_entries, encode_entries};
 pub use faulty::{Faulty, FaultyConnection, Mishap};
 pub use head::{Batch, Checkpoint, CheckpointId, Fence, Head, Page, Reign};
 pub use memory::Memory;
-pub use request::{Answer, Request, RequestTicket};
+pub use request::{JournalResponse, Request, RequestTicket};
 #[cfg(feature = "memory")]
 pub use shared::Shared;
+
+// A released name, which programs may still use.
+#[cfg_attr(not(semver_check), doc(hidden))]
+pub use self::JournalResponse as Answer;

@@ -64,19 +64,19 @@ impl Memory {
         Some(Page { head, reigns, entries })
     }
 
-    fn head_within(&self, fence: Fence) -> Result<Head, Error> {
-        let holds = |head: &Head| {
+    fn check_fence(&self, fence: Fence) -> Result<Head, Error> {
+        let is_current = |head: &Head| {
             (head.cluster, head.term, head.leader)
                 == (fence.cluster, fence.term, Some(fence.leader))
         };
-        self.head.filter(holds).ok_or(Error::Fenced)
+        self.head.filter(is_current).ok_or(Error::Fenced)
     }
 
     fn is_complete(&self, checkpoint: Checkpoint) -> bool {
         (0..checkpoint.pieces).all(|number| self.pieces.contains_key(&(checkpoint.id, number)))
     }
 
-    fn push(&mut self, mut head: Head, batch: &Batch) -> Head {
+    fn append_batch(&mut self, mut head: Head, batch: &Batch) -> Head {
         if let Some(data) = batch.encode(head.term) {
             head.bytes += data.len() as u64;
             let stored =
@@ -114,19 +114,22 @@ impl Journal for Memory {
     }
 
     fn acquire(&mut self, seen: &Head, term: Term, leader: NodeId) -> Result<Head, Error> {
-        let compared = |head: &Head| (head.cluster, head.term, head.leader, head.beat, head.last);
-        let unchanged = self.head.filter(|head| compared(head) == compared(seen));
+        let condition = |head: &Head| (head.cluster, head.term, head.leader, head.beat, head.last);
+        let unchanged = self.head.filter(|head| condition(head) == condition(seen));
         let head = unchanged.filter(|head| head.term < term).ok_or(Error::Fenced)?;
         self.reigns.push(Reign { term, leader, first: head.last.next() });
-        Ok(self.push(Head { term, leader: Some(leader), ..head }, &Batch::opening(term, head.last)))
+        Ok(self.append_batch(
+            Head { term, leader: Some(leader), ..head },
+            &Batch::opening(term, head.last),
+        ))
     }
 
     fn append(&mut self, fence: Fence, batch: &Batch) -> Result<Head, Error> {
-        let head = self.head_within(fence)?;
+        let head = self.check_fence(fence)?;
         if head.last != batch.after {
             return Err(Error::Fenced);
         }
-        Ok(self.push(head, batch))
+        Ok(self.append_batch(head, batch))
     }
 
     fn read(&mut self, first: Index, since: Term, bytes_max: usize) -> Result<Option<Page>, Fault> {
@@ -139,7 +142,7 @@ impl Journal for Memory {
     }
 
     fn put_checkpoint(&mut self, fence: Fence, checkpoint: Checkpoint) -> Result<Head, Error> {
-        let mut head = self.head_within(fence)?;
+        let mut head = self.check_fence(fence)?;
         let index = checkpoint.position.index;
         let is_older = head.checkpoint.is_some_and(|newest| index < newest.position.index);
         if is_older || index > head.last || !self.is_complete(checkpoint) {
@@ -155,7 +158,7 @@ impl Journal for Memory {
     }
 
     fn trim(&mut self, fence: Fence) -> Result<Head, Error> {
-        let mut head = self.head_within(fence)?;
+        let mut head = self.check_fence(fence)?;
         head.trimmed = head.checkpoint.map_or(head.trimmed, |newest| newest.position.index);
         self.batches.retain(|last, _| *last > head.trimmed);
         self.pieces.retain(|(id, _), _| head.checkpoint.is_some_and(|newest| newest.id == *id));

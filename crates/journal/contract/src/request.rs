@@ -40,7 +40,7 @@ pub enum Request {
 
 /// The result of a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum JournalResponse {
     /// The result of a read.
     Read(Result<Option<Page>, Fault>),
     /// The result of an acquisition or an append.
@@ -50,14 +50,16 @@ pub enum Answer {
 impl Request {
     /// Makes the call.
     #[must_use]
-    pub fn execute(&self, journal: &mut dyn Journal) -> Answer {
+    pub fn execute(&self, journal: &mut dyn Journal) -> JournalResponse {
         match self {
             Self::Acquire { seen, term, leader } => {
-                Answer::Written(journal.acquire(seen, *term, *leader))
+                JournalResponse::Written(journal.acquire(seen, *term, *leader))
             }
-            Self::Append { fence, batch } => Answer::Written(journal.append(*fence, batch)),
+            Self::Append { fence, batch } => {
+                JournalResponse::Written(journal.append(*fence, batch))
+            }
             Self::Read { first, since, bytes_max } => {
-                Answer::Read(journal.read(*first, *since, *bytes_max))
+                JournalResponse::Read(journal.read(*first, *since, *bytes_max))
             }
         }
     }

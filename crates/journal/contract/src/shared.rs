@@ -14,13 +14,13 @@ use crate::{
 
 /// A connection to a [`Faulty`] behind a lock. A clone is another connection to the same journal.
 #[derive(Clone, Debug, Default)]
-pub struct Shared(Arc<Mutex<Switched>>);
+pub struct Shared(Arc<Mutex<FaultInjectionState>>);
 
 #[derive(Debug, Default)]
-struct Switched {
+struct FaultInjectionState {
     journal: Faulty,
     mishap: Mishap,
-    next_writes: VecDeque<Mishap>,
+    queued_write_faults: VecDeque<Mishap>,
     calls: u64,
 }
 
@@ -32,7 +32,7 @@ impl Shared {
 
     /// Sets what happens to one write: the next for which this was not yet done.
     pub fn inject(&self, mishap: Mishap) {
-        self.0.lock().next_writes.push_back(mishap);
+        self.0.lock().queued_write_faults.push_back(mishap);
     }
 
     /// The number of calls that all connections have made.
@@ -57,54 +57,54 @@ impl Shared {
         change(&mut self.0.lock().journal)
     }
 
-    fn reading<T>(&self, call: impl FnOnce(&mut dyn Journal) -> T) -> T {
+    fn run_read<T>(&self, call: impl FnOnce(&mut dyn Journal) -> T) -> T {
         let state = &mut *self.0.lock();
         state.calls += 1;
         call(&mut state.journal.connect(state.mishap))
     }
 
-    fn writing<T>(&self, call: impl FnOnce(&mut dyn Journal) -> T) -> T {
+    fn run_write<T>(&self, call: impl FnOnce(&mut dyn Journal) -> T) -> T {
         let state = &mut *self.0.lock();
         state.calls += 1;
-        let mishap = state.next_writes.pop_front().unwrap_or(state.mishap);
+        let mishap = state.queued_write_faults.pop_front().unwrap_or(state.mishap);
         call(&mut state.journal.connect(mishap))
     }
 }
 
 impl Journal for Shared {
     fn head(&mut self) -> Result<Option<Head>, Fault> {
-        self.reading(|journal| journal.head())
+        self.run_read(|journal| journal.head())
     }
 
     fn create(&mut self, cluster: ClusterId, from: Option<Checkpoint>) -> Result<Head, Error> {
-        self.writing(|journal| journal.create(cluster, from))
+        self.run_write(|journal| journal.create(cluster, from))
     }
 
     fn acquire(&mut self, seen: &Head, term: Term, leader: NodeId) -> Result<Head, Error> {
-        self.writing(|journal| journal.acquire(seen, term, leader))
+        self.run_write(|journal| journal.acquire(seen, term, leader))
     }
 
     fn append(&mut self, fence: Fence, batch: &Batch) -> Result<Head, Error> {
-        self.writing(|journal| journal.append(fence, batch))
+        self.run_write(|journal| journal.append(fence, batch))
     }
 
     fn read(&mut self, first: Index, since: Term, bytes_max: usize) -> Result<Option<Page>, Fault> {
-        self.reading(|journal| journal.read(first, since, bytes_max))
+        self.run_read(|journal| journal.read(first, since, bytes_max))
     }
 
     fn put_piece(&mut self, id: CheckpointId, number: u32, data: &[u8]) -> Result<(), Fault> {
-        self.writing(|journal| journal.put_piece(id, number, data))
+        self.run_write(|journal| journal.put_piece(id, number, data))
     }
 
     fn put_checkpoint(&mut self, fence: Fence, checkpoint: Checkpoint) -> Result<Head, Error> {
-        self.writing(|journal| journal.put_checkpoint(fence, checkpoint))
+        self.run_write(|journal| journal.put_checkpoint(fence, checkpoint))
     }
 
     fn piece(&mut self, id: CheckpointId, number: u32) -> Result<Option<Bytes>, Fault> {
-        self.reading(|journal| journal.piece(id, number))
+        self.run_read(|journal| journal.piece(id, number))
     }
 
     fn trim(&mut self, fence: Fence) -> Result<Head, Error> {
-        self.writing(|journal| journal.trim(fence))
+        self.run_write(|journal| journal.trim(fence))
     }
 }

@@ -36,19 +36,19 @@ pub trait World {
 /// If the journal breaks a promise of the contract.
 pub fn run(world: &mut dyn World) {
     terms::a_cluster_is_created_once(world);
-    terms::an_acquisition_needs_an_unchanged_head(world);
-    terms::one_of_racing_members_wins(world);
-    terms::a_write_needs_the_whole_fence(world);
+    terms::acquiring_a_term_requires_an_unchanged_head(world);
+    terms::exactly_one_of_several_racing_members_wins(world);
+    terms::a_write_is_fenced_if_cluster_term_or_leader_differs(world);
     entries::an_append_takes_effect_once(world);
-    entries::an_empty_batch_raises_beat_and_commit(world);
+    entries::an_empty_batch_advances_the_heartbeat_and_commit_index(world);
     entries::reads_stay_within_their_bounds(world);
-    entries::a_page_is_from_one_moment(world);
+    entries::a_read_is_consistent_during_concurrent_writes(world);
     entries::clusters_do_not_affect_each_other(world);
-    checkpoints::a_cluster_begins_with_a_complete_checkpoint(world);
-    checkpoints::a_checkpoint_has_conditions(world);
-    checkpoints::a_trim_keeps_what_is_needed(world);
+    checkpoints::a_cluster_is_created_only_from_a_complete_checkpoint(world);
+    checkpoints::an_incomplete_or_out_of_range_checkpoint_is_fenced(world);
+    checkpoints::a_trim_keeps_the_newest_checkpoint_and_later_entries(world);
     checkpoints::a_late_trim_does_not_damage_a_checkpoint(world);
-    failovers::writes_that_are_done_survive(world);
+    failovers::acknowledged_writes_survive_a_failover(world);
 }
 
 // The IDs do not fit into signed numbers.
@@ -60,7 +60,7 @@ const FENCE: Fence = Fence { cluster: CLUSTER, term: Term(1), leader: LEADER };
 const FENCED: Result<Head, Error> = Err(Error::Fenced);
 
 /// A new cluster in which [`FENCE`] holds. It ends at index 1.
-fn led(world: &mut dyn World, name: &str) -> Box<dyn Journal> {
+fn create_with_leader(world: &mut dyn World, name: &str) -> Box<dyn Journal> {
     let mut journal = world.connect(name);
     let created = journal.create(CLUSTER, None).expect("the name is new");
     journal.acquire(&created, FENCE.term, LEADER).expect("the head is unchanged");

@@ -31,7 +31,7 @@ impl World for Clusters {
 }
 
 /// A journal that ends at index 1.
-fn led() -> Shared {
+fn create_with_leader() -> Shared {
     let mut journal = Shared::default();
     let created = journal.create(FENCE.cluster, None).expect("the journal is empty");
     journal.acquire(&created, FENCE.term, FENCE.leader).expect("the head is unchanged");
@@ -44,19 +44,19 @@ fn append(journal: &mut Shared, mishap: Mishap, after: u64) -> Result<Head, Erro
 }
 
 /// The last index that is visible, and the last that is durable.
-fn ends(journal: &Shared) -> [u64; 2] {
+fn last_indexes(journal: &Shared) -> [u64; 2] {
     let heads =
         journal.with(|model| [model.visible().current_head(), model.durable().current_head()]);
     heads.map(|head| head.expect("the cluster exists").last.0)
 }
 
 #[test]
-fn the_journal_in_memory_passes_the_suite() {
+fn the_in_memory_journal_passes_the_suite() {
     suite::run(&mut Clusters::default());
 }
 
 #[test]
-fn each_mishap_has_its_answer_and_its_effect() {
+fn each_injected_fault_has_the_documented_result_and_effect() {
     let lost = Some(FaultKind::Unreachable);
     let cases = [
         (Mishap::None, None, [2, 2]),
@@ -70,43 +70,43 @@ fn each_mishap_has_its_answer_and_its_effect() {
         (Mishap::Unreachable, lost, [1, 1]),
     ];
     for (mishap, kind, expected) in cases {
-        let mut journal = led();
+        let mut journal = create_with_leader();
         let found = append(&mut journal, mishap, 1).err().map(|error| match error {
             Error::Unknown(fault) => fault.kind,
             Error::Fenced => panic!("{mishap:?} is fenced"),
         });
-        assert_eq!((found, ends(&journal)), (kind, expected), "{mishap:?}");
+        assert_eq!((found, last_indexes(&journal)), (kind, expected), "{mishap:?}");
     }
 }
 
 #[test]
-fn a_held_write_becomes_durable_with_the_next_one_that_is_done() {
-    let mut journal = led();
+fn a_delayed_write_becomes_durable_with_the_next_successful_write() {
+    let mut journal = create_with_leader();
     append(&mut journal, Mishap::HeldBack, 1).unwrap_err();
     append(&mut journal, Mishap::HeldBack, 1).unwrap_err();
     assert_eq!(journal.with(|model| [model.release(1), model.release(0)]), [true, false]);
     assert_eq!(append(&mut journal, Mishap::None, 1), Err(Error::Fenced));
-    assert_eq!(ends(&journal), [2, 1]);
+    assert_eq!(last_indexes(&journal), [2, 1]);
     append(&mut journal, Mishap::None, 2).unwrap();
-    assert_eq!(ends(&journal), [3, 3]);
+    assert_eq!(last_indexes(&journal), [3, 3]);
 }
 
 #[test]
-fn a_deposed_primary_shows_what_a_failover_has_taken_back() {
-    let mut journal = led();
+fn the_old_primary_still_returns_writes_that_a_failover_rolled_back() {
+    let mut journal = create_with_leader();
     append(&mut journal, Mishap::NotDurable, 1).unwrap_err();
     journal.with(Faulty::fail_over);
     assert!(matches!(append(&mut journal, Mishap::Deposed, 2), Err(Error::Unknown(_))));
-    assert_eq!(ends(&journal), [1, 1]);
+    assert_eq!(last_indexes(&journal), [1, 1]);
     journal.set_mishap(Mishap::Deposed);
     assert_eq!(journal.head().unwrap().unwrap().last, Index(3));
 }
 
 #[test]
-fn a_restore_takes_back_writes_that_were_done() {
-    let mut journal = led();
+fn a_restore_loses_acknowledged_writes() {
+    let mut journal = create_with_leader();
     let saved = journal.save();
     append(&mut journal, Mishap::None, 1).unwrap();
     journal.restore(saved);
-    assert_eq!(ends(&journal), [1, 1]);
+    assert_eq!(last_indexes(&journal), [1, 1]);
 }

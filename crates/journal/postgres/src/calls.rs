@@ -14,10 +14,10 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 use units::{ClusterId, Index, NodeId, Term};
 
-use crate::connect::Servers;
-use crate::head_row::{APPEND_AT, HeadRow};
-use crate::rows::{self, ordered};
-use crate::session::{Parameter, Session};
+use crate::connect::PostgresHosts;
+use crate::head_row::{APPEND_BY_CTID, HeadRowLocation};
+use crate::rows::{self, to_bigint};
+use crate::session::{Parameter, PostgresSession};
 
 /// The limit of one read, for any `bytes_max`. A page is one row, and must arrive in time.
 const PAGE_BYTES_MAX: usize = 32 << 20;
@@ -35,45 +35,51 @@ const PUT_CHECKPOINT: &str =
 const TRIM: &str = "SELECT * FROM etcdd_trim($1, $2, $3, $4)";
 const SWEEP: &str = "SELECT FROM etcdd_sweep($1, $2, $3, $4) AS deleted WHERE deleted";
 const VACUUM: &str = "VACUUM etcdd_pieces, etcdd_batches";
-const WAITING: &str = "SELECT FROM pg_locks WHERE NOT granted \
+const LOCK_WAITERS: &str = "SELECT FROM pg_locks WHERE NOT granted \
     AND relation IN ('etcdd_pieces'::regclass, 'etcdd_batches'::regclass) \
     AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
-const HELD: &str = "SELECT coalesce(max(age(backend_xmin)), 0)::bigint AS held \
+const OLDEST_SNAPSHOT_AGE: &str = "SELECT coalesce(max(age(backend_xmin)), 0)::bigint AS held \
     FROM pg_stat_activity WHERE datname = current_database()";
 
 /// A call that takes longer is reported. That is the default election timeout.
 const SLOW_CALL: Duration = Duration::from_secs(1);
 
 /// The time between two such reports.
-const REPORT_EVERY: Duration = Duration::from_secs(30);
+const SLOW_CALL_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// One connection to the journal of a cluster. Its calls block, so async code must not make them.
-pub struct Postgres {
-    servers: Arc<Servers>,
+pub struct PostgresJournal {
+    servers: Arc<PostgresHosts>,
     /// The session, and the number of its host.
-    session: Option<(Session, usize)>,
+    session: Option<(PostgresSession, usize)>,
     runtime: Option<Runtime>,
-    head_row: HeadRow,
+    head_row: HeadRowLocation,
     /// When a slow call was last reported.
-    reported: Option<Instant>,
+    slow_call_logged_at: Option<Instant>,
 }
 
 /// The arguments of a function, after the cluster's name.
 #[derive(Default)]
-struct Arguments<'a> {
+struct QueryArguments<'a> {
     numbers: Vec<Option<i64>>,
     data: Vec<Option<&'a [u8]>>,
 }
 
-impl Postgres {
-    pub(crate) fn new(servers: Arc<Servers>) -> Self {
-        Self { servers, session: None, runtime: None, head_row: HeadRow::default(), reported: None }
+impl PostgresJournal {
+    pub(crate) fn new(servers: Arc<PostgresHosts>) -> Self {
+        Self {
+            servers,
+            session: None,
+            runtime: None,
+            head_row: HeadRowLocation::default(),
+            slow_call_logged_at: None,
+        }
     }
 
     /// Runs a call in the session, and connects before that if there is none.
     fn run<T>(
         &mut self,
-        call: impl AsyncFnOnce(&mut Session) -> Result<T, Fault>,
+        call: impl AsyncFnOnce(&mut PostgresSession) -> Result<T, Fault>,
     ) -> Result<T, Fault> {
         let runtime = self.runtime.take().map_or_else(new_runtime, Ok)?;
         let runtime = self.runtime.insert(runtime);
@@ -81,14 +87,16 @@ impl Postgres {
             Some(open) => open,
             None => runtime.block_on(self.servers.connect())?,
         };
-        let began = Instant::now();
+        let started = Instant::now();
         let result = runtime.block_on(call(&mut session));
         if result.is_ok() {
-            let took = began.elapsed();
-            if took > SLOW_CALL && self.reported.is_none_or(|at| at.elapsed() > REPORT_EVERY) {
+            let took = started.elapsed();
+            if took > SLOW_CALL
+                && self.slow_call_logged_at.is_none_or(|at| at.elapsed() > SLOW_CALL_LOG_INTERVAL)
+            {
                 let journal = self.servers.url();
                 tracing::warn!(%journal, ?took, "the journal's database answers slowly");
-                self.reported = Some(Instant::now());
+                self.slow_call_logged_at = Some(Instant::now());
             }
             self.session = Some((session, host));
         } else {
@@ -101,13 +109,14 @@ impl Postgres {
     fn has_tables(&mut self) -> Result<bool, Fault> {
         if self.session.is_none() {
             let runtime = self.runtime.take().map_or_else(new_runtime, Ok)?;
-            self.session = self.runtime.insert(runtime).block_on(self.servers.connect_if_used())?;
+            self.session =
+                self.runtime.insert(runtime).block_on(self.servers.connect_if_initialized())?;
         }
         Ok(self.session.is_some())
     }
 
     /// Runs a statement that returns at most one row.
-    fn query(&mut self, text: &str, arguments: &Arguments<'_>) -> Result<Option<Row>, Fault> {
+    fn query(&mut self, sql: &str, arguments: &QueryArguments<'_>) -> Result<Option<Row>, Fault> {
         let servers = Arc::clone(&self.servers);
         let mut parameters: Vec<Parameter<'_>> =
             Vec::with_capacity(1 + arguments.numbers.len() + arguments.data.len());
@@ -118,18 +127,18 @@ impl Postgres {
         for data in &arguments.data {
             parameters.push((data, Type::BYTEA));
         }
-        let mut rows = self.run(async |session: &mut Session| {
-            session.query(text, &parameters).await?.without_warning()
+        let mut rows = self.run(async |session: &mut PostgresSession| {
+            session.query(sql, &parameters).await?.without_warning()
         })?;
         Ok(rows.pop())
     }
 
-    fn write(&mut self, text: &str, arguments: &Arguments<'_>) -> Result<Head, Error> {
-        Ok(rows::head(&self.write_row(text, arguments)?)?)
+    fn write(&mut self, sql: &str, arguments: &QueryArguments<'_>) -> Result<Head, Error> {
+        Ok(rows::head(&self.write_row(sql, arguments)?)?)
     }
 
-    fn write_row(&mut self, text: &str, arguments: &Arguments<'_>) -> Result<Row, Error> {
-        let row = self.query(text, arguments)?.ok_or(Error::Fenced)?;
+    fn write_row(&mut self, sql: &str, arguments: &QueryArguments<'_>) -> Result<Row, Error> {
+        let row = self.query(sql, arguments)?.ok_or(Error::Fenced)?;
         // A deposed primary completes no write, but would fence each checkpoint without a fault.
         if let Some((_, host)) = &self.session {
             self.servers.prefer(*host);
@@ -141,13 +150,13 @@ impl Postgres {
     /// checkpoints. It remains responsible if this fails, for example because the role does not own
     /// the tables.
     fn vacuum(&mut self) {
-        let vacuumed = self.run(async |session: &mut Session| {
+        let vacuumed = self.run(async |session: &mut PostgresSession| {
             // A VACUUM waits for its lock also after its client has gone. One that waits is enough,
             // and more would use up the server's connections.
-            if !session.query(WAITING, &[]).await?.value.is_empty() {
+            if !session.query(LOCK_WAITERS, &[]).await?.value.is_empty() {
                 return Ok(());
             }
-            session.script(VACUUM).await?.without_warning()
+            session.execute_script(VACUUM).await?.without_warning()
         });
         if let Err(fault) = vacuumed {
             tracing::warn!(error = %fault.detail, "the journal's VACUUM has not completed");
@@ -155,20 +164,20 @@ impl Postgres {
     }
 }
 
-impl Journal for Postgres {
+impl Journal for PostgresJournal {
     fn head(&mut self) -> Result<Option<Head>, Fault> {
         Ok(self.read(Index(0), Term(u64::MAX), 0)?.map(|page| page.head))
     }
 
     fn create(&mut self, cluster: ClusterId, from: Option<Checkpoint>) -> Result<Head, Error> {
-        let arguments = Arguments::default().id(cluster.0).checkpoint(from)?;
+        let arguments = QueryArguments::default().id(cluster.0).checkpoint(from)?;
         self.write(CREATE, &arguments)
     }
 
     fn acquire(&mut self, seen: &Head, term: Term, leader: NodeId) -> Result<Head, Error> {
-        let mut arguments = Arguments::default().id(seen.cluster.0).ordered(&[seen.term.0])?;
+        let mut arguments = QueryArguments::default().id(seen.cluster.0).bigints(&[seen.term.0])?;
         arguments.numbers.push(seen.leader.map(|leader| leader.0.cast_signed()));
-        let arguments = arguments.ordered(&[seen.beat, seen.last.0, term.0])?.id(leader.0);
+        let arguments = arguments.bigints(&[seen.beat, seen.last.0, term.0])?.id(leader.0);
         let data = Batch::opening(term, seen.last).encode(term);
         self.write(ACQUIRE, &arguments.data(data.as_deref()))
     }
@@ -176,19 +185,20 @@ impl Journal for Postgres {
     fn append(&mut self, fence: Fence, batch: &Batch) -> Result<Head, Error> {
         let data = batch.encode(fence.term);
         let indexes = [batch.after.0, batch.commit.0, batch.last().0];
-        let arguments = Arguments::fence(fence)?.ordered(&indexes)?.data(data.as_deref());
+        let arguments = QueryArguments::fence(fence)?.bigints(&indexes)?.data(data.as_deref());
         if !self.head_row.begin_append() {
             return self.write(APPEND, &arguments);
         }
-        let place = self.head_row.place();
-        let row = match self.write_row(APPEND_AT, &arguments.at(place.unwrap_or_default())) {
-            // Another connection may have written the row, for a checkpoint or a trim.
-            Err(Error::Fenced) if place.is_some() => {
-                self.write_row(APPEND_AT, &arguments.at([None; 2]))
-            }
-            written => written,
-        }?;
-        self.head_row.written(&row)?;
+        let ctid = self.head_row.ctid();
+        let row =
+            match self.write_row(APPEND_BY_CTID, &arguments.with_ctid(ctid.unwrap_or_default())) {
+                // Another connection may have written the row, for a checkpoint or a trim.
+                Err(Error::Fenced) if ctid.is_some() => {
+                    self.write_row(APPEND_BY_CTID, &arguments.with_ctid([None; 2]))
+                }
+                result => result,
+            }?;
+        self.head_row.update(&row)?;
         Ok(rows::head(&row)?)
     }
 
@@ -199,25 +209,25 @@ impl Journal for Postgres {
         let bytes_max = bytes_max.min(PAGE_BYTES_MAX);
         let bounds = [first.0, since.0, bytes_max as u64];
         let bounds = bounds.map(|bound| bound.min(i64::MAX.cast_unsigned()));
-        let row = self.query(READ, &Arguments::default().ordered(&bounds)?)?;
+        let row = self.query(READ, &QueryArguments::default().bigints(&bounds)?)?;
         row.map(|row| rows::page(&row, first, bytes_max)).transpose()
     }
 
     fn put_piece(&mut self, id: CheckpointId, number: u32, data: &[u8]) -> Result<(), Fault> {
         let numbers = [u64::from(number), u64::from(crc32c::crc32c(data))];
-        let arguments = Arguments::default().id(id.0).ordered(&numbers)?.data(Some(data));
+        let arguments = QueryArguments::default().id(id.0).bigints(&numbers)?.data(Some(data));
         self.query(PUT_PIECE, &arguments).map(drop)
     }
 
     fn put_checkpoint(&mut self, fence: Fence, checkpoint: Checkpoint) -> Result<Head, Error> {
-        self.write(PUT_CHECKPOINT, &Arguments::fence(fence)?.checkpoint(Some(checkpoint))?)
+        self.write(PUT_CHECKPOINT, &QueryArguments::fence(fence)?.checkpoint(Some(checkpoint))?)
     }
 
     fn piece(&mut self, id: CheckpointId, number: u32) -> Result<Option<Bytes>, Fault> {
         if !self.has_tables()? {
             return Ok(None);
         }
-        let arguments = Arguments::default().id(id.0).ordered(&[u64::from(number)])?;
+        let arguments = QueryArguments::default().id(id.0).bigints(&[u64::from(number)])?;
         let row = self.query(PIECE, &arguments)?;
         // A deposed primary lacks the newer checkpoints.
         if let (None, Some((_, host))) = (&row, &self.session) {
@@ -227,7 +237,7 @@ impl Journal for Postgres {
     }
 
     fn trim(&mut self, fence: Fence) -> Result<Head, Error> {
-        let arguments = Arguments::fence(fence)?;
+        let arguments = QueryArguments::fence(fence)?;
         let head = self.write(TRIM, &arguments)?;
         // This ends, because the leader stores no checkpoint meanwhile.
         while self.query(SWEEP, &arguments)?.is_some() {}
@@ -238,8 +248,9 @@ impl Journal for Postgres {
     }
 
     fn held_transactions(&mut self) -> Result<u64, Fault> {
-        let rows =
-            self.run(async |session: &mut Session| Ok(session.query(HELD, &[]).await?.value))?;
+        let rows = self.run(async |session: &mut PostgresSession| {
+            Ok(session.query(OLDEST_SNAPSHOT_AGE, &[]).await?.value)
+        })?;
         let held = rows.first().map(|row| rows::column::<i64>(row, "held")).transpose()?;
         Ok(held.unwrap_or_default().max(0).unsigned_abs())
     }
@@ -248,7 +259,7 @@ impl Journal for Postgres {
         // The limit keeps a log line readable.
         const OTHERS: &str = "SELECT ARRAY(SELECT name FROM etcdd_heads WHERE name <> $1 \
             ORDER BY name LIMIT 20) AS names";
-        let row = self.query(OTHERS, &Arguments::default())?;
+        let row = self.query(OTHERS, &QueryArguments::default())?;
         Ok(row.map(|row| rows::column(&row, "names")).transpose()?.unwrap_or_default())
     }
 
@@ -263,22 +274,22 @@ impl Journal for Postgres {
     }
 }
 
-impl Drop for Postgres {
+impl Drop for PostgresJournal {
     fn drop(&mut self) {
         self.rest();
     }
 }
 
-impl fmt::Debug for Postgres {
+impl fmt::Debug for PostgresJournal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let settings = &self.servers.settings;
         f.debug_tuple("Postgres").field(&settings.url.to_string()).field(&settings.cluster).finish()
     }
 }
 
-impl<'a> Arguments<'a> {
+impl<'a> QueryArguments<'a> {
     fn fence(fence: Fence) -> Result<Self, Fault> {
-        Ok(Self::default().id(fence.cluster.0).ordered(&[fence.term.0])?.id(fence.leader.0))
+        Ok(Self::default().id(fence.cluster.0).bigints(&[fence.term.0])?.id(fence.leader.0))
     }
 
     fn id(mut self, id: u64) -> Self {
@@ -286,9 +297,9 @@ impl<'a> Arguments<'a> {
         self
     }
 
-    fn ordered(mut self, numbers: &[u64]) -> Result<Self, Fault> {
+    fn bigints(mut self, numbers: &[u64]) -> Result<Self, Fault> {
         for number in numbers {
-            self.numbers.push(Some(ordered(*number)?));
+            self.numbers.push(Some(to_bigint(*number)?));
         }
         Ok(self)
     }
@@ -298,11 +309,11 @@ impl<'a> Arguments<'a> {
             self.numbers.extend([None::<i64>; 5]);
             return Ok(self);
         };
-        self.id(id.0).ordered(&[position.term.0, position.index.0, u64::from(pieces), bytes])
+        self.id(id.0).bigints(&[position.term.0, position.index.0, u64::from(pieces), bytes])
     }
 
-    fn at(&self, place: [Option<i64>; 2]) -> Self {
-        Self { numbers: [&self.numbers[..], &place].concat(), data: self.data.clone() }
+    fn with_ctid(&self, ctid: [Option<i64>; 2]) -> Self {
+        Self { numbers: [&self.numbers[..], &ctid].concat(), data: self.data.clone() }
     }
 
     fn data(mut self, data: Option<&'a [u8]>) -> Self {

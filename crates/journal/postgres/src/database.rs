@@ -4,14 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{env, fmt};
 
-use crate::calls::Postgres;
-use crate::connect::Servers;
-use crate::settings::{BadSettings, Settings};
-use crate::url::Url;
+use crate::calls::PostgresJournal;
+use crate::connect::PostgresHosts;
+use crate::settings::{PostgresSettings, PostgresSettingsError};
+use crate::url::PostgresUrl;
 
 /// A database, and the name of a cluster in it. `Display` shows the URL without the password.
 #[derive(Clone)]
-pub struct Database(Arc<Servers>);
+pub struct Database(Arc<PostgresHosts>);
 
 impl Database {
     /// Checks the settings and their files, but does not connect. libpq's variables, such as
@@ -25,19 +25,20 @@ impl Database {
         url: &str,
         cluster: &str,
         password_file: Option<&Path>,
-    ) -> Result<Self, BadSettings> {
-        let present = |name: &str| env::var(name).ok();
-        let former = |name: &str| present(name).filter(|_| !Url::is_locating(name));
-        let settings = Settings::new(url, cluster, password_file, &present)?;
+    ) -> Result<Self, PostgresSettingsError> {
+        let current_env = |name: &str| env::var(name).ok();
+        let legacy =
+            |name: &str| current_env(name).filter(|_| !PostgresUrl::affects_location(name));
+        let settings = PostgresSettings::new(url, cluster, password_file, &current_env)?;
         // Settings that are invalid without the variables have never led to a cluster.
-        let former = Settings::new(url, cluster, password_file, &former).ok();
-        Ok(Self(Arc::new(Servers::new(settings, former))))
+        let legacy = PostgresSettings::new(url, cluster, password_file, &legacy).ok();
+        Ok(Self(Arc::new(PostgresHosts::new(settings, legacy))))
     }
 
     /// A journal that connects in its first call.
     #[must_use]
-    pub fn open(&self) -> Postgres {
-        Postgres::new(Arc::clone(&self.0))
+    pub fn open(&self) -> PostgresJournal {
+        PostgresJournal::new(Arc::clone(&self.0))
     }
 }
 

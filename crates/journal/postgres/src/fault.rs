@@ -6,18 +6,19 @@ use std::time::Duration;
 
 use journal::{Fault, FaultKind};
 
-pub(crate) fn of_error(error: &tokio_postgres::Error) -> Fault {
+pub(crate) fn classify(error: &tokio_postgres::Error) -> Fault {
     // The server's details and hints are left out, because they can quote stored data.
     if let Some(error) = error.as_db_error() {
         let (code, message) = (error.code().code(), error.message());
-        return Fault::new(kind_of(code, message), format!("{message} (SQLSTATE {code})"));
+        return Fault::new(kind_of_sqlstate(code, message), format!("{message} (SQLSTATE {code})"));
     }
-    let is_lost = match error.source().and_then(|source| source.downcast_ref::<io::Error>()) {
+    let is_disconnected = match error.source().and_then(|source| source.downcast_ref::<io::Error>())
+    {
         // Errors of TLS have the kind `InvalidData`.
         Some(error) => error.kind() != io::ErrorKind::InvalidData,
         None => error.is_closed(),
     };
-    let kind = if is_lost { FaultKind::Unreachable } else { FaultKind::Refused };
+    let kind = if is_disconnected { FaultKind::Unreachable } else { FaultKind::Refused };
     match error.source() {
         Some(source) => Fault::new(kind, format!("{error}: {source}")),
         None => Fault::new(kind, error.to_string()),
@@ -29,7 +30,7 @@ pub(crate) fn timed_out(timeout: Duration) -> Fault {
 }
 
 /// The codes are in the appendix "PostgreSQL Error Codes" of its manual.
-fn kind_of(code: &str, message: &str) -> FaultKind {
+fn kind_of_sqlstate(code: &str, message: &str) -> FaultKind {
     match (code.get(..2).unwrap_or_default(), code) {
         (_, "53100") => FaultKind::Full,
         (_, "25006") => FaultKind::ReadOnly,
@@ -50,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_have_kinds() {
+    fn sqlstate_codes_map_to_fault_kinds() {
         let kinds = [
             ("53100", "could not extend file", FaultKind::Full),
             ("53300", "too many clients already", FaultKind::Unreachable),
@@ -65,7 +66,7 @@ mod tests {
             ("", "", FaultKind::Unreachable),
         ];
         for (code, message, kind) in kinds {
-            assert_eq!(kind_of(code, message), kind, "{code}: {message}");
+            assert_eq!(kind_of_sqlstate(code, message), kind, "{code}: {message}");
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::rows::column;
 /// Does what `etcdd_append` does, to the row at the page `$8` and the slot `$9`. If these are null,
 /// it searches the row. It is no function of the schema, because earlier releases refuse tables of
 /// a later version.
-pub(crate) const APPEND_AT: &str = "WITH head AS (
+pub(crate) const APPEND_BY_CTID: &str = "WITH head AS (
         UPDATE etcdd_heads
         SET beat = beat + 1, last_index = $7, commit_index = greatest(commit_index, $6),
             appended_bytes = appended_bytes + coalesce(length($10), 0)
@@ -32,34 +32,35 @@ pub(crate) const APPEND_AT: &str = "WITH head AS (
 /// No page has room for this many versions of the row. So if the row stays in its page for this
 /// many appends, the server is removing old versions. The function is then the faster way, because
 /// the server keeps its plan.
-const SETTLED_APPENDS: u64 = 256;
+const STABLE_PAGE_APPENDS: u64 = 256;
 
 /// While the row stays in its page, one in this many appends checks that.
-const CHECK_EVERY: u64 = 64;
+const RECHECK_INTERVAL: u64 = 64;
 
 /// Where this connection has last seen the row.
 #[derive(Default)]
-pub(crate) struct HeadRow {
+pub(crate) struct HeadRowLocation {
     page: Option<i64>,
     slot: Option<i64>,
     /// The appends since the row has come to that page.
     appends: u64,
 }
 
-impl HeadRow {
-    /// Counts an append. Returns whether it must use [`APPEND_AT`].
+impl HeadRowLocation {
+    /// Counts an append. Returns whether it must use [`APPEND_BY_CTID`].
     pub(crate) fn begin_append(&mut self) -> bool {
         self.appends += 1;
-        self.appends <= SETTLED_APPENDS || self.appends.is_multiple_of(CHECK_EVERY)
+        self.appends <= STABLE_PAGE_APPENDS || self.appends.is_multiple_of(RECHECK_INTERVAL)
     }
 
     /// The page and the slot, if the last append has shown them.
-    pub(crate) fn place(&self) -> Option<[Option<i64>; 2]> {
-        (self.page.is_some() && self.appends <= SETTLED_APPENDS).then_some([self.page, self.slot])
+    pub(crate) fn ctid(&self) -> Option<[Option<i64>; 2]> {
+        (self.page.is_some() && self.appends <= STABLE_PAGE_APPENDS)
+            .then_some([self.page, self.slot])
     }
 
-    /// Notes the result of [`APPEND_AT`].
-    pub(crate) fn written(&mut self, row: &Row) -> Result<(), Fault> {
+    /// Notes the result of [`APPEND_BY_CTID`].
+    pub(crate) fn update(&mut self, row: &Row) -> Result<(), Fault> {
         let page = column(row, "page")?;
         if page != self.page {
             self.appends = 0;

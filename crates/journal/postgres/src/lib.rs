@@ -44,7 +44,7 @@ mod settings;
 mod socket;
 mod url;
 
-pub use calls::Postgres;
+pub use calls::PostgresJournal;
 pub use database::Database;
-pub use settings::BadSettings;
+pub use settings::PostgresSettingsError;
 pub use url::redact;

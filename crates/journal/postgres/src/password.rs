@@ -4,19 +4,19 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-use crate::url::Host;
+use crate::url::PostgresHost;
 
-pub(crate) enum Password {
+pub(crate) enum PasswordSource {
     Fixed(Option<Vec<u8>>),
     /// A file with only the password.
     File(PathBuf),
     /// A file like `.pgpass`, and the database and the user to look for.
-    Listed(PathBuf, [String; 2]),
+    Pgpass(PathBuf, [String; 2]),
 }
 
-impl Password {
+impl PasswordSource {
     /// The present password for a host. A file is read each time, so that it can be replaced.
-    pub(crate) fn read(&self, host: &Host) -> Result<Option<Vec<u8>>, UnreadablePassword> {
+    pub(crate) fn read(&self, host: &PostgresHost) -> Result<Option<Vec<u8>>, UnreadablePassword> {
         match self {
             Self::Fixed(password) => Ok(password.clone()),
             Self::File(path) => {
@@ -27,19 +27,19 @@ impl Password {
                 }
                 Ok(Some(password))
             }
-            Self::Listed(path, [database, user]) => {
+            Self::Pgpass(path, [database, user]) => {
                 // libpq also does without a file that is missing, or that others can read.
-                let Ok(about) = fs::metadata(path) else { return Ok(None) };
-                if about.permissions().mode() & 0o077 != 0 {
+                let Ok(metadata) = fs::metadata(path) else { return Ok(None) };
+                if metadata.permissions().mode() & 0o077 != 0 {
                     tracing::warn!(?path, "ignored a password file without mode 0600");
                     return Ok(None);
                 }
                 let text = go::read_input(path)
                     .map_err(|error| UnreadablePassword { path: path.clone(), error })?;
                 let (text, port) = (String::from_utf8_lossy(&text), host.port.to_string());
-                let names = [Some(&*host.name), host.socket().map(|_| "localhost")];
+                let names = [Some(&*host.name), host.socket_path().map(|_| "localhost")];
                 let mut names = names.into_iter().flatten();
-                Ok(names.find_map(|name| find(&text, [name, &port, database, user])))
+                Ok(names.find_map(|name| find_in_pgpass(&text, [name, &port, database, user])))
             }
         }
     }
@@ -54,9 +54,9 @@ pub(crate) struct UnreadablePassword {
 }
 
 /// The password in the first line `host:port:database:user:password` that matches.
-fn find(text: &str, wanted: [&str; 4]) -> Option<Vec<u8>> {
+fn find_in_pgpass(text: &str, wanted: [&str; 4]) -> Option<Vec<u8>> {
     text.lines().filter(|line| !line.starts_with('#')).find_map(|line| {
-        let fields = fields(line);
+        let fields = split_fields(line);
         let matches =
             fields.iter().zip(wanted).all(|(field, wanted)| field == "*" || field == wanted);
         fields.into_iter().nth(wanted.len()).filter(|_| matches).map(String::into_bytes)
@@ -64,7 +64,7 @@ fn find(text: &str, wanted: [&str; 4]) -> Option<Vec<u8>> {
 }
 
 /// A backslash takes the meaning from the character after it.
-fn fields(line: &str) -> Vec<String> {
+fn split_fields(line: &str) -> Vec<String> {
     let (mut fields, mut field, mut characters) = (Vec::new(), String::new(), line.chars());
     while let Some(character) = characters.next() {
         match character {
@@ -79,14 +79,14 @@ fn fields(line: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::find;
+    use super::find_in_pgpass;
 
     #[test]
-    fn the_first_line_that_matches_has_the_password() {
+    fn the_first_matching_pgpass_line_supplies_the_password() {
         let text =
             "#*:*:*:*:no\r\none:1\r\none:2:*:*:no\r\n\\:\\:1:*:d:*:a\\:b\\\\\r\n*:*:*:u:last\r\n";
-        assert_eq!(find(text, ["::1", "1", "d", "u"]).unwrap(), b"a:b\\");
-        assert_eq!(find(text, ["one", "1", "d", "u"]).unwrap(), b"last");
-        assert_eq!(find(text, ["one", "1", "d", "v"]), None);
+        assert_eq!(find_in_pgpass(text, ["::1", "1", "d", "u"]).unwrap(), b"a:b\\");
+        assert_eq!(find_in_pgpass(text, ["one", "1", "d", "u"]).unwrap(), b"last");
+        assert_eq!(find_in_pgpass(text, ["one", "1", "d", "v"]), None);
     }
 }

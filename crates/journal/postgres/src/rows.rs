@@ -7,7 +7,7 @@ use tokio_postgres::types::FromSql;
 use units::{ClusterId, Entry, Index, NodeId, Position, Term};
 
 /// Converts a number that the database orders or adds. IDs are only compared, and keep their bits.
-pub(crate) fn ordered(number: u64) -> Result<i64, Fault> {
+pub(crate) fn to_bigint(number: u64) -> Result<i64, Fault> {
     i64::try_from(number).map_err(|_| {
         Fault::new(FaultKind::Refused, format!("{number} is too large for the type bigint"))
     })

@@ -7,14 +7,14 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use crate::rows::column;
-use crate::session::Session;
+use crate::session::PostgresSession;
 
 /// The detail of the fault for a server that follows another one.
 pub(crate) const STANDBY: &str = "the server is a standby";
 
 /// Each step leads to the next version. Running members check the version only when they connect.
 /// So a step must drop or rename the functions that earlier releases must not call.
-const STEPS: [&str; 1] = [include_str!("schema/1.sql")];
+const MIGRATIONS: [&str; 1] = [include_str!("schema/1.sql")];
 
 const PROBE: &str = "SELECT pg_is_in_recovery() AS is_standby, \
     current_setting('transaction_read_only') = 'on' AS is_read_only, \
@@ -25,13 +25,13 @@ const VERSION: &str = "SELECT max(version)::bigint AS version FROM etcdd_schema"
 
 /// Lets one member migrate at a time. The number is "etcdd" in ASCII. Waits for locks have the same
 /// limit as in `etcdd_begin_write`, for the same reason.
-const BEGINNING: &str = "SELECT set_config('lock_timeout', '4s', true);
+const MIGRATION_PRELUDE: &str = "SELECT set_config('lock_timeout', '4s', true);
     SELECT pg_advisory_xact_lock(435744367716);
     CREATE TABLE IF NOT EXISTS etcdd_schema (version integer PRIMARY KEY);";
 
 /// Checks that the server is a primary that accepts writes. Returns the version of its tables.
-pub(crate) async fn probe(session: &mut Session) -> Result<usize, Fault> {
-    let row = single(session, PROBE).await?;
+pub(crate) async fn probe(session: &mut PostgresSession) -> Result<usize, Fault> {
+    let row = query_one(session, PROBE).await?;
     if column::<bool>(&row, "is_standby")? {
         return Err(Fault::new(FaultKind::ReadOnly, STANDBY));
     }
@@ -49,22 +49,25 @@ pub(crate) async fn probe(session: &mut Session) -> Result<usize, Fault> {
     if !column::<bool>(&row, "has_tables")? {
         return Ok(0);
     }
-    let version: Option<i64> = column(&single(session, VERSION).await?, "version")?;
+    let version: Option<i64> = column(&query_one(session, VERSION).await?, "version")?;
     let version = version.and_then(|version| usize::try_from(version).ok());
     version.ok_or_else(|| Fault::new(FaultKind::Damaged, "etcdd_schema contains no version"))
 }
 
 /// Whether the tables, which must exist, have a cluster with this name.
-pub(crate) async fn has_cluster(session: &mut Session, name: &str) -> Result<bool, Fault> {
+pub(crate) async fn has_cluster(session: &mut PostgresSession, name: &str) -> Result<bool, Fault> {
     let query = "SELECT FROM etcdd_heads WHERE name = $1";
     Ok(!session.query(query, &[(&name, Type::TEXT)]).await?.value.is_empty())
 }
 
 /// Brings the tables from this version to the present one. If they have it, no statement runs.
-pub(crate) async fn migrate(session: &mut Session, mut version: usize) -> Result<(), Fault> {
-    let known = STEPS.len();
+pub(crate) async fn migrate(
+    session: &mut PostgresSession,
+    mut version: usize,
+) -> Result<(), Fault> {
+    let known = MIGRATIONS.len();
     if version < known {
-        session.script(&migration()).await?.without_warning()?;
+        session.execute_script(&migration_script()).await?.without_warning()?;
         // A member of a later release may have been faster.
         version = probe(session).await?;
     }
@@ -78,8 +81,8 @@ pub(crate) async fn migrate(session: &mut Session, mut version: usize) -> Result
 }
 
 /// The statements of one transaction. Each step runs unless another member has run it.
-fn migration() -> String {
-    let steps = STEPS.iter().zip(1_u32..).map(|(step, version)| {
+fn migration_script() -> String {
+    let steps = MIGRATIONS.iter().zip(1_u32..).map(|(step, version)| {
         format!(
             "DO $step$ BEGIN
              IF NOT EXISTS (SELECT FROM etcdd_schema WHERE version >= {version}) THEN
@@ -89,11 +92,11 @@ fn migration() -> String {
              END $step$;"
         )
     });
-    [BEGINNING.to_owned()].into_iter().chain(steps).collect::<Vec<_>>().join("\n")
+    [MIGRATION_PRELUDE.to_owned()].into_iter().chain(steps).collect::<Vec<_>>().join("\n")
 }
 
 /// Runs a query that has one row. A session can begin with warnings that do not concern it.
-async fn single(session: &mut Session, query: &str) -> Result<Row, Fault> {
+async fn query_one(session: &mut PostgresSession, query: &str) -> Result<Row, Fault> {
     let row = session.query(query, &[]).await?.value.pop();
     row.ok_or_else(|| Fault::new(FaultKind::Refused, format!("no row for: {query}")))
 }

@@ -12,50 +12,51 @@ use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
-use crate::socket::Socket;
+use crate::socket::PostgresSocket;
 
 /// Performs the handshake with one host, after the server has agreed to TLS.
-pub(crate) struct Encryption<'a> {
+pub(crate) struct PostgresTlsConnector<'a> {
     pub(crate) connector: &'a Connector,
     pub(crate) host: &'a str,
-    pub(crate) checks_host: bool,
+    pub(crate) verifies_hostname: bool,
 }
 
 /// A connection with TLS.
-pub(crate) struct Encrypted(Secured<Socket>);
+pub(crate) struct PostgresTlsStream(Secured<PostgresSocket>);
 
-impl<'a> TlsConnect<Socket> for Encryption<'a> {
-    type Stream = Encrypted;
+impl<'a> TlsConnect<PostgresSocket> for PostgresTlsConnector<'a> {
+    type Stream = PostgresTlsStream;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Encrypted>> + 'a>>;
+    type Future = Pin<Box<dyn Future<Output = io::Result<PostgresTlsStream>> + 'a>>;
 
-    fn connect(self, stream: Socket) -> Self::Future {
+    fn connect(self, stream: PostgresSocket) -> Self::Future {
         Box::pin(async move {
             let secured = self.connector.over(stream, self.host).await?;
             let certificate =
                 secured.get_ref().1.peer_certificates().and_then(|chain| chain.first());
             let names = certificate.and_then(|certificate| Names::of(certificate).ok());
-            if self.checks_host && !names.is_some_and(|names| is_valid_for(&names, self.host)) {
+            if self.verifies_hostname && !names.is_some_and(|names| is_valid_for(&names, self.host))
+            {
                 let why = format!("the server's certificate is not valid for {}", self.host);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, why));
             }
-            Ok(Encrypted(secured))
+            Ok(PostgresTlsStream(secured))
         })
     }
 }
 
-impl TlsStream for Encrypted {
+impl TlsStream for PostgresTlsStream {
     fn channel_binding(&self) -> ChannelBinding {
         let (_, connection) = self.0.get_ref();
         let certificate = connection.peer_certificates().and_then(|chain| chain.first());
-        match certificate.and_then(|certificate| end_point(certificate)) {
+        match certificate.and_then(|certificate| server_end_point_hash(certificate)) {
             Some(hash) => ChannelBinding::tls_server_end_point(hash),
             None => ChannelBinding::none(),
         }
     }
 }
 
-impl AsyncRead for Encrypted {
+impl AsyncRead for PostgresTlsStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -65,7 +66,7 @@ impl AsyncRead for Encrypted {
     }
 }
 
-impl AsyncWrite for Encrypted {
+impl AsyncWrite for PostgresTlsStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -92,16 +93,16 @@ fn is_valid_for(names: &Names, host: &str) -> bool {
         None => pattern.eq_ignore_ascii_case(host),
     };
     let address = host.parse::<IpAddr>().ok();
-    let has_kind =
+    let has_san_of_same_type =
         if address.is_some() { !names.addresses.is_empty() } else { !names.hosts.is_empty() };
     address.is_some_and(|address| names.addresses.contains(&address))
         || names.hosts.iter().any(matches)
-        || !has_kind && matches(&names.common_name)
+        || !has_san_of_same_type && matches(&names.common_name)
 }
 
 /// The hash of a certificate by the function of its signature (RFC 5929, section 4.1). Returns
 /// `None` for other signatures than those of RSA and ECDSA with SHA-2.
-fn end_point(der: &[u8]) -> Option<Vec<u8>> {
+fn server_end_point_hash(der: &[u8]) -> Option<Vec<u8>> {
     tls::has_valid_lengths(der).then_some(())?;
     let signature = Certificate::from_der(der).ok()?.signature_algorithm.oid.to_string();
     let algorithm = match signature.as_str() {
@@ -118,7 +119,7 @@ mod tests {
     use super::{Names, is_valid_for};
 
     #[test]
-    fn the_common_name_counts_only_without_alternative_names() {
+    fn the_common_name_is_used_only_without_sans() {
         let mut names = Names { common_name: "db.test".to_owned(), ..Names::default() };
         assert!(is_valid_for(&names, "DB.test") && !is_valid_for(&names, "other.test"));
         names.hosts.push("*.db.test".to_owned());

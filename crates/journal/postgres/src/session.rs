@@ -12,8 +12,8 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{AsyncMessage, Client, Connection, Row};
 
 use crate::fault;
-use crate::secure::Encrypted;
-use crate::socket::Socket;
+use crate::secure::PostgresTlsStream;
+use crate::socket::PostgresSocket;
 
 /// How long a statement may take. That is ample for a batch of some MiB, and a member finds a new
 /// primary soon after the old one has vanished. It exceeds `lock_timeout` in the schema.
@@ -23,35 +23,38 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 /// A connection after its login. It must not be used after a fault.
-pub(crate) struct Session {
+pub(crate) struct PostgresSession {
     client: Client,
-    connection: Connection<Socket, Encrypted>,
+    connection: Connection<PostgresSocket, PostgresTlsStream>,
 }
 
 /// The result of a statement that has succeeded.
-pub(crate) struct Reply<T> {
+pub(crate) struct StatementResult<T> {
     pub(crate) value: T,
     /// The last warning since the previous statement that may concern the commit.
     warning: Option<String>,
 }
 
-impl Session {
-    pub(crate) fn new(client: Client, connection: Connection<Socket, Encrypted>) -> Self {
+impl PostgresSession {
+    pub(crate) fn new(
+        client: Client,
+        connection: Connection<PostgresSocket, PostgresTlsStream>,
+    ) -> Self {
         Self { client, connection }
     }
 
     /// Runs one statement, and waits for its commit.
     pub(crate) async fn query(
         &mut self,
-        text: &str,
+        sql: &str,
         parameters: &[Parameter<'_>],
-    ) -> Result<Reply<Vec<Row>>, Fault> {
-        drive(&mut self.connection, self.client.query_typed(text, parameters)).await
+    ) -> Result<StatementResult<Vec<Row>>, Fault> {
+        drive(&mut self.connection, self.client.query_typed(sql, parameters)).await
     }
 
     /// Runs statements without parameters, in one transaction.
-    pub(crate) async fn script(&mut self, text: &str) -> Result<Reply<()>, Fault> {
-        drive(&mut self.connection, self.client.batch_execute(text)).await
+    pub(crate) async fn execute_script(&mut self, sql: &str) -> Result<StatementResult<()>, Fault> {
+        drive(&mut self.connection, self.client.batch_execute(sql)).await
     }
 
     /// Tells the server that the session ends, if that is possible without waiting.
@@ -59,11 +62,11 @@ impl Session {
         let Self { client, mut connection } = self;
         drop(client);
         // If this fails, the server notices the closed socket, and only logs it.
-        let _sent = connection.poll_message(&mut Context::from_waker(Waker::noop()));
+        let _best_effort = connection.poll_message(&mut Context::from_waker(Waker::noop()));
     }
 }
 
-impl<T> Reply<T> {
+impl<T> StatementResult<T> {
     /// If the wait for a synchronous standby is cancelled, the server reports success with a
     /// warning. That warning has no code of its own, and its text is translated. So every warning
     /// that may concern the commit makes the outcome unknown.
@@ -80,24 +83,24 @@ impl<T> Reply<T> {
 /// Polls a call and its connection together. The connection returns a warning before it passes on
 /// later messages, so a call cannot end before its warnings are known.
 async fn drive<T>(
-    connection: &mut Connection<Socket, Encrypted>,
+    connection: &mut Connection<PostgresSocket, PostgresTlsStream>,
     call: impl Future<Output = Result<T, tokio_postgres::Error>>,
-) -> Result<Reply<T>, Fault> {
+) -> Result<StatementResult<T>, Fault> {
     let mut call = pin!(call);
     let mut warning = None;
     let both = poll_fn(|context| {
-        let lost = poll_connection(connection, context, &mut warning);
-        match (call.as_mut().poll(context), lost) {
+        let disconnected = poll_connection(connection, context, &mut warning);
+        match (call.as_mut().poll(context), disconnected) {
             // The server's last words say more than the closed connection.
-            (Poll::Ready(Err(error)), _) => Poll::Ready(Err(fault::of_error(&error))),
+            (Poll::Ready(Err(error)), _) => Poll::Ready(Err(fault::classify(&error))),
             (_, Poll::Ready(fault)) => Poll::Ready(Err(fault)),
             (Poll::Ready(Ok(value)), Poll::Pending) => Poll::Ready(Ok(value)),
             (Poll::Pending, Poll::Pending) => Poll::Pending,
         }
     });
-    let answered = time::timeout(STATEMENT_TIMEOUT, both).await;
-    let value = answered.map_err(|_| fault::timed_out(STATEMENT_TIMEOUT))??;
-    Ok(Reply { value, warning })
+    let result = time::timeout(STATEMENT_TIMEOUT, both).await;
+    let value = result.map_err(|_| fault::timed_out(STATEMENT_TIMEOUT))??;
+    Ok(StatementResult { value, warning })
 }
 
 /// A warning with a context was raised inside a function, and so before the commit. Each write gets
@@ -108,7 +111,7 @@ fn may_concern_commit(notice: &DbError) -> bool {
 
 /// Is ready when the connection is lost.
 fn poll_connection(
-    connection: &mut Connection<Socket, Encrypted>,
+    connection: &mut Connection<PostgresSocket, PostgresTlsStream>,
     context: &mut Context<'_>,
     warning: &mut Option<String>,
 ) -> Poll<Fault> {
@@ -118,7 +121,7 @@ fn poll_connection(
                 *warning = Some(notice.message().to_owned());
             }
             Some(Ok(_)) => {}
-            Some(Err(error)) => return Poll::Ready(fault::of_error(&error)),
+            Some(Err(error)) => return Poll::Ready(fault::classify(&error)),
             None => return Poll::Ready(Fault::new(FaultKind::Unreachable, "connection closed")),
         }
     }

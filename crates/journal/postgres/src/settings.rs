@@ -7,20 +7,20 @@ use tls::{Connector, Pair, Protocol};
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslMode};
 
-use crate::password::Password;
-use crate::url::{Environment, Url};
+use crate::password::PasswordSource;
+use crate::url::{EnvLookup, PostgresUrl};
 
 /// How long one host may be silent during a login, unless the URL has `connect_timeout`. That
 /// leaves time to repeat a lost packet. A host that has vanished delays the next one by this time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The longest name of a cluster, in bytes. Each row and each entry of an index contains the name.
-const CLUSTER_BYTES_MAX: usize = 255;
+const CLUSTER_NAME_BYTES_MAX: usize = 255;
 
 /// Why the settings of a journal are invalid. The text contains no password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum BadSettings {
+pub enum PostgresSettingsError {
     /// The name of the cluster cannot be stored.
     #[error("the name of the journal's cluster must have 1 to 255 bytes, and no zero byte")]
     Cluster,
@@ -36,84 +36,87 @@ pub enum BadSettings {
 }
 
 /// All that is needed to connect.
-pub(crate) struct Settings {
-    pub(crate) url: Url,
+pub(crate) struct PostgresSettings {
+    pub(crate) url: PostgresUrl,
     pub(crate) cluster: String,
     /// The user, the database and the like. It lacks the password and the mode of TLS.
     pub(crate) login: Config,
-    pub(crate) password: Password,
+    pub(crate) password: PasswordSource,
     /// The modes of TLS to try with one host, in order.
-    pub(crate) modes: &'static [SslMode],
+    pub(crate) ssl_modes: &'static [SslMode],
     pub(crate) connector: Connector,
     /// Whether the server's certificate must be valid for its host.
-    pub(crate) checks_host: bool,
+    pub(crate) verifies_hostname: bool,
     pub(crate) connect_timeout: Duration,
 }
 
-impl Settings {
+impl PostgresSettings {
     pub(crate) fn new(
         url: &str,
         cluster: &str,
         password_file: Option<&Path>,
-        environment: Environment<'_>,
-    ) -> Result<Self, BadSettings> {
-        let url = Url::parse(url, environment).map_err(|why| BadSettings::Url(why.to_string()))?;
-        if cluster.is_empty() || cluster.len() > CLUSTER_BYTES_MAX || cluster.contains('\0') {
-            return Err(BadSettings::Cluster);
+        environment: EnvLookup<'_>,
+    ) -> Result<Self, PostgresSettingsError> {
+        let url = PostgresUrl::parse(url, environment)
+            .map_err(|why| PostgresSettingsError::Url(why.to_string()))?;
+        if cluster.is_empty() || cluster.len() > CLUSTER_NAME_BYTES_MAX || cluster.contains('\0') {
+            return Err(PostgresSettingsError::Cluster);
         }
         let (login, home) = (login(&url, environment)?, environment("HOME").map(PathBuf::from));
-        let listing = url.value("passfile").map(PathBuf::from);
-        let listing = listing.or_else(|| Some(home.as_ref()?.join(".pgpass")));
+        let pgpass = url.value("passfile").map(PathBuf::from);
+        let pgpass = pgpass.or_else(|| Some(home.as_ref()?.join(".pgpass")));
         let password = match (url.value("password"), password_file) {
             (Some(_), Some(_)) => {
                 return Err(invalid("it has a password, although a file with one is given"));
             }
-            (Some(password), None) => Password::Fixed(Some(password.as_bytes().to_vec())),
-            (None, Some(file)) => Password::File(file.to_owned()),
+            (Some(password), None) => PasswordSource::Fixed(Some(password.as_bytes().to_vec())),
+            (None, Some(file)) => PasswordSource::File(file.to_owned()),
             (None, None) => {
-                match (environment("PGPASSWORD").filter(|one| !one.is_empty()), listing) {
+                match (environment("PGPASSWORD").filter(|value| !value.is_empty()), pgpass) {
                     (None, Some(file)) => {
                         let names = [login.get_dbname(), login.get_user()];
-                        Password::Listed(
+                        PasswordSource::Pgpass(
                             file,
                             names.map(|name| name.unwrap_or_default().to_owned()),
                         )
                     }
-                    (password, _) => Password::Fixed(password.map(String::into_bytes)),
+                    (password, _) => PasswordSource::Fixed(password.map(String::into_bytes)),
                 }
             }
         };
-        password.read(&url.hosts[0]).map_err(|why| BadSettings::Password(why.to_string()))?;
+        password
+            .read(&url.hosts[0])
+            .map_err(|why| PostgresSettingsError::Password(why.to_string()))?;
         let connect_timeout =
-            match url.value("connect_timeout").map(|one| one.trim().parse::<i32>()) {
+            match url.value("connect_timeout").map(|value| value.trim().parse::<i32>()) {
                 None => CONNECT_TIMEOUT,
                 // For libpq, this means no limit.
                 Some(Ok(..=0)) => Duration::from_secs(u16::MAX.into()),
                 Some(Ok(seconds)) => Duration::from_secs(seconds.unsigned_abs().into()),
                 Some(Err(_)) => return Err(invalid("connect_timeout must be a number of seconds")),
             };
-        let (modes, connector, checks_host) = security(&url, home.as_deref())?;
+        let (modes, connector, verifies_hostname) = tls_settings(&url, home.as_deref())?;
         Ok(Self {
             cluster: cluster.to_owned(),
             login,
             url,
             password,
-            modes,
-            checks_host,
+            ssl_modes: modes,
+            verifies_hostname,
             connector: connector.with_connect_timeout(connect_timeout),
             connect_timeout,
         })
     }
 }
 
-fn invalid(why: &str) -> BadSettings {
-    BadSettings::Url(why.to_owned())
+fn invalid(why: &str) -> PostgresSettingsError {
+    PostgresSettingsError::Url(why.to_owned())
 }
 
-fn login(url: &Url, environment: Environment<'_>) -> Result<Config, BadSettings> {
-    let own = environment("USER");
+fn login(url: &PostgresUrl, environment: EnvLookup<'_>) -> Result<Config, PostgresSettingsError> {
+    let os_user = environment("USER");
     let user =
-        url.value("user").or(own.as_deref()).ok_or_else(|| invalid("it must name a user"))?;
+        url.value("user").or(os_user.as_deref()).ok_or_else(|| invalid("it must name a user"))?;
     if !matches!(url.value("gssencmode"), None | Some("disable" | "prefer")) {
         return Err(invalid("gssencmode must be disable or prefer, because there is no GSSAPI"));
     }
@@ -137,13 +140,14 @@ fn login(url: &Url, environment: Environment<'_>) -> Result<Config, BadSettings>
 }
 
 /// The modes to try, the connector, and whether the host is checked. This follows libpq.
-fn security(
-    url: &Url,
+fn tls_settings(
+    url: &PostgresUrl,
     home: Option<&Path>,
-) -> Result<(&'static [SslMode], Connector, bool), BadSettings> {
-    let file = |parameter: &str, usual: &str| {
-        let usual = || Some(home?.join(".postgresql").join(usual)).filter(|path| path.exists());
-        url.value(parameter).map(PathBuf::from).or_else(usual)
+) -> Result<(&'static [SslMode], Connector, bool), PostgresSettingsError> {
+    let file = |parameter: &str, default_file: &str| {
+        let default_file =
+            || Some(home?.join(".postgresql").join(default_file)).filter(|path| path.exists());
+        url.value(parameter).map(PathBuf::from).or_else(default_file)
     };
     let root = url.value("sslrootcert");
     let is_system = root == Some("system");
@@ -158,9 +162,9 @@ fn security(
             return Err(invalid(why));
         }
     };
-    let checks_host = mode == "verify-full";
+    let verifies_hostname = mode == "verify-full";
     // A public authority certifies any server for its own name.
-    if is_system && !checks_host {
+    if is_system && !verifies_hostname {
         return Err(invalid("sslrootcert=system needs sslmode=verify-full"));
     }
     let root = file("sslrootcert", "root.crt");
@@ -174,7 +178,7 @@ fn security(
     };
     let settings = tls::Settings {
         client,
-        trusts_any_server: root.is_none() && !checks_host,
+        trusts_any_server: root.is_none() && !verifies_hostname,
         trusted: root.filter(|_| !is_system),
         revoked: file("sslcrl", "root.crl"),
         protocol: protocol(url)?,
@@ -182,13 +186,13 @@ fn security(
     };
     let connector = Connector::new(&settings, &[b"postgresql"]);
     if mode != "disable" {
-        connector.config().map_err(|error| BadSettings::Tls(error.to_string()))?;
+        connector.config().map_err(|error| PostgresSettingsError::Tls(error.to_string()))?;
     }
     // `secure` checks the host, because libpq has other rules for that than Go.
-    Ok((modes, connector.with_any_host(), checks_host))
+    Ok((modes, connector.with_any_host(), verifies_hostname))
 }
 
-fn protocol(url: &Url) -> Result<Protocol, BadSettings> {
+fn protocol(url: &PostgresUrl) -> Result<Protocol, PostgresSettingsError> {
     let version = |parameter: &str| match url.value(parameter) {
         None | Some("TLSv1" | "TLSv1.1") => String::new(),
         Some(version) => version.replacen("TLSv", "TLS", 1),
@@ -205,27 +209,27 @@ mod tests {
 
     use super::*;
 
-    fn password(url: &str, file: Option<&Path>) -> Result<Vec<u8>, BadSettings> {
+    fn password(url: &str, file: Option<&Path>) -> Result<Vec<u8>, PostgresSettingsError> {
         let environment = |name: &str| (name == "PGPASSWORD").then(|| "environment".to_owned());
-        let settings = Settings::new(url, "a", file, &environment)?;
+        let settings = PostgresSettings::new(url, "a", file, &environment)?;
         Ok(settings.password.read(&settings.url.hosts[0]).unwrap().unwrap())
     }
 
     #[test]
-    fn the_url_and_the_file_win_over_the_environment() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("password");
+    fn the_url_and_the_password_file_override_pgpassword() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let file = temp_dir.path().join("password");
         let (with, without) = ("postgres://a:url@one", "postgres://a@one");
-        assert!(matches!(password(without, Some(&file)), Err(BadSettings::Password(_))));
+        assert!(matches!(password(without, Some(&file)), Err(PostgresSettingsError::Password(_))));
         fs::write(&file, " file \r\n").unwrap();
         assert_eq!(password(without, None).unwrap(), b"environment");
         assert_eq!(password(with, None).unwrap(), b"url");
         assert_eq!(password(without, Some(&file)).unwrap(), b" file ");
-        assert!(matches!(password(with, Some(&file)), Err(BadSettings::Url(_))));
+        assert!(matches!(password(with, Some(&file)), Err(PostgresSettingsError::Url(_))));
     }
 
     #[test]
-    fn wrong_parameters_are_named() {
+    fn errors_name_the_invalid_parameter() {
         let wrong = [
             ("channel_binding=yes", "channel_binding"),
             ("connect_timeout=soon", "connect_timeout"),
@@ -237,18 +241,18 @@ mod tests {
             ("sslrootcert=/missing/ca.pem", "/missing/ca.pem"),
             ("target_session_attrs=standby", "target_session_attrs"),
         ];
-        for (query, named) in wrong {
+        for (query, expected) in wrong {
             let error = password(&format!("postgres://a@one?{query}"), None).unwrap_err();
-            assert!(error.to_string().contains(named), "{query}: {error}");
+            assert!(error.to_string().contains(expected), "{query}: {error}");
         }
         assert_eq!(password("postgres://one", None), Err(invalid("it must name a user")));
     }
 
     #[test]
-    fn names_that_cannot_be_stored_are_rejected() {
-        for name in ["", "a\0b", "a".repeat(CLUSTER_BYTES_MAX + 1).as_str()] {
-            let settings = Settings::new("postgres://a@one", name, None, &|_| None);
-            assert_eq!(settings.err(), Some(BadSettings::Cluster));
+    fn cluster_names_that_cannot_be_stored_are_rejected() {
+        for name in ["", "a\0b", "a".repeat(CLUSTER_NAME_BYTES_MAX + 1).as_str()] {
+            let settings = PostgresSettings::new("postgres://a@one", name, None, &|_| None);
+            assert_eq!(settings.err(), Some(PostgresSettingsError::Cluster));
         }
     }
 }

@@ -10,21 +10,21 @@ use tls::{Connector, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
 
-use crate::url::Host;
+use crate::url::PostgresHost;
 
-pub(crate) struct Socket {
+pub(crate) struct PostgresSocket {
     stream: Box<dyn Stream>,
     reads: Arc<AtomicU64>,
 }
 
-impl Socket {
+impl PostgresSocket {
     /// Connects without TLS. Each read that ends adds one to `reads`.
     pub(crate) async fn connect(
         connector: &Connector,
-        host: &Host,
+        host: &PostgresHost,
         reads: &Arc<AtomicU64>,
     ) -> io::Result<Self> {
-        let stream: Box<dyn Stream> = match host.socket() {
+        let stream: Box<dyn Stream> = match host.socket_path() {
             Some(path) => Box::new(UnixStream::connect(path).await?),
             None => {
                 let address = host.address.as_ref().unwrap_or(&host.name);
@@ -35,7 +35,7 @@ impl Socket {
     }
 }
 
-impl AsyncRead for Socket {
+impl AsyncRead for PostgresSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -47,7 +47,7 @@ impl AsyncRead for Socket {
     }
 }
 
-impl AsyncWrite for Socket {
+impl AsyncWrite for PostgresSocket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -36,7 +36,7 @@ const PARAMETERS: [(&str, &str); 21] = [
 
 /// The parameters that are accepted without an effect. The timeout of statements notices a lost
 /// connection sooner than the kernel would.
-const WITHOUT_EFFECT: [&str; 13] = [
+const IGNORED_PARAMETERS: [&str; 13] = [
     "client_encoding",
     "gssdelegation",
     "gsslib",
@@ -54,30 +54,30 @@ const WITHOUT_EFFECT: [&str; 13] = [
 
 /// The parameters that decide in which tables a cluster is. Releases up to 0.1.2 ignore their
 /// variables.
-const LOCATING: [&str; 4] = ["dbname", "hostaddr", "options", "port"];
+const LOCATION_PARAMETERS: [&str; 4] = ["dbname", "hostaddr", "options", "port"];
 
 /// Where Debian's libpq looks for a socket if no host is named.
-const DEFAULT_SOCKET_FOLDER: &str = "/var/run/postgresql";
+const DEFAULT_SOCKET_DIR: &str = "/var/run/postgresql";
 
 /// Returns the value of a variable of the environment.
-pub(crate) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub(crate) type EnvLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The characters that are encoded in the values of a printed URL.
-const IN_VALUES: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'&').add(b'?').add(b'@');
+const ESCAPED_IN_VALUES: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'&').add(b'?').add(b'@');
 /// The same for the user and the database.
-const IN_NAMES: &AsciiSet = &IN_VALUES.add(b'/').add(b':');
+const ESCAPED_IN_NAMES: &AsciiSet = &ESCAPED_IN_VALUES.add(b'/').add(b':');
 
 /// A decoded URL. It has no `Debug`, and `Display` leaves out the password.
-pub(crate) struct Url {
+pub(crate) struct PostgresUrl {
     /// There is at least one.
-    pub(crate) hosts: Vec<Host>,
+    pub(crate) hosts: Vec<PostgresHost>,
     /// The parameters, and among them `user`, `password` and `dbname`. No value is empty.
     values: BTreeMap<&'static str, String>,
 }
 
 /// A server's name, its address or the folder of its socket, and its port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Host {
+pub(crate) struct PostgresHost {
     pub(crate) name: String,
     pub(crate) port: u16,
     /// The address to connect to instead of the name.
@@ -87,7 +87,8 @@ pub(crate) struct Host {
 /// The URL without its password, for logs. Nothing of a malformed URL is shown.
 #[must_use]
 pub fn redact(url: &str) -> String {
-    Url::parse(url, &|_| None).map_or_else(|_| "(malformed URL)".to_owned(), |url| url.to_string())
+    PostgresUrl::parse(url, &|_| None)
+        .map_or_else(|_| "(malformed URL)".to_owned(), |url| url.to_string())
 }
 
 /// Why a URL cannot be parsed. No message repeats its text, which may contain a password.
@@ -109,12 +110,9 @@ pub(crate) enum PostgresUrlError {
     InvalidHost,
 }
 
-impl Url {
+impl PostgresUrl {
     /// Reads a URL. The environment supplies the parameters that it lacks.
-    pub(crate) fn parse(
-        text: &str,
-        environment: Environment<'_>,
-    ) -> Result<Self, PostgresUrlError> {
+    pub(crate) fn parse(text: &str, environment: EnvLookup<'_>) -> Result<Self, PostgresUrlError> {
         let rest = text.strip_prefix("postgres://").or_else(|| text.strip_prefix("postgresql://"));
         let rest = rest.ok_or(PostgresUrlError::Scheme)?;
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
@@ -139,15 +137,15 @@ impl Url {
             let (name, value) = pair.split_once('=').unwrap_or_default();
             match PARAMETERS.into_iter().find(|(known, _)| *known == name) {
                 Some((name, _)) => url.set(name, value)?,
-                None if WITHOUT_EFFECT.contains(&name) => {}
+                None if IGNORED_PARAMETERS.contains(&name) => {}
                 None => {
                     let names = PARAMETERS.map(|(name, _)| name).join(", ");
                     return Err(PostgresUrlError::UnknownParameter { number, names });
                 }
             }
         }
-        for (name, variable) in PARAMETERS.into_iter().filter(|(_, one)| !one.is_empty()) {
-            if let Some(value) = environment(variable).filter(|value| !value.is_empty()) {
+        for (name, env_var) in PARAMETERS.into_iter().filter(|(_, env_name)| !env_name.is_empty()) {
+            if let Some(value) = environment(env_var).filter(|value| !value.is_empty()) {
                 url.values.entry(name).or_insert(value);
             }
         }
@@ -156,17 +154,20 @@ impl Url {
     }
 
     /// Whether this variable can change the tables that a URL leads to.
-    pub(crate) fn is_locating(variable: &str) -> bool {
-        PARAMETERS.iter().any(|(name, known)| *known == variable && LOCATING.contains(name))
+    pub(crate) fn affects_location(env_var: &str) -> bool {
+        PARAMETERS
+            .iter()
+            .any(|(name, known)| *known == env_var && LOCATION_PARAMETERS.contains(name))
     }
 
     /// Whether both URLs certainly lead to the same tables.
-    pub(crate) fn has_location_of(&self, other: &Self) -> bool {
-        self.hosts == other.hosts && LOCATING.iter().all(|one| self.value(one) == other.value(one))
+    pub(crate) fn has_same_location(&self, other: &Self) -> bool {
+        self.hosts == other.hosts
+            && LOCATION_PARAMETERS.iter().all(|name| self.value(name) == other.value(name))
     }
 
     /// One port applies to all hosts.
-    fn take_hosts(&mut self) -> Result<Vec<Host>, PostgresUrlError> {
+    fn take_hosts(&mut self) -> Result<Vec<PostgresHost>, PostgresUrlError> {
         let addresses = self.value("hostaddr").map(str::to_owned);
         let names = self.values.remove("host").or_else(|| addresses.clone()).unwrap_or_default();
         let ports = self.values.remove("port").unwrap_or_default();
@@ -176,7 +177,7 @@ impl Url {
         }
         let mut addresses = addresses.iter().flat_map(|all| all.split(','));
         let hosts = names.split(',').zip(ports.into_iter().cycle());
-        hosts.map(|(name, port)| Host::new(name, port, addresses.next())).collect()
+        hosts.map(|(name, port)| PostgresHost::new(name, port, addresses.next())).collect()
     }
 
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
@@ -194,9 +195,9 @@ impl Url {
     }
 }
 
-impl Host {
+impl PostgresHost {
     fn new(name: &str, port: &str, address: Option<&str>) -> Result<Self, PostgresUrlError> {
-        let name = if name.is_empty() { DEFAULT_SOCKET_FOLDER } else { name };
+        let name = if name.is_empty() { DEFAULT_SOCKET_DIR } else { name };
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-._:".contains(letter);
         if !name.starts_with('/') && !name.chars().all(is_plain) {
             return Err(PostgresUrlError::InvalidHost);
@@ -208,7 +209,7 @@ impl Host {
     }
 
     /// The path of the server's Unix socket, if it is reached by one.
-    pub(crate) fn socket(&self) -> Option<String> {
+    pub(crate) fn socket_path(&self) -> Option<String> {
         let is_local = self.name.starts_with('/') && self.address.is_none();
         is_local.then(|| format!("{}/.s.PGSQL.{}", self.name, self.port))
     }
@@ -224,20 +225,20 @@ fn split_port(text: &str) -> Result<(&str, &str), PostgresUrlError> {
     Ok((address, port.ok_or(PostgresUrlError::InvalidHost)?))
 }
 
-impl fmt::Display for Url {
+impl fmt::Display for PostgresUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("postgres://")?;
         if let Some(user) = self.value("user") {
-            write!(f, "{}@", utf8_percent_encode(user, IN_NAMES))?;
+            write!(f, "{}@", utf8_percent_encode(user, ESCAPED_IN_NAMES))?;
         }
-        f.write_str(&self.hosts.iter().map(Host::to_string).collect::<Vec<_>>().join(","))?;
+        f.write_str(&self.hosts.iter().map(PostgresHost::to_string).collect::<Vec<_>>().join(","))?;
         if let Some(database) = self.value("dbname") {
-            write!(f, "/{}", utf8_percent_encode(database, IN_NAMES))?;
+            write!(f, "/{}", utf8_percent_encode(database, ESCAPED_IN_NAMES))?;
         }
         let mut separator = '?';
         for (name, value) in &self.values {
             if !matches!(*name, "user" | "password" | "dbname") {
-                write!(f, "{separator}{name}={}", utf8_percent_encode(value, IN_VALUES))?;
+                write!(f, "{separator}{name}={}", utf8_percent_encode(value, ESCAPED_IN_VALUES))?;
                 separator = '&';
             }
         }
@@ -245,10 +246,10 @@ impl fmt::Display for Url {
     }
 }
 
-impl fmt::Display for Host {
+impl fmt::Display for PostgresHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.name.starts_with('/') {
-            write!(f, "{}:{}", utf8_percent_encode(&self.name, IN_NAMES), self.port)
+            write!(f, "{}:{}", utf8_percent_encode(&self.name, ESCAPED_IN_NAMES), self.port)
         } else if self.name.contains(':') {
             write!(f, "[{}]:{}", self.name, self.port)
         } else {
@@ -266,9 +267,12 @@ mod tests {
     #[test]
     fn a_url_is_decoded_and_printed_without_its_password() {
         let text = "postgresql://a%40b:p%2Fw:@x@one,[::1]:6432/d%20b?sslmode=require&sslkey=/k&";
-        let url = Url::parse(text, &|_| None).unwrap();
+        let url = PostgresUrl::parse(text, &|_| None).unwrap();
         assert_eq!((url.value("user"), url.value("password")), (Some("a@b"), Some("p/w:@x")));
-        assert_eq!(url.hosts[1], Host { name: "::1".to_owned(), port: 6432, address: None });
+        assert_eq!(
+            url.hosts[1],
+            PostgresHost { name: "::1".to_owned(), port: 6432, address: None }
+        );
         let printed = "postgres://a%40b@one:5432,[::1]:6432/d%20b?sslkey=/k&sslmode=require";
         assert_eq!(redact(text), printed);
         assert_eq!(redact(printed), printed);
@@ -276,20 +280,20 @@ mod tests {
     }
 
     #[test]
-    fn hosts_and_parameters_are_those_of_libpq() {
+    fn hosts_and_defaults_follow_libpq() {
         let environment = |name: &str| match name {
             "PGDATABASE" => Some("d".to_owned()),
             "PGPORT" => Some("7".to_owned()),
             _ => None,
         };
-        for (text, meant) in [
+        for (text, expected) in [
             ("postgres://a@%2Ftmp/b", "postgres://a@%2Ftmp:7/b"),
             ("postgres:///b?host=/tmp&port=1", "postgres://%2Ftmp:1/b"),
             ("postgres://", "postgres://%2Fvar%2Frun%2Fpostgresql:7/d"),
             ("postgres://one:1,two", "postgres://one:1,two:5432/d"),
             ("postgres://one,two?keepalives=1&sslsni=0", "postgres://one:7,two:7/d"),
         ] {
-            assert_eq!(Url::parse(text, &environment).unwrap().to_string(), meant);
+            assert_eq!(PostgresUrl::parse(text, &environment).unwrap().to_string(), expected);
         }
     }
 
@@ -309,20 +313,21 @@ mod tests {
             "postgres://one?password=a&secret=b",
         ];
         for text in malformed {
-            let why = Url::parse(text, &|_| None).err().expect(text).to_string();
+            let why = PostgresUrl::parse(text, &|_| None).err().expect(text).to_string();
             assert!(!why.contains("secret"), "{why}");
             assert_eq!(redact(text), "(malformed URL)");
         }
     }
 
     #[test]
-    fn no_unencoded_password_appears() {
-        let parts = ["secret", "1", "@", "/", "?", ":", "&", "=", "#", "%", ",", "[", "]", "é"];
+    fn an_unescaped_password_never_leaks() {
+        let fragments = ["secret", "1", "@", "/", "?", ":", "&", "=", "#", "%", ",", "[", "]", "é"];
         for seed in 0..5_000 {
             let mut rng = fastrand::Rng::with_seed(seed);
-            let password: String = (0..5).map(|_| parts[rng.usize(..parts.len())]).collect();
+            let password: String =
+                (0..5).map(|_| fragments[rng.usize(..fragments.len())]).collect();
             let text = format!("postgres://a:{password}@one/b?sslmode=require");
-            let shown = Url::parse(&text, &|_| None)
+            let shown = PostgresUrl::parse(&text, &|_| None)
                 .map_or_else(|why| why.to_string(), |url| url.to_string());
             assert!(!shown.contains("secret"), "{text}: {shown}");
         }

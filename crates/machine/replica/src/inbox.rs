@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hosting::FRAME_WORK_MAX;
 use node::Event;
 use pipeline::OrderWork;
-use transport::{Answer, CallError, CallTicket, Lane, Sink, Source, UnreadableSnapshot};
+use transport::{CallError, CallTicket, Lane, Responder, Sink, Source, UnreadableSnapshot};
 use units::NodeId;
 
 use crate::environment::{BasicMachine, ReplicaShared};
@@ -31,7 +31,7 @@ impl<M: BasicMachine> Sink for ReplicaInbox<M> {
 
     // These members make no calls to each other. The transport tells a caller that there is no
     // answer.
-    fn call(&self, _: NodeId, _: Bytes, _: Box<dyn Answer>) {}
+    fn call(&self, _: NodeId, _: Bytes, _: Box<dyn Responder>) {}
 
     fn called(&self, _: CallTicket, _: Result<Bytes, CallError>) {}
 

@@ -20,27 +20,27 @@ use crate::{Fault, Identity, LogReader, Marker, Opened, RaftLog, ReadError, Term
 
 /// A simulated disk that holds at most one log. Clones refer to the same disk.
 #[derive(Clone, Debug, Default)]
-pub struct Disk(Arc<AssertUnwindSafe<Mutex<State>>>);
+pub struct Disk(Arc<AssertUnwindSafe<Mutex<MemoryDiskState>>>);
 
 /// # Invariants
 ///
 /// - `visible` equals `durable` with all steps of `unsynced` applied.
 #[derive(Debug, Default)]
-struct State {
+struct MemoryDiskState {
     identity: Option<Identity>,
-    durable: Image,
-    visible: Image,
-    unsynced: Vec<Step>,
+    durable: LogImage,
+    visible: LogImage,
+    unsynced: Vec<LogChange>,
     /// The number of the current opening. Logs and readers of earlier openings get faults.
-    opening: u64,
+    generation: u64,
     in_use: bool,
     /// The fault that every write and sync returns, if [`Disk::fail`] was called.
-    broken: Option<Fault>,
+    injected_fault: Option<Fault>,
 }
 
 /// The content of a log at one moment. The entries follow the marker without a gap.
 #[derive(Debug, Default)]
-struct Image {
+struct LogImage {
     marker: Marker,
     entries: VecDeque<Entry>,
     hard_state: HardState,
@@ -48,19 +48,19 @@ struct Image {
 
 /// The smallest change that a crash can lose.
 #[derive(Clone, Debug)]
-enum Step {
+enum LogChange {
     Entry(Entry),
     HardState(HardState),
 }
 
-struct Log {
+struct MemoryLog {
     disk: Disk,
-    opening: u64,
+    generation: u64,
 }
 
-struct Reader {
+struct MemoryLogReader {
     disk: Disk,
-    opening: u64,
+    generation: u64,
 }
 
 impl Disk {
@@ -78,7 +78,7 @@ impl Disk {
     pub fn create(&self, identity: Identity) -> Result<Opened, Fault> {
         let mut state = self.state();
         if state.identity.is_some() {
-            return Err(foreign("it holds a log already"));
+            return Err(foreign_fault("it holds a log already"));
         }
         state.identity = Some(identity);
         drop(state);
@@ -93,17 +93,17 @@ impl Disk {
     pub fn open(&self) -> Result<Opened, Fault> {
         let mut state = self.state();
         let Some(identity) = state.identity else {
-            return Err(foreign("there is no log"));
+            return Err(foreign_fault("there is no log"));
         };
         if state.in_use {
             return Err(Fault::Locked { path: "memory".to_string() });
         }
         // A member relies on everything that an opened log shows, so nothing may stay unsynced.
-        state.settle();
+        state.persist_unsynced();
         state.in_use = true;
-        state.opening += 1;
+        state.generation += 1;
         Ok(Opened {
-            log: Box::new(Log { disk: self.clone(), opening: state.opening }),
+            log: Box::new(MemoryLog { disk: self.clone(), generation: state.generation }),
             identity,
             hard_state: state.visible.hard_state,
             marker: state.visible.marker.clone(),
@@ -124,30 +124,30 @@ impl Disk {
     pub fn crash(&self, survivors: usize) {
         let mut state = self.state();
         state.unsynced.truncate(survivors);
-        state.settle();
-        state.visible = Image {
+        state.persist_unsynced();
+        state.visible = LogImage {
             marker: state.durable.marker.clone(),
             entries: state.durable.entries.clone(),
             hard_state: state.durable.hard_state,
         };
-        state.opening += 1;
+        state.generation += 1;
         state.in_use = false;
-        state.broken = None;
+        state.injected_fault = None;
     }
 
     /// Makes every write and sync return this fault until the next crash.
     pub fn fail(&self, fault: Fault) {
-        self.state().broken = Some(fault);
+        self.state().injected_fault = Some(fault);
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, MemoryDiskState> {
         self.0.lock()
     }
 }
 
-impl State {
-    fn check(&self, opening: u64) -> Result<(), Fault> {
-        if self.opening == opening {
+impl MemoryDiskState {
+    fn check_generation(&self, generation: u64) -> Result<(), Fault> {
+        if self.generation == generation {
             return Ok(());
         }
         Err(Fault::Io {
@@ -156,24 +156,24 @@ impl State {
         })
     }
 
-    fn check_write(&self, opening: u64) -> Result<(), Fault> {
-        self.check(opening)?;
-        self.broken.clone().map_or(Ok(()), Err)
+    fn check_write(&self, generation: u64) -> Result<(), Fault> {
+        self.check_generation(generation)?;
+        self.injected_fault.clone().map_or(Ok(()), Err)
     }
 
-    fn take(&mut self, step: Step) {
-        self.visible.take(step.clone());
-        self.unsynced.push(step);
+    fn record(&mut self, change: LogChange) {
+        self.visible.apply(change.clone());
+        self.unsynced.push(change);
     }
 
-    fn settle(&mut self) {
-        for step in mem::take(&mut self.unsynced) {
-            self.durable.take(step);
+    fn persist_unsynced(&mut self) {
+        for change in mem::take(&mut self.unsynced) {
+            self.durable.apply(change);
         }
     }
 }
 
-impl Image {
+impl LogImage {
     fn last(&self) -> Position {
         self.entries
             .back()
@@ -184,19 +184,19 @@ impl Image {
         let after = index.0.checked_sub(self.marker.position.index.0)?;
         match after.checked_sub(1) {
             None => Some(self.marker.position.term),
-            Some(place) => self.entries.get(usize::try_from(place).ok()?).map(|entry| entry.term),
+            Some(slot) => self.entries.get(usize::try_from(slot).ok()?).map(|entry| entry.term),
         }
     }
 
-    fn take(&mut self, step: Step) {
-        match step {
-            Step::Entry(entry) => {
-                let held = entry.index.0 - self.marker.position.index.0 - 1;
+    fn apply(&mut self, change: LogChange) {
+        match change {
+            LogChange::Entry(entry) => {
+                let kept_count = entry.index.0 - self.marker.position.index.0 - 1;
                 self.entries
-                    .truncate(usize::try_from(held).expect("entries in memory are counted"));
+                    .truncate(usize::try_from(kept_count).expect("entries in memory are counted"));
                 self.entries.push_back(entry);
             }
-            Step::HardState(hard_state) => self.hard_state = hard_state,
+            LogChange::HardState(hard_state) => self.hard_state = hard_state,
         }
     }
 
@@ -204,10 +204,10 @@ impl Image {
         while self.entries.front().is_some_and(|entry| entry.index <= marker.position.index) {
             self.entries.pop_front();
         }
-        self.go_on_after(marker);
+        self.advance_marker(marker);
     }
 
-    fn go_on_after(&mut self, marker: &Marker) {
+    fn advance_marker(&mut self, marker: &Marker) {
         self.marker = marker.clone();
         self.hard_state.commit = self.hard_state.commit.max(marker.position.index);
     }
@@ -223,10 +223,10 @@ impl Image {
     }
 }
 
-impl RaftLog for Log {
+impl RaftLog for MemoryLog {
     fn append(&mut self, entries: &[Entry], hard_state: Option<HardState>) -> Result<(), Fault> {
         let mut state = self.disk.state();
-        state.check_write(self.opening)?;
+        state.check_write(self.generation)?;
         for (nth, entry) in entries.iter().enumerate() {
             let (last, image) = (state.visible.last(), &state.visible);
             assert!(
@@ -237,7 +237,7 @@ impl RaftLog for Log {
             assert!(entry.index > image.marker.position.index, "{} is trimmed", entry.index);
             assert!(entry.index > image.hard_state.commit, "{} is committed", entry.index);
             assert!(nth == 0 || entry.index == last.index.next(), "entries are contiguous");
-            state.take(Step::Entry(entry.clone()));
+            state.record(LogChange::Entry(entry.clone()));
         }
         if let Some(hard_state) = hard_state {
             let (last, HardState { term, commit, .. }) =
@@ -245,27 +245,27 @@ impl RaftLog for Log {
             assert!(hard_state.commit <= last, "{hard_state:?} is beyond the last entry {last}");
             assert!(hard_state.term >= term, "{hard_state:?} is older than term {term}");
             let commit = hard_state.commit.max(commit);
-            state.take(Step::HardState(HardState { commit, ..hard_state }));
+            state.record(LogChange::HardState(HardState { commit, ..hard_state }));
         }
         Ok(())
     }
 
     fn sync(&mut self) -> Result<(), Fault> {
         let mut state = self.disk.state();
-        state.check_write(self.opening)?;
-        state.settle();
+        state.check_write(self.generation)?;
+        state.persist_unsynced();
         Ok(())
     }
 
     fn trim(&mut self, marker: &Marker) -> Result<(), Fault> {
         let mut state = self.disk.state();
-        state.check_write(self.opening)?;
+        state.check_write(self.generation)?;
         let Position { term, index } = marker.position;
         if index <= state.visible.marker.position.index {
             return Ok(());
         }
         assert_eq!(state.visible.term(index), Some(term), "a marker names an entry that is held");
-        state.settle();
+        state.persist_unsynced();
         state.durable.trim(marker);
         state.visible.trim(marker);
         Ok(())
@@ -273,38 +273,38 @@ impl RaftLog for Log {
 
     fn install(&mut self, marker: &Marker) -> Result<(), Fault> {
         let mut state = self.disk.state();
-        state.check_write(self.opening)?;
+        state.check_write(self.generation)?;
         let commit = state.visible.hard_state.commit;
         assert!(marker.position.index >= commit, "{marker:?} is below the commit index {commit}");
-        state.settle();
-        let State { durable, visible, .. } = &mut *state;
+        state.persist_unsynced();
+        let MemoryDiskState { durable, visible, .. } = &mut *state;
         for image in [durable, visible] {
             image.entries.clear();
-            image.go_on_after(marker);
+            image.advance_marker(marker);
         }
         Ok(())
     }
 
     fn reader(&self) -> Arc<dyn LogReader> {
-        Arc::new(Reader { disk: self.disk.clone(), opening: self.opening })
+        Arc::new(MemoryLogReader { disk: self.disk.clone(), generation: self.generation })
     }
 }
 
-impl Drop for Log {
+impl Drop for MemoryLog {
     fn drop(&mut self) {
         let mut state = self.disk.state();
         // After a crash, another log may already use the disk.
-        if state.opening == self.opening {
+        if state.generation == self.generation {
             state.in_use = false;
         }
     }
 }
 
-impl LogReader for Reader {
+impl LogReader for MemoryLogReader {
     fn read(&self, first: Index, last: Index, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
         assert!(first <= last, "{first} to {last} is no range");
         let state = self.disk.state();
-        state.check(self.opening)?;
+        state.check_generation(self.generation)?;
         let image = &state.visible;
         let begin = image.marker.position.index.next();
         if first < begin {
@@ -332,6 +332,6 @@ impl LogReader for Reader {
     }
 }
 
-fn foreign(what: &str) -> Fault {
+fn foreign_fault(what: &str) -> Fault {
     Fault::Foreign { directory: "memory".to_string(), what: what.to_string() }
 }

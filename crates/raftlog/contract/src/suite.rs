@@ -97,15 +97,15 @@ macro_rules! suite {
 const IDENTITY: Identity = Identity { node: NodeId(0x8e9e_05c5_2164_694d), cluster: ClusterId(7) };
 
 /// More bytes than any test writes.
-const EVERYTHING: usize = usize::MAX;
+const NO_SIZE_LIMIT: usize = usize::MAX;
 
-fn created(subject: &impl Subject) -> Box<dyn RaftLog> {
+fn create_log(subject: &impl Subject) -> Box<dyn RaftLog> {
     let opened = subject.create(IDENTITY).expect("a log can be created in an empty place");
     assert_eq!(opened.identity, IDENTITY, "a new log has the identity that it was created with");
     opened.log
 }
 
-fn opened(subject: &impl Subject) -> Opened {
+fn open_log(subject: &impl Subject) -> Opened {
     let opened = subject.open().expect("an existing log can be opened");
     assert_eq!(opened.identity, IDENTITY, "a log keeps its identity");
     opened
@@ -159,5 +159,5 @@ fn contents(reader: &dyn LogReader) -> Vec<Entry> {
     if first > last {
         return Vec::new();
     }
-    reader.read(first, last, EVERYTHING).expect("entries within the bounds can be read")
+    reader.read(first, last, NO_SIZE_LIMIT).expect("entries within the bounds can be read")
 }

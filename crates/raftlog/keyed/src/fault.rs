@@ -4,7 +4,7 @@ use raftlog::Fault;
 
 /// Converts a fault and adds advice for the operator. The offset is 0, because stores do not
 /// provide one.
-pub(crate) fn log_fault(fault: home::Fault) -> Fault {
+pub(crate) fn to_log_fault(fault: home::Fault) -> Fault {
     match fault.into_permanent() {
         home::Fault::Corrupt { file, what } => Fault::Corrupt {
             file,

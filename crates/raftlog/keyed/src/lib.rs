@@ -6,7 +6,7 @@
 //!   install ──► the marker of the next generation; then removal of the previous generation
 //! ```
 //!
-//! An implementation provides a [`Store`]. [`KeyedLog`] turns it into a
+//! An implementation provides a [`KeyValueStore`]. [`KeyedLog`] turns it into a
 //! [`RaftLog`](raftlog::RaftLog) in a [`Home`](home::Home) of its own:
 //!
 //! | name | what |
@@ -45,15 +45,15 @@
 //! implementations.
 
 mod codec;
-mod contents;
 mod fault;
 mod log;
 mod open;
 mod reader;
+mod state;
 mod store;
 #[cfg(feature = "testing")]
 pub mod testing;
 
-pub use codec::COUNT;
+pub use codec::GROUP_COUNT_KEY;
 pub use log::KeyedLog;
-pub use store::{Group, Key, Store, Visit};
+pub use store::{EntryKey, KeyValueStore, ScanCallback, WriteGroup};

@@ -10,12 +10,12 @@ use parking_lot::{Mutex, MutexGuard};
 use raftlog::{Fault, Identity, LogReader, Marker, Opened, RaftLog, WriteCost};
 use units::{Entry, HardState, Index, Position};
 
-use crate::codec::{self, Generation};
-use crate::contents::Contents;
-use crate::fault::log_fault;
-use crate::open::{self, Start};
-use crate::reader::Reader;
-use crate::store::{Group, Store};
+use crate::codec::{self, LogGeneration};
+use crate::fault::to_log_fault;
+use crate::open::{self, LoadedLog};
+use crate::reader::KeyedLogReader;
+use crate::state::KeyedLogState;
+use crate::store::{KeyValueStore, WriteGroup};
 
 /// The most data that waits for a sync. A larger group is written and synced immediately, so that
 /// memory stays bounded.
@@ -29,35 +29,35 @@ const GROUP_BYTES_MAX: usize = 16 << 20;
 ///   `changed` tells whether `hard_state` is unwritten.
 /// - The store has no entry of this generation at or after `end`.
 /// - After a fault, nothing is written.
-pub struct KeyedLog<S: Store> {
-    shared: Arc<Shared<S>>,
+pub struct KeyedLog<S: KeyValueStore> {
+    shared: Arc<SharedLog<S>>,
     watermark: Watermark,
     /// The number of the last written group.
-    count: u64,
+    group_count: u64,
     marker: Marker,
     /// The newest appended hard state.
     hard_state: HardState,
     /// Whether `hard_state` differs from the last one written.
-    changed: bool,
-    group_bytes: usize,
-    end: Index,
+    is_hard_state_dirty: bool,
+    unwritten_bytes: usize,
+    stored_end: Index,
     /// What the last write has cost, until it is reported.
     last_write: Option<WriteCost>,
     fault: Option<Fault>,
 }
 
 /// The state that the owner shares with its readers.
-pub(crate) struct Shared<S> {
+pub(crate) struct SharedLog<S> {
     pub(crate) store: S,
     /// The directory of the store.
-    pub(crate) files: PathBuf,
+    pub(crate) store_dir: PathBuf,
     /// Locked only for operations in memory and for reads of one chunk, never during a sync.
-    contents: Mutex<Contents>,
+    state: Mutex<KeyedLogState>,
     /// Releases the directory's lock. Declared last, so that it is dropped after the store.
     _home: Home,
 }
 
-impl<S: Store> KeyedLog<S> {
+impl<S: KeyValueStore> KeyedLog<S> {
     /// Returns whether a directory contains a log.
     ///
     /// # Errors
@@ -65,7 +65,7 @@ impl<S: Store> KeyedLog<S> {
     /// [`Fault::Foreign`] if the directory contains something else, [`Fault::Corrupt`] or
     /// [`Fault::Io`] if its marker cannot be read.
     pub fn exists(directory: &Path) -> Result<bool, Fault> {
-        Home::has_content(directory, S::KIND).map_err(log_fault)
+        Home::has_content(directory, S::KIND).map_err(to_log_fault)
     }
 
     /// Creates an empty log and opens it. The directory must be empty or not exist.
@@ -78,7 +78,7 @@ impl<S: Store> KeyedLog<S> {
         identity: Identity,
         options: &S::Options,
     ) -> Result<Opened, Fault> {
-        open::create::<S>(directory, identity, options).map(Self::opened).map_err(log_fault)
+        open::create::<S>(directory, identity, options).map(Self::from_loaded).map_err(to_log_fault)
     }
 
     /// Opens the log in a directory.
@@ -88,23 +88,32 @@ impl<S: Store> KeyedLog<S> {
     /// [`Fault::Foreign`] if there is no log, [`Fault::Locked`] while the log or a reader of it is
     /// open, [`Fault::Corrupt`] if the log is damaged or synced groups are missing.
     pub fn open(directory: &Path, options: &S::Options) -> Result<Opened, Fault> {
-        open::open::<S>(directory, options).map(Self::opened).map_err(log_fault)
+        open::open::<S>(directory, options).map(Self::from_loaded).map_err(to_log_fault)
     }
 
-    fn opened(start: Start<S>) -> Opened {
-        let Start { identity, hard_state, marker, count, contents, watermark, store, files, home } =
-            start;
-        let (runs, last, end) = (contents.runs(), contents.last(), contents.unwritten());
-        let contents = Mutex::new(contents);
-        let log = Self {
-            shared: Arc::new(Shared { store, files, contents, _home: home }),
+    fn from_loaded(loaded: LoadedLog<S>) -> Opened {
+        let LoadedLog {
+            identity,
+            hard_state,
+            marker,
+            group_count,
+            state,
             watermark,
-            count,
+            store,
+            store_dir,
+            home,
+        } = loaded;
+        let (runs, last, end) = (state.term_runs(), state.last(), state.first_unwritten());
+        let state = Mutex::new(state);
+        let log = Self {
+            shared: Arc::new(SharedLog { store, store_dir, state, _home: home }),
+            watermark,
+            group_count,
             marker: marker.clone(),
             hard_state,
-            changed: false,
-            group_bytes: 0,
-            end,
+            is_hard_state_dirty: false,
+            unwritten_bytes: 0,
+            stored_end: end,
             last_write: None,
             fault: None,
         };
@@ -115,115 +124,127 @@ impl<S: Store> KeyedLog<S> {
     /// fault.
     fn unless_failed(
         &mut self,
-        act: impl FnOnce(&mut Self) -> Result<(), home::Fault>,
+        operation: impl FnOnce(&mut Self) -> Result<(), home::Fault>,
     ) -> Result<(), Fault> {
         if let Some(fault) = &self.fault {
             return Err(fault.clone());
         }
-        let done = act(self).map_err(log_fault);
-        self.fault = done.as_ref().err().cloned();
-        done
+        let result = operation(self).map_err(to_log_fault);
+        self.fault = result.as_ref().err().cloned();
+        result
     }
 
     /// Makes all appended data durable, together with a marker if there is one.
     fn flush(&mut self, marker: Option<&Marker>) -> Result<(), home::Fault> {
-        let contents = self.shared.contents();
-        if contents.group().is_empty() && !self.changed && marker.is_none() {
+        let state = self.shared.state();
+        if state.unwritten_entries().is_empty() && !self.is_hard_state_dirty && marker.is_none() {
             return Ok(());
         }
         assert!(
-            contents.unwritten() <= self.end,
+            state.first_unwritten() <= self.stored_end,
             "the store ends before entry {}",
-            contents.unwritten()
+            state.first_unwritten()
         );
-        let generation = contents.generation;
-        let entries = contents.group().iter();
-        let puts = entries
-            .map(|entry| (codec::key(generation, entry.index).to_vec(), codec::entry(entry)));
-        let mut group = Group { puts: puts.collect(), gone: None };
+        let generation = state.generation;
+        let entries = state.unwritten_entries().iter();
+        let puts = entries.map(|entry| {
+            (codec::entry_key(generation, entry.index).to_vec(), codec::encode_entry(entry))
+        });
+        let mut group = WriteGroup { puts: puts.collect(), deleted: None };
         // Remove all written entries after the log's current end. The group has already replaced
         // some of them.
-        let next = contents.last().index.next();
-        if next < self.end {
-            group.gone = Some(codec::key(generation, next)..codec::key(generation, self.end));
+        let next = state.last().index.next();
+        if next < self.stored_end {
+            group.deleted = Some(
+                codec::entry_key(generation, next)..codec::entry_key(generation, self.stored_end),
+            );
         }
         // Readers must not wait for the sync in `write`.
-        drop(contents);
+        drop(state);
         if let Some(marker) = marker {
-            group.puts.push((codec::MARKER.to_vec(), codec::marker(generation, marker)));
+            group.puts.push((codec::MARKER_KEY.to_vec(), codec::encode_marker(generation, marker)));
         }
-        self.write(group)?;
-        let mut contents = self.shared.contents();
-        contents.mark_written();
-        self.end = contents.unwritten();
-        self.group_bytes = 0;
+        self.write_group(group)?;
+        let mut state = self.shared.state();
+        state.mark_written();
+        self.stored_end = state.first_unwritten();
+        self.unwritten_bytes = 0;
         Ok(())
     }
 
     /// Writes the next group together with the hard state, and makes both durable.
-    fn write(&mut self, mut group: Group) -> Result<(), home::Fault> {
+    fn write_group(&mut self, mut group: WriteGroup) -> Result<(), home::Fault> {
         if self.hard_state != HardState::default() {
-            group.puts.push((codec::HARD_STATE.to_vec(), codec::hard_state(self.hard_state)));
+            group
+                .puts
+                .push((codec::HARD_STATE_KEY.to_vec(), codec::encode_hard_state(self.hard_state)));
         }
-        let count = self.count + 1;
-        group.puts.push((codec::COUNT.to_vec(), codec::count(count)));
+        let group_count = self.group_count + 1;
+        group.puts.push((codec::GROUP_COUNT_KEY.to_vec(), codec::encode_count(group_count)));
         let bytes = group.puts.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
-        let began = Instant::now();
+        let started = Instant::now();
         self.shared.store.write(group)?;
         // The store writes and syncs in one step.
-        self.last_write = Some(WriteCost { bytes, writing: None, syncing: began.elapsed() });
+        self.last_write = Some(WriteCost { bytes, writing: None, syncing: started.elapsed() });
         // If the watermark were ahead of the store after a crash, the next start would report a
         // lost group.
         if S::CAN_LOSE_SYNCED_DATA {
-            self.watermark.raise(count)?;
+            self.watermark.raise(group_count)?;
         } else {
-            self.watermark.raise_unsynced(count)?;
+            self.watermark.raise_unsynced(group_count)?;
         }
-        self.count = count;
-        self.changed = false;
+        self.group_count = group_count;
+        self.is_hard_state_dirty = false;
         Ok(())
     }
 
     /// Removes entries that no reader needs. The removal need not be durable.
-    fn remove(&self, generation: Generation, first: Index, end: Index) -> Result<(), home::Fault> {
+    fn remove_entries(
+        &self,
+        generation: LogGeneration,
+        first: Index,
+        end: Index,
+    ) -> Result<(), home::Fault> {
         if first >= end {
             return Ok(());
         }
-        self.shared.store.remove(codec::key(generation, first)..codec::key(generation, end))
+        self.shared
+            .store
+            .remove(codec::entry_key(generation, first)..codec::entry_key(generation, end))
     }
 }
 
-impl<S> Shared<S> {
-    pub(crate) fn contents(&self) -> MutexGuard<'_, Contents> {
+impl<S> SharedLog<S> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, KeyedLogState> {
         // If the owner panicked while it held the lock, the member stops. Readers may continue
         // until then.
-        self.contents.lock()
+        self.state.lock()
     }
 }
 
-impl<S: Store> RaftLog for KeyedLog<S> {
+impl<S: KeyValueStore> RaftLog for KeyedLog<S> {
     fn append(&mut self, entries: &[Entry], hard_state: Option<HardState>) -> Result<(), Fault> {
         self.unless_failed(|log| {
-            let mut contents = log.shared.contents();
+            let mut state = log.shared.state();
             if let Some(first) = entries.first().map(|entry| entry.index) {
-                let (last, commit) = (contents.last().index, log.hard_state.commit);
+                let (last, commit) = (state.last().index, log.hard_state.commit);
                 assert!(first <= last.next(), "{first} leaves a gap after {last}");
                 assert!(first > commit, "{first} is committed: {commit}");
                 assert!(first > log.marker.position.index, "{first} is trimmed");
-                contents.append(entries);
-                log.group_bytes += entries.iter().map(|entry| entry.data.len()).sum::<usize>();
+                state.append(entries);
+                log.unwritten_bytes += entries.iter().map(|entry| entry.data.len()).sum::<usize>();
             }
             if let Some(hard_state) = hard_state {
-                let last = contents.last().index;
+                let last = state.last().index;
                 let HardState { term, commit, .. } = log.hard_state;
                 assert!(hard_state.commit <= last, "{hard_state:?} is beyond entry {last}");
                 assert!(hard_state.term >= term, "{hard_state:?} is older than term {term}");
                 let hard_state = HardState { commit: hard_state.commit.max(commit), ..hard_state };
-                log.changed |= log.hard_state != hard_state;
+                log.is_hard_state_dirty |= log.hard_state != hard_state;
                 log.hard_state = hard_state;
             }
-            drop(contents);
-            if log.group_bytes > GROUP_BYTES_MAX { log.flush(None) } else { Ok(()) }
+            drop(state);
+            if log.unwritten_bytes > GROUP_BYTES_MAX { log.flush(None) } else { Ok(()) }
         })
     }
 
@@ -237,19 +258,19 @@ impl<S: Store> RaftLog for KeyedLog<S> {
             return Ok(());
         }
         self.unless_failed(|log| {
-            let (held, generation, first) = {
-                let contents = log.shared.contents();
-                (contents.term(index), contents.generation, contents.first())
+            let (stored_term, generation, first) = {
+                let state = log.shared.state();
+                (state.term(index), state.generation, state.first())
             };
-            assert_eq!(held, Some(term), "a marker names an entry that is held");
+            assert_eq!(stored_term, Some(term), "a marker names an entry that is held");
             log.hard_state.commit = log.hard_state.commit.max(index);
             // The marker must be durable before entries are removed. Otherwise a crash could leave
             // a gap between the marker and the first entry.
             log.flush(Some(marker))?;
             log.marker = marker.clone();
             // Readers must not look for entries that are being removed.
-            log.shared.contents().trim(marker.position);
-            log.remove(generation, first, index.next())
+            log.shared.state().trim(marker.position);
+            log.remove_entries(generation, first, index.next())
         })
     }
 
@@ -258,22 +279,23 @@ impl<S: Store> RaftLog for KeyedLog<S> {
             let (index, commit) = (marker.position.index, log.hard_state.commit);
             assert!(index >= commit, "{marker:?} is below the commit index {commit}");
             log.hard_state.commit = index;
-            let (former, first) = {
-                let contents = log.shared.contents();
-                (contents.generation, contents.first())
+            let (old_generation, first) = {
+                let state = log.shared.state();
+                (state.generation, state.first())
             };
-            let put = (codec::MARKER.to_vec(), codec::marker(former.next(), marker));
-            log.write(Group { puts: vec![put], gone: None })?;
+            let put =
+                (codec::MARKER_KEY.to_vec(), codec::encode_marker(old_generation.next(), marker));
+            log.write_group(WriteGroup { puts: vec![put], deleted: None })?;
             log.marker = marker.clone();
-            log.group_bytes = 0;
-            log.shared.contents().install(former.next(), marker.position);
-            let end = std::mem::replace(&mut log.end, index.next());
-            log.remove(former, first, end)
+            log.unwritten_bytes = 0;
+            log.shared.state().install(old_generation.next(), marker.position);
+            let end = std::mem::replace(&mut log.stored_end, index.next());
+            log.remove_entries(old_generation, first, end)
         })
     }
 
     fn reader(&self) -> Arc<dyn LogReader> {
-        Arc::new(Reader::new(Arc::clone(&self.shared)))
+        Arc::new(KeyedLogReader::new(Arc::clone(&self.shared)))
     }
 
     fn last_write(&mut self) -> Option<WriteCost> {
@@ -281,7 +303,7 @@ impl<S: Store> RaftLog for KeyedLog<S> {
     }
 }
 
-impl<S: Store> Drop for KeyedLog<S> {
+impl<S: KeyValueStore> Drop for KeyedLog<S> {
     /// Writes the remaining data, mostly a commit index. An error is ignored because none of this
     /// data was acknowledged.
     fn drop(&mut self) {

@@ -6,79 +6,106 @@ use home::{Fault, Home, Watermark, sync_recursively};
 use raftlog::{Identity, Marker};
 use units::{HardState, Index, Position, Term};
 
-use crate::codec::{self, Generation};
-use crate::contents::Contents;
-use crate::store::{Group, Store};
+use crate::codec::{self, LogGeneration};
+use crate::state::KeyedLogState;
+use crate::store::{KeyValueStore, WriteGroup};
 
-const FILES: &str = "store";
-const SYNCED: &str = "synced";
+const STORE_DIR: &str = "store";
+const WATERMARK_FILE: &str = "synced";
 /// The number of the group that created the log.
-const FIRST: u64 = 1;
+const FIRST_GROUP: u64 = 1;
 
 /// The state of a log that was just created or opened.
-pub(crate) struct Start<S> {
+pub(crate) struct LoadedLog<S> {
     pub(crate) identity: Identity,
     pub(crate) hard_state: HardState,
     pub(crate) marker: Marker,
-    pub(crate) count: u64,
-    pub(crate) contents: Contents,
+    pub(crate) group_count: u64,
+    pub(crate) state: KeyedLogState,
     pub(crate) watermark: Watermark,
     pub(crate) store: S,
     /// The directory of the store.
-    pub(crate) files: PathBuf,
+    pub(crate) store_dir: PathBuf,
     pub(crate) home: Home,
 }
 
 /// Creates an empty log.
-pub(crate) fn create<S: Store>(
+pub(crate) fn create<S: KeyValueStore>(
     directory: &Path,
     identity: Identity,
     options: &S::Options,
-) -> Result<Start<S>, Fault> {
+) -> Result<LoadedLog<S>, Fault> {
     let mut home = Home::open(directory, S::KIND)?;
     if home.current().is_some() {
         return Err(foreign(directory, "it already contains a log"));
     }
-    let place = home.create_next()?;
-    let files = place.path().join(FILES);
-    let store = S::create(&files, options)?;
-    let (generation, marker) = (Generation::default(), Marker::default());
+    let dir = home.create_next()?;
+    let store_dir = dir.path().join(STORE_DIR);
+    let store = S::create(&store_dir, options)?;
+    let (generation, marker) = (LogGeneration::default(), Marker::default());
     let puts = vec![
-        (codec::IDENTITY.to_vec(), codec::identity(identity)),
-        (codec::MARKER.to_vec(), codec::marker(generation, &marker)),
-        (codec::COUNT.to_vec(), codec::count(FIRST)),
+        (codec::IDENTITY_KEY.to_vec(), codec::encode_identity(identity)),
+        (codec::MARKER_KEY.to_vec(), codec::encode_marker(generation, &marker)),
+        (codec::GROUP_COUNT_KEY.to_vec(), codec::encode_count(FIRST_GROUP)),
     ];
-    store.write(Group { puts, gone: None })?;
-    sync_recursively(&files)?;
-    let watermark = Watermark::create(&place.path().join(SYNCED), FIRST)?;
+    store.write(WriteGroup { puts, deleted: None })?;
+    sync_recursively(&store_dir)?;
+    let watermark = Watermark::create(&dir.path().join(WATERMARK_FILE), FIRST_GROUP)?;
     // This call makes the content valid, so everything in it must be durable before.
     home.advance()?;
-    let contents = Contents::empty(generation, Position::default());
-    let (hard_state, count) = (HardState::default(), FIRST);
-    Ok(Start { identity, hard_state, marker, count, contents, watermark, store, files, home })
+    let state = KeyedLogState::empty(generation, Position::default());
+    let (hard_state, group_count) = (HardState::default(), FIRST_GROUP);
+    Ok(LoadedLog {
+        identity,
+        hard_state,
+        marker,
+        group_count,
+        state,
+        watermark,
+        store,
+        store_dir,
+        home,
+    })
 }
 
 /// Opens a log and checks it.
-pub(crate) fn open<S: Store>(directory: &Path, options: &S::Options) -> Result<Start<S>, Fault> {
+pub(crate) fn open<S: KeyValueStore>(
+    directory: &Path,
+    options: &S::Options,
+) -> Result<LoadedLog<S>, Fault> {
     // `Home::open` would create a missing directory.
     if !Home::has_content(directory, S::KIND)? {
         return Err(foreign(directory, "it contains no log"));
     }
     let home = Home::open(directory, S::KIND)?;
-    let Some(place) = home.current() else {
+    let Some(dir) = home.current() else {
         return Err(foreign(directory, "it contains no log"));
     };
-    let watermark = Watermark::open(&place.path().join(SYNCED))?;
-    let files = place.path().join(FILES);
-    let store = S::open(&files, options)?;
-    let facts = Facts::read(&store, &files, &watermark)?;
-    let contents = entries(&store, &files, &facts)?;
-    let Facts { count, identity, marker, hard_state, .. } = facts;
-    check(&contents, &marker, hard_state).map_err(|what| Fault::corrupt(&files, what))?;
+    let watermark = Watermark::open(&dir.path().join(WATERMARK_FILE))?;
+    let store_dir = dir.path().join(STORE_DIR);
+    let store = S::open(&store_dir, options)?;
+    let metadata = LogMetadata::read(&store, &store_dir, &watermark)?;
+    let state = load_terms(&store, &store_dir, &metadata)?;
+    let LogMetadata { group_count, identity, marker, hard_state, .. } = metadata;
+    check_consistency(&state, &marker, hard_state)
+        .map_err(|what| Fault::corrupt(&store_dir, what))?;
     // Remove entries of earlier generations that an interrupted install left.
     let start = Index(0);
-    store.remove(codec::key(Generation::default(), start)..codec::key(facts.generation, start))?;
-    Ok(Start { identity, hard_state, marker, count, contents, watermark, store, files, home })
+    store.remove(
+        codec::entry_key(LogGeneration::default(), start)
+            ..codec::entry_key(metadata.generation, start),
+    )?;
+    Ok(LoadedLog {
+        identity,
+        hard_state,
+        marker,
+        group_count,
+        state,
+        watermark,
+        store,
+        store_dir,
+        home,
+    })
 }
 
 fn foreign(directory: &Path, what: &str) -> Fault {
@@ -86,55 +113,65 @@ fn foreign(directory: &Path, what: &str) -> Fault {
 }
 
 /// The data of a log, except its entries.
-struct Facts {
-    count: u64,
+struct LogMetadata {
+    group_count: u64,
     identity: Identity,
-    generation: Generation,
+    generation: LogGeneration,
     marker: Marker,
     hard_state: HardState,
 }
 
-impl Facts {
-    fn read(store: &impl Store, files: &Path, watermark: &Watermark) -> Result<Self, Fault> {
-        let count = watermark.check(files, store.get(codec::COUNT)?.as_deref())?;
-        let gone = |name: &[u8]| {
+impl LogMetadata {
+    fn read(
+        store: &impl KeyValueStore,
+        store_dir: &Path,
+        watermark: &Watermark,
+    ) -> Result<Self, Fault> {
+        let group_count =
+            watermark.check(store_dir, store.get(codec::GROUP_COUNT_KEY)?.as_deref())?;
+        let missing = |name: &[u8]| {
             let name = String::from_utf8_lossy(name);
-            Fault::corrupt(files, format!("its record `{name}` is missing"))
+            Fault::corrupt(store_dir, format!("its record `{name}` is missing"))
         };
-        let identity = fact(store, files, codec::IDENTITY, codec::parse_identity)?;
-        let identity = identity.ok_or_else(|| gone(codec::IDENTITY))?;
-        let marker = fact(store, files, codec::MARKER, codec::parse_marker)?;
-        let (generation, marker) = marker.ok_or_else(|| gone(codec::MARKER))?;
-        let hard_state = fact(store, files, codec::HARD_STATE, codec::parse_hard_state)?;
+        let identity = read_metadata(store, store_dir, codec::IDENTITY_KEY, codec::parse_identity)?;
+        let identity = identity.ok_or_else(|| missing(codec::IDENTITY_KEY))?;
+        let marker = read_metadata(store, store_dir, codec::MARKER_KEY, codec::parse_marker)?;
+        let (generation, marker) = marker.ok_or_else(|| missing(codec::MARKER_KEY))?;
+        let hard_state =
+            read_metadata(store, store_dir, codec::HARD_STATE_KEY, codec::parse_hard_state)?;
         let hard_state = hard_state.unwrap_or_default();
-        Ok(Self { count, identity, generation, marker, hard_state })
+        Ok(Self { group_count, identity, generation, marker, hard_state })
     }
 }
 
 /// Reads the terms of the entries of the current generation. A later generation must not exist.
-fn entries(store: &impl Store, files: &Path, facts: &Facts) -> Result<Contents, Fault> {
-    let damaged = |what: String| Fault::corrupt(files, what);
-    let mut contents = Contents::empty(facts.generation, facts.marker.position);
+fn load_terms(
+    store: &impl KeyValueStore,
+    store_dir: &Path,
+    metadata: &LogMetadata,
+) -> Result<KeyedLogState, Fault> {
+    let corrupt = |what: String| Fault::corrupt(store_dir, what);
+    let mut state = KeyedLogState::empty(metadata.generation, metadata.marker.position);
     let mut is_first = true;
-    store.scan(&codec::key(facts.generation, Index(0)), &mut |key, value| {
+    store.scan(&codec::entry_key(metadata.generation, Index(0)), &mut |key, value| {
         let Some((generation, index)) = codec::parse_key(key) else {
-            return Err(damaged("it contains an unknown key".to_string()));
+            return Err(corrupt("it contains an unknown key".to_string()));
         };
         let Some(term) = codec::parse_term(value) else {
-            return Err(damaged(format!("entry {index} cannot be decoded")));
+            return Err(corrupt(format!("entry {index} cannot be decoded")));
         };
-        if generation != facts.generation {
-            let Generation(number) = generation;
-            return Err(damaged(format!("entry {index} has the unknown generation {number}")));
+        if generation != metadata.generation {
+            let LogGeneration(number) = generation;
+            return Err(corrupt(format!("entry {index} has the unknown generation {number}")));
         }
-        if !is_first && index != contents.unwritten() {
-            return Err(damaged(format!("entry {} is missing", contents.unwritten())));
+        if !is_first && index != state.first_unwritten() {
+            return Err(corrupt(format!("entry {} is missing", state.first_unwritten())));
         }
-        contents.add_written(Position { term, index });
+        state.add_written(Position { term, index });
         is_first = false;
         Ok(())
     })?;
-    Ok(contents)
+    Ok(state)
 }
 
 /// Why the stored entries, marker and hard state do not form a log.
@@ -151,13 +188,13 @@ pub(crate) enum InconsistentRecords {
 }
 
 /// Checks the entries against the marker and the hard state.
-fn check(
-    contents: &Contents,
+fn check_consistency(
+    state: &KeyedLogState,
     marker: &Marker,
     hard_state: HardState,
 ) -> Result<(), InconsistentRecords> {
     let Position { term, index } = marker.position;
-    let (first, last) = (contents.first(), contents.last().index);
+    let (first, last) = (state.first(), state.last().index);
     if first > index.next() {
         return Err(InconsistentRecords::EntriesMissing {
             first: index.next(),
@@ -167,7 +204,7 @@ fn check(
     if last < index {
         return Err(InconsistentRecords::EndsBeforeMarker { last, marker: index });
     }
-    if contents.term(index).is_some_and(|held| held != term) {
+    if state.term(index).is_some_and(|stored_term| stored_term != term) {
         return Err(InconsistentRecords::TermMismatch { index, term });
     }
     if hard_state.commit > last {
@@ -177,14 +214,16 @@ fn check(
     Ok(())
 }
 
-fn fact<T>(
-    store: &impl Store,
-    files: &Path,
+fn read_metadata<T>(
+    store: &impl KeyValueStore,
+    store_dir: &Path,
     key: &[u8],
     parse: impl FnOnce(&[u8]) -> Option<T>,
 ) -> Result<Option<T>, Fault> {
     let Some(bytes) = store.get(key)? else { return Ok(None) };
     let name = String::from_utf8_lossy(key);
     let parsed = parse(&bytes);
-    parsed.map(Some).ok_or_else(|| Fault::corrupt(files, format!("its record `{name}` is invalid")))
+    parsed
+        .map(Some)
+        .ok_or_else(|| Fault::corrupt(store_dir, format!("its record `{name}` is invalid")))
 }

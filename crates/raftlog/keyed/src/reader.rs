@@ -5,10 +5,10 @@ use std::sync::Arc;
 use raftlog::{LogReader, ReadError};
 use units::{Entry, Index, Position};
 
-use crate::codec::{self, Generation};
-use crate::fault::log_fault;
-use crate::log::Shared;
-use crate::store::Store;
+use crate::codec::{self, LogGeneration};
+use crate::fault::to_log_fault;
+use crate::log::SharedLog;
+use crate::store::KeyValueStore;
 
 /// The most entries that are read under one lock, because the owner waits meanwhile.
 const CHUNK_ENTRIES: usize = 64;
@@ -17,100 +17,108 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 /// Reads entries in chunks and locks the contents for one chunk at a time, so that the owner can
 /// continue in between. If the owner replaces entries meanwhile, the read starts again.
-pub(crate) struct Reader<S> {
-    shared: Arc<Shared<S>>,
+pub(crate) struct KeyedLogReader<S> {
+    shared: Arc<SharedLog<S>>,
 }
 
 /// The entries read so far, and the limit on their data.
-struct Found {
+struct ReadProgress {
     first: Index,
     entries: Vec<Entry>,
     bytes: usize,
     bytes_max: usize,
 }
 
-impl<S: Store> Reader<S> {
-    pub(crate) fn new(shared: Arc<Shared<S>>) -> Self {
+impl<S: KeyValueStore> KeyedLogReader<S> {
+    pub(crate) fn new(shared: Arc<SharedLog<S>>) -> Self {
         Self { shared }
     }
 
     /// Reads the next chunk. Returns the contents' number of changes, and whether more entries
     /// follow.
-    fn read_chunk(&self, found: &mut Found, last: Index) -> Result<(u64, bool), ReadError> {
-        let contents = self.shared.contents();
-        let last = last.min(contents.last().index);
-        let bytes_before = found.bytes;
+    fn read_chunk(
+        &self,
+        progress: &mut ReadProgress,
+        last: Index,
+    ) -> Result<(u64, bool), ReadError> {
+        let state = self.shared.state();
+        let last = last.min(state.last().index);
+        let bytes_before = progress.bytes;
         for _ in 0..CHUNK_ENTRIES {
-            let index = found.next();
-            if index > last || found.bytes - bytes_before > CHUNK_BYTES {
+            let index = progress.next_index();
+            if index > last || progress.bytes - bytes_before > CHUNK_BYTES {
                 break;
             }
-            contents.check(index)?;
-            let entry = match index.0.checked_sub(contents.unwritten().0) {
-                Some(nth) => {
-                    contents.group()[usize::try_from(nth).expect("counted in memory")].clone()
-                }
+            state.check_readable(index)?;
+            let entry = match index.0.checked_sub(state.first_unwritten().0) {
+                Some(offset) => state.unwritten_entries()
+                    [usize::try_from(offset).expect("counted in memory")]
+                .clone(),
                 None => {
-                    let term = contents.term(index).expect("every entry in the log has a term");
-                    self.entry(contents.generation, Position { term, index })?
+                    let term = state.term(index).expect("every entry in the log has a term");
+                    self.read_entry(state.generation, Position { term, index })?
                 }
             };
-            if !found.take(entry) {
-                return Ok((contents.changes(), false));
+            if !progress.try_push(entry) {
+                return Ok((state.epoch(), false));
             }
         }
-        Ok((contents.changes(), found.next() <= last))
+        Ok((state.epoch(), progress.next_index() <= last))
     }
 
     /// Reads an entry from the store and verifies its index and term.
-    fn entry(&self, generation: Generation, position: Position) -> Result<Entry, ReadError> {
-        let found = self.shared.store.get(&codec::key(generation, position.index));
-        let found = found.map_err(log_fault)?;
-        let entry = found.and_then(|bytes| codec::parse_entry(position.index, &bytes));
+    fn read_entry(
+        &self,
+        generation: LogGeneration,
+        position: Position,
+    ) -> Result<Entry, ReadError> {
+        let value = self.shared.store.get(&codec::entry_key(generation, position.index));
+        let value = value.map_err(to_log_fault)?;
+        let entry = value.and_then(|bytes| codec::parse_entry(position.index, &bytes));
         entry.filter(|entry| entry.term == position.term).ok_or_else(|| {
             let Position { term, index } = position;
             let what = format!("entry {index} of term {term} cannot be read back");
-            log_fault(home::Fault::corrupt(&self.shared.files, what)).into()
+            to_log_fault(home::Fault::corrupt(&self.shared.store_dir, what)).into()
         })
     }
 }
 
-impl<S: Store> LogReader for Reader<S> {
+impl<S: KeyValueStore> LogReader for KeyedLogReader<S> {
     fn read(&self, first: Index, last: Index, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
         assert!(first <= last, "{first} to {last} is no range");
         loop {
-            let mut found = Found { first, entries: Vec::new(), bytes: 0, bytes_max };
-            let changes = {
-                let contents = self.shared.contents();
-                contents.check(first)?;
-                contents.changes()
+            let mut progress = ReadProgress { first, entries: Vec::new(), bytes: 0, bytes_max };
+            let epoch = {
+                let state = self.shared.state();
+                state.check_readable(first)?;
+                state.epoch()
             };
             loop {
-                let (now, more) = self.read_chunk(&mut found, last)?;
-                if now != changes {
+                let (current_epoch, has_more) = self.read_chunk(&mut progress, last)?;
+                if current_epoch != epoch {
                     break;
                 }
-                if !more {
-                    return Ok(found.entries);
+                if !has_more {
+                    return Ok(progress.entries);
                 }
             }
         }
     }
 
     fn bounds(&self) -> (Index, Index) {
-        let contents = self.shared.contents();
-        (contents.first(), contents.last().index)
+        let state = self.shared.state();
+        (state.first(), state.last().index)
     }
 }
 
-impl Found {
-    fn next(&self) -> Index {
+impl ReadProgress {
+    fn next_index(&self) -> Index {
         Index(self.first.0 + self.entries.len() as u64)
     }
 
     /// Adds an entry if it fits into the limit; the first one always does. Returns whether it was
     /// added.
-    fn take(&mut self, entry: Entry) -> bool {
+    fn try_push(&mut self, entry: Entry) -> bool {
         let bytes = self.bytes.saturating_add(entry.data.len());
         let fits = self.entries.is_empty() || bytes <= self.bytes_max;
         if fits {

@@ -8,19 +8,19 @@ use home::{Fault, HomeKind};
 use crate::codec::KEY_BYTES;
 
 /// The key of an entry. Keys ascend with the generation and the index.
-pub type Key = [u8; KEY_BYTES];
+pub type EntryKey = [u8; KEY_BYTES];
 
 /// Receives a key and its value.
-pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), Fault> + 'a;
+pub type ScanCallback<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), Fault> + 'a;
 
 /// Changes that are written atomically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Group {
+pub struct WriteGroup {
     /// Keys and their new values.
     pub puts: Vec<(Vec<u8>, Vec<u8>)>,
     /// Keys to remove, from the first one up to but excluding the last one. The range contains no
     /// key of `puts`.
-    pub gone: Option<Range<Key>>,
+    pub deleted: Option<Range<EntryKey>>,
 }
 
 /// An ordered key-value store in its own directory. One thread writes, and others read
@@ -28,7 +28,7 @@ pub struct Group {
 ///
 /// A store reports damaged data as [`Fault::Corrupt`] and never returns it. But it may silently
 /// drop everything after unreadable data at its end.
-pub trait Store: Send + Sync + Sized + 'static {
+pub trait KeyValueStore: Send + Sync + Sized + 'static {
     /// The store's options.
     type Options;
 
@@ -65,7 +65,7 @@ pub trait Store: Send + Sync + Sized + 'static {
     /// # Errors
     ///
     /// A fault of the store or of the visitor.
-    fn scan(&self, from: &[u8], visit: &mut Visit<'_>) -> Result<(), Fault>;
+    fn scan(&self, from: &[u8], visit: &mut ScanCallback<'_>) -> Result<(), Fault>;
 
     /// Writes a group atomically. When this function returns, the group and all earlier ones are
     /// durable.
@@ -73,7 +73,7 @@ pub trait Store: Send + Sync + Sized + 'static {
     /// # Errors
     ///
     /// A fault. It is then unknown what was written.
-    fn write(&self, group: Group) -> Result<(), Fault>;
+    fn write(&self, group: WriteGroup) -> Result<(), Fault>;
 
     /// Removes keys that no reader needs. After a crash, some of the last keys may still
     /// exist, without a gap.
@@ -81,5 +81,5 @@ pub trait Store: Send + Sync + Sized + 'static {
     /// # Errors
     ///
     /// A fault.
-    fn remove(&self, keys: Range<Key>) -> Result<(), Fault>;
+    fn remove(&self, keys: Range<EntryKey>) -> Result<(), Fault>;
 }

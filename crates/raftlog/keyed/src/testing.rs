@@ -18,15 +18,15 @@ use raftlog::{Fault, Identity, Opened, RaftLog, ReadError};
 use tempfile::TempDir;
 use units::{ClusterId, Entry, EntryKind, Index, NodeId, Term};
 
-use crate::{KeyedLog, Store};
+use crate::{KeyValueStore, KeyedLog};
 
 pub use power_cuts::LogHistory;
 
 const IDENTITY: Identity = Identity { node: NodeId(1), cluster: ClusterId(2) };
-/// The last entry of a [`Filled`] log.
-const LAST: Index = Index(500);
+/// The last entry of a [`PopulatedLog`] log.
+const LAST_INDEX: Index = Index(500);
 /// The number of damaged bytes in each file, spread evenly over it.
-const FLIPS: usize = 24;
+const FLIPS_PER_FILE: usize = 24;
 
 /// Runs the contract's suite and the tests of all logs in stores.
 #[macro_export]
@@ -67,7 +67,7 @@ macro_rules! power_cuts {
             disk.record();
             let history = $crate::testing::LogHistory::record::<$store>(&path, &$options, &syncs);
             let crash = |log| disk.crash(powercut::LOSE_ALL, || drop(log));
-            let may_refuse = <$store as $crate::Store>::CAN_LOSE_SYNCED_DATA;
+            let may_refuse = <$store as $crate::KeyValueStore>::CAN_LOSE_SYNCED_DATA;
             powercut::check_part(&disk, |cut| {
                 match history.check::<$store>(&path, &$options, cut.image.syncs, &crash) {
                     Ok(()) => Ok(()),
@@ -80,23 +80,23 @@ macro_rules! power_cuts {
 }
 
 /// Opens logs in a directory of its own, one after the other.
-pub struct Subject<S: Store> {
-    _holder: TempDir,
+pub struct Subject<S: KeyValueStore> {
+    _temp_dir: TempDir,
     directory: PathBuf,
     options: S::Options,
 }
 
-impl<S: Store> Subject<S> {
+impl<S: KeyValueStore> Subject<S> {
     /// Uses a directory that does not exist yet.
     #[must_use]
     pub fn new(options: S::Options) -> Self {
-        let holder = tempfile::tempdir().expect("there is room for a directory");
-        let directory = holder.path().join("log");
-        Self { _holder: holder, directory, options }
+        let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+        let directory = temp_dir.path().join("log");
+        Self { _temp_dir: temp_dir, directory, options }
     }
 }
 
-impl<S: Store> raftlog::suite::Subject for Subject<S> {
+impl<S: KeyValueStore> raftlog::suite::Subject for Subject<S> {
     fn create(&self, identity: Identity) -> Result<Opened, Fault> {
         KeyedLog::<S>::create(&self.directory, identity, &self.options)
     }
@@ -116,18 +116,18 @@ fn entry(index: Index) -> Entry {
 }
 
 /// A directory with some entries of a log that was closed cleanly.
-pub struct Filled {
-    _holder: TempDir,
+pub struct PopulatedLog {
+    _temp_dir: TempDir,
     /// The log's directory.
     pub directory: PathBuf,
 }
 
-impl Filled {
+impl PopulatedLog {
     /// Creates the log.
     #[must_use]
-    pub fn new<S: Store>(options: &S::Options) -> Self {
-        let holder = tempfile::tempdir().expect("there is room for a directory");
-        let directory = holder.path().join("log");
+    pub fn new<S: KeyValueStore>(options: &S::Options) -> Self {
+        let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+        let directory = temp_dir.path().join("log");
         let opened = KeyedLog::<S>::create(&directory, IDENTITY, options);
         let mut opened = opened.expect("the directory is empty");
         for group in 0..50 {
@@ -135,22 +135,22 @@ impl Filled {
             opened.log.append(&entries, None).expect("appends");
             opened.log.sync().expect("syncs");
         }
-        Self { _holder: holder, directory }
+        Self { _temp_dir: temp_dir, directory }
     }
 
     /// The directory of the store.
     #[must_use]
-    pub fn files(&self) -> PathBuf {
+    pub fn store_dir(&self) -> PathBuf {
         self.directory.join("content-1/store")
     }
 
     /// Returns the fault with which the log fails to open.
-    pub fn fault<S: Store>(&self, options: &S::Options) -> Fault {
-        fault::<S>(&self.directory, options)
+    pub fn open_fault<S: KeyValueStore>(&self, options: &S::Options) -> Fault {
+        expect_open_fault::<S>(&self.directory, options)
     }
 }
 
-fn fault<S: Store>(directory: &Path, options: &S::Options) -> Fault {
+fn expect_open_fault<S: KeyValueStore>(directory: &Path, options: &S::Options) -> Fault {
     match KeyedLog::<S>::open(directory, options) {
         Err(fault) => fault,
         Ok(_) => panic!("{} was opened", directory.display()),
@@ -158,11 +158,11 @@ fn fault<S: Store>(directory: &Path, options: &S::Options) -> Fault {
 }
 
 /// A directory without a log is rejected and not changed.
-pub fn a_directory_without_a_log_is_foreign<S: Store>(options: &S::Options) {
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let directory = holder.path().join("log");
+pub fn a_directory_without_a_log_is_foreign<S: KeyValueStore>(options: &S::Options) {
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let directory = temp_dir.path().join("log");
     assert_eq!(KeyedLog::<S>::exists(&directory), Ok(false));
-    assert!(matches!(fault::<S>(&directory, options), Fault::Foreign { .. }));
+    assert!(matches!(expect_open_fault::<S>(&directory, options), Fault::Foreign { .. }));
     fs::create_dir(&directory).expect("the directory is the test's");
     fs::write(directory.join("notes"), "not yours").expect("the directory is the test's");
     let created = KeyedLog::<S>::create(&directory, IDENTITY, options);
@@ -171,57 +171,57 @@ pub fn a_directory_without_a_log_is_foreign<S: Store>(options: &S::Options) {
 }
 
 /// A log cannot be created over an existing one.
-pub fn a_log_is_made_once<S: Store>(options: &S::Options) {
-    let filled = Filled::new::<S>(options);
-    assert_eq!(KeyedLog::<S>::exists(&filled.directory), Ok(true));
-    let created = KeyedLog::<S>::create(&filled.directory, IDENTITY, options);
+pub fn a_log_is_made_once<S: KeyValueStore>(options: &S::Options) {
+    let log = PopulatedLog::new::<S>(options);
+    assert_eq!(KeyedLog::<S>::exists(&log.directory), Ok(true));
+    let created = KeyedLog::<S>::create(&log.directory, IDENTITY, options);
     assert!(matches!(created, Err(Fault::Foreign { .. })), "the directory contains a log");
-    assert!(shows_everything::<S>(&filled.directory, options));
+    assert!(is_fully_readable::<S>(&log.directory, options));
 }
 
 /// A reader keeps the directory locked. Otherwise, another log could change the files that it
 /// reads.
-pub fn a_reader_keeps_the_lock<S: Store>(options: &S::Options) {
-    let filled = Filled::new::<S>(options);
-    let opened = KeyedLog::<S>::open(&filled.directory, options).expect("it opens");
+pub fn a_reader_keeps_the_lock<S: KeyValueStore>(options: &S::Options) {
+    let log = PopulatedLog::new::<S>(options);
+    let opened = KeyedLog::<S>::open(&log.directory, options).expect("it opens");
     let reader = opened.log.reader();
     drop(opened);
-    assert!(matches!(filled.fault::<S>(options), Fault::Locked { .. }));
-    assert_eq!(reader.bounds(), (Index(1), LAST));
+    assert!(matches!(log.open_fault::<S>(options), Fault::Locked { .. }));
+    assert_eq!(reader.bounds(), (Index(1), LAST_INDEX));
     drop(reader);
-    KeyedLog::<S>::open(&filled.directory, options).expect("it opens");
+    KeyedLog::<S>::open(&log.directory, options).expect("it opens");
 }
 
 /// After damage to any byte of any file, the log either reports a fault or returns correct entries.
-pub fn damage_is_never_shown<S: Store>(options: &S::Options) {
-    let filled = Filled::new::<S>(options);
-    let good = files(&filled.directory);
-    let mut told = 0;
-    for (path, content) in &good {
+pub fn damage_is_never_shown<S: KeyValueStore>(options: &S::Options) {
+    let log = PopulatedLog::new::<S>(options);
+    let intact = read_files(&log.directory);
+    let mut detected = 0;
+    for (path, content) in &intact {
         let end = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-        for flip in 0..FLIPS.min(end) {
+        for flip in 0..FLIPS_PER_FILE.min(end) {
             let mut damaged = content.clone();
-            damaged[(end - 1) * flip / (FLIPS - 1)] ^= 1 << (flip % 8);
+            damaged[(end - 1) * flip / (FLIPS_PER_FILE - 1)] ^= 1 << (flip % 8);
             fs::write(path, damaged).expect("the directory is the test's");
-            told += usize::from(!shows_everything::<S>(&filled.directory, options));
-            restore(&filled.directory, &good);
+            detected += usize::from(!is_fully_readable::<S>(&log.directory, options));
+            restore(&log.directory, &intact);
         }
     }
-    assert!(told > 0, "no damage was detected");
-    assert!(shows_everything::<S>(&filled.directory, options), "the restored files are readable");
+    assert!(detected > 0, "no damage was detected");
+    assert!(is_fully_readable::<S>(&log.directory, options), "the restored files are readable");
 }
 
 /// Opens the log and reads everything. Returns `false` after a fault, and panics if an entry is
 /// wrong.
-fn shows_everything<S: Store>(directory: &Path, options: &S::Options) -> bool {
+fn is_fully_readable<S: KeyValueStore>(directory: &Path, options: &S::Options) -> bool {
     let opened = match KeyedLog::<S>::open(directory, options) {
         Ok(opened) => opened,
         Err(Fault::Corrupt { .. } | Fault::Foreign { .. }) => return false,
         Err(fault) => panic!("{fault}"),
     };
-    assert_eq!((opened.identity, opened.last.index), (IDENTITY, LAST));
+    assert_eq!((opened.identity, opened.last.index), (IDENTITY, LAST_INDEX));
     let reader = opened.log.reader();
-    for index in (1..=LAST.0).map(Index) {
+    for index in (1..=LAST_INDEX.0).map(Index) {
         match reader.read(index, index, 0) {
             Ok(found) => assert_eq!(found, [entry(index)], "a damaged entry"),
             Err(ReadError::Fault(Fault::Corrupt { .. })) => return false,
@@ -232,12 +232,12 @@ fn shows_everything<S: Store>(directory: &Path, options: &S::Options) -> bool {
 }
 
 /// All files below a directory with their content.
-fn files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+fn read_files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).expect("the directory is the test's") {
         let path = entry.expect("the directory is the test's").path();
         if path.is_dir() {
-            found.extend(files(&path));
+            found.extend(read_files(&path));
         } else {
             let content = fs::read(&path).expect("the directory is the test's");
             found.push((path, content));
@@ -246,13 +246,13 @@ fn files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     found
 }
 
-fn restore(directory: &Path, good: &[(PathBuf, Vec<u8>)]) {
-    for (path, _) in files(directory) {
-        if good.iter().all(|(have, _)| *have != path) {
+fn restore(directory: &Path, intact: &[(PathBuf, Vec<u8>)]) {
+    for (path, _) in read_files(directory) {
+        if intact.iter().all(|(known, _)| *known != path) {
             fs::remove_file(path).expect("the directory is the test's");
         }
     }
-    for (path, content) in good {
+    for (path, content) in intact {
         fs::write(path, content).expect("the directory is the test's");
     }
 }

@@ -4,14 +4,14 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use home::{Fault, HomeKind};
-use keyedlog::{Group, Key, Visit};
+use keyedlog::{EntryKey, ScanCallback, WriteGroup};
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, ReadOptions, WriteBatch, WriteOptions,
 };
 use store_rocksdb::fault;
 
 /// The maximum number of memtables, including the one that receives new entries.
-const MEMTABLES: i32 = 2;
+const MEMTABLES_MAX: i32 = 2;
 
 /// A durable raft log based on RocksDB, in a directory of its own.
 pub type RocksdbLog = keyedlog::KeyedLog<RocksdbStore>;
@@ -31,19 +31,19 @@ pub struct Options {
 
 impl Options {
     /// The options that members use. The cache is small because entries are read at most once.
-    pub const USUAL: Self =
+    pub const DEFAULT: Self =
         Self { cache_bytes: 8 << 20, memtable_bytes: 16 << 20, skips_syncs: false };
 
-    fn of_rocksdb(&self) -> rocksdb::Options {
+    fn rocksdb_options(&self) -> rocksdb::Options {
         let mut options = store_rocksdb::options();
         options.set_write_buffer_size(self.memtable_bytes);
-        options.set_max_write_buffer_number(MEMTABLES);
+        options.set_max_write_buffer_number(MEMTABLES_MAX);
         options.set_target_file_size_base(self.memtable_bytes as u64);
         // Entries are trimmed soon after they are written, so compression is not worthwhile.
         options.set_compression_type(DBCompressionType::None);
-        let mut blocks = BlockBasedOptions::default();
-        blocks.set_block_cache(&Cache::new_lru_cache(self.cache_bytes));
-        options.set_block_based_table_factory(&blocks);
+        let mut block_options = BlockBasedOptions::default();
+        block_options.set_block_cache(&Cache::new_lru_cache(self.cache_bytes));
+        options.set_block_based_table_factory(&block_options);
         options
     }
 }
@@ -55,19 +55,19 @@ pub struct RocksdbStore {
     skips_syncs: bool,
 }
 
-impl keyedlog::Store for RocksdbStore {
+impl keyedlog::KeyValueStore for RocksdbStore {
     type Options = Options;
 
     const KIND: HomeKind =
         HomeKind { owner: "raftlog-rocksdb", format: 1, marker: "log", content: "content" };
 
     fn create(directory: &Path, options: &Options) -> Result<Self, Fault> {
-        let database = store_rocksdb::create(directory, options.of_rocksdb())?;
+        let database = store_rocksdb::create(directory, options.rocksdb_options())?;
         Ok(Self { database, path: directory.into(), skips_syncs: options.skips_syncs })
     }
 
     fn open(directory: &Path, options: &Options) -> Result<Self, Fault> {
-        let database = store_rocksdb::open(directory, &options.of_rocksdb())?;
+        let database = store_rocksdb::open(directory, &options.rocksdb_options())?;
         Ok(Self { database, path: directory.into(), skips_syncs: options.skips_syncs })
     }
 
@@ -75,7 +75,7 @@ impl keyedlog::Store for RocksdbStore {
         self.database.get(key).map_err(|error| fault("reading", &self.path, &error))
     }
 
-    fn scan(&self, from: &[u8], visit: &mut Visit<'_>) -> Result<(), Fault> {
+    fn scan(&self, from: &[u8], visit: &mut ScanCallback<'_>) -> Result<(), Fault> {
         let mut options = ReadOptions::default();
         // A scan reads all records once, so they should not displace cached blocks.
         options.fill_cache(false);
@@ -88,9 +88,9 @@ impl keyedlog::Store for RocksdbStore {
         records.status().map_err(|error| fault("reading", &self.path, &error))
     }
 
-    fn write(&self, group: Group) -> Result<(), Fault> {
+    fn write(&self, group: WriteGroup) -> Result<(), Fault> {
         let mut writes = WriteBatch::default();
-        if let Some(keys) = group.gone {
+        if let Some(keys) = group.deleted {
             writes.delete_range(keys.start, keys.end);
         }
         for (key, value) in group.puts {
@@ -99,7 +99,7 @@ impl keyedlog::Store for RocksdbStore {
         self.commit(writes)
     }
 
-    fn remove(&self, keys: Range<Key>) -> Result<(), Fault> {
+    fn remove(&self, keys: Range<EntryKey>) -> Result<(), Fault> {
         if keys.is_empty() {
             return Ok(());
         }
@@ -111,13 +111,13 @@ impl keyedlog::Store for RocksdbStore {
         self.commit(writes)?;
         // This call also removes a file that ends with the last key of the range. So the range must
         // not include the first key that is kept.
-        let removed = self.database.delete_file_in_range(keys.start, before(keys.end));
+        let removed = self.database.delete_file_in_range(keys.start, predecessor(keys.end));
         removed.map_err(|error| fault("removing files in", &self.path, &error))
     }
 }
 
 /// The key directly before another one, which must not be the lowest key.
-fn before(mut key: Key) -> Key {
+fn predecessor(mut key: EntryKey) -> EntryKey {
     for byte in key.iter_mut().rev() {
         let borrows = *byte == 0;
         *byte = byte.wrapping_sub(1);

@@ -4,11 +4,11 @@ use std::ops::Range;
 use std::path::Path;
 
 use home::{Fault, HomeKind, catch_damage};
-use keyedlog::{Group, Key, Visit};
+use keyedlog::{EntryKey, ScanCallback, WriteGroup};
 use store_sled::{SledDatabase, fault};
 
 /// The number of keys that are removed at once, because other operations wait for a batch.
-const CHUNK: usize = 1024;
+const DELETE_BATCH_KEYS: usize = 1024;
 
 /// A durable raft log based on `sled`, in a directory of its own.
 pub type SledLog = keyedlog::KeyedLog<SledStore>;
@@ -40,7 +40,7 @@ impl Options {
 /// A `sled` database that contains a log.
 pub struct SledStore(SledDatabase);
 
-impl keyedlog::Store for SledStore {
+impl keyedlog::KeyValueStore for SledStore {
     type Options = Options;
 
     const KIND: HomeKind =
@@ -54,48 +54,48 @@ impl keyedlog::Store for SledStore {
 
     fn open(directory: &Path, options: &Options) -> Result<Self, Fault> {
         let Options { cache_bytes, power_failure: PowerFailure::MayCostTheLog } = *options;
-        SledDatabase::open(directory, cache_bytes, keyedlog::COUNT).map(Self)
+        SledDatabase::open(directory, cache_bytes, keyedlog::GROUP_COUNT_KEY).map(Self)
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        self.reading(|| Ok(self.0.tree().get(key)?.map(|value| value.to_vec())))
+        self.guarded_read(|| Ok(self.0.tree().get(key)?.map(|value| value.to_vec())))
     }
 
-    fn scan(&self, from: &[u8], visit: &mut Visit<'_>) -> Result<(), Fault> {
+    fn scan(&self, from: &[u8], visit: &mut ScanCallback<'_>) -> Result<(), Fault> {
         let mut records = self.0.tree().range(from..);
-        while let Some((key, value)) = self.reading(|| records.next().transpose())? {
+        while let Some((key, value)) = self.guarded_read(|| records.next().transpose())? {
             visit(&key, &value)?;
         }
         Ok(())
     }
 
-    fn write(&self, group: Group) -> Result<(), Fault> {
-        let gone = group.gone.map_or_else(|| Ok(Vec::new()), |keys| self.keys(keys))?;
+    fn write(&self, group: WriteGroup) -> Result<(), Fault> {
+        let deleted = group.deleted.map_or_else(|| Ok(Vec::new()), |keys| self.keys_in(keys))?;
         let puts = group.puts.into_iter().map(|(key, value)| (key, Some(value)));
-        self.0.apply(gone.iter().map(removal).chain(puts).collect())?;
+        self.0.apply(deleted.iter().map(delete_op).chain(puts).collect())?;
         self.0.sync()
     }
 
-    fn remove(&self, keys: Range<Key>) -> Result<(), Fault> {
+    fn remove(&self, keys: Range<EntryKey>) -> Result<(), Fault> {
         // The keys ascend, so a crash between two chunks leaves no gap.
-        for keys in self.keys(keys)?.chunks(CHUNK) {
-            self.0.apply(keys.iter().map(removal).collect())?;
+        for keys in self.keys_in(keys)?.chunks(DELETE_BATCH_KEYS) {
+            self.0.apply(keys.iter().map(delete_op).collect())?;
         }
         Ok(())
     }
 }
 
 impl SledStore {
-    fn keys(&self, within: Range<Key>) -> Result<Vec<sled::IVec>, Fault> {
-        self.reading(|| self.0.tree().range(within).keys().collect())
+    fn keys_in(&self, range: Range<EntryKey>) -> Result<Vec<sled::IVec>, Fault> {
+        self.guarded_read(|| self.0.tree().range(range).keys().collect())
     }
 
-    fn reading<T>(&self, read: impl FnOnce() -> sled::Result<T>) -> Result<T, Fault> {
+    fn guarded_read<T>(&self, read: impl FnOnce() -> sled::Result<T>) -> Result<T, Fault> {
         let path = self.0.path();
         catch_damage(path, || read().map_err(|error| fault("reading", path, &error)))
     }
 }
 
-fn removal(key: &sled::IVec) -> (Vec<u8>, Option<Vec<u8>>) {
+fn delete_op(key: &sled::IVec) -> (Vec<u8>, Option<Vec<u8>>) {
     (key.to_vec(), None)
 }

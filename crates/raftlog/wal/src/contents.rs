@@ -27,25 +27,25 @@ pub(crate) struct EntryLocation {
 ///   term of each entry.
 /// - Places ascend by segment and offset, and `segments` contains all their segments.
 /// - The next entry of an empty log has the index `first`, directly after `before`.
-pub(crate) struct Contents {
+pub(crate) struct LogContents {
     /// In the order of their sequence numbers, without a gap, each with the end of its written
     /// data. New entries go to the last one.
     segments: VecDeque<(Arc<Segment>, u64)>,
     first: Index,
     /// The position directly before `first`.
     before: Position,
-    places: VecDeque<EntryLocation>,
+    locations: VecDeque<EntryLocation>,
     /// Entries that are appended and not yet on disk.
-    group: Vec<Entry>,
-    runs: VecDeque<TermRun>,
+    pending: Vec<Entry>,
+    term_runs: VecDeque<TermRun>,
 }
 
 /// The contents behind a lock. It is held only for short operations in memory.
 #[derive(Clone)]
-pub(crate) struct Shared(Arc<Mutex<Contents>>);
+pub(crate) struct SharedContents(Arc<Mutex<LogContents>>);
 
 /// Adjacent entries of one segment.
-pub(crate) struct Span {
+pub(crate) struct ReadSpan {
     pub(crate) segment: Arc<Segment>,
     /// The place of each entry, and the index and term that it must have.
     pub(crate) entries: Vec<(EntryLocation, Position)>,
@@ -73,28 +73,28 @@ impl EntryLocation {
     }
 }
 
-impl Shared {
-    pub(crate) fn new(contents: Contents) -> Self {
+impl SharedContents {
+    pub(crate) fn new(contents: LogContents) -> Self {
         Self(Arc::new(Mutex::new(contents)))
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Contents> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, LogContents> {
         // If the owner panicked while it held the lock, the member stops. Readers may continue
         // until then.
         self.0.lock()
     }
 }
 
-impl Contents {
+impl LogContents {
     /// A log without entries, whose next entry follows `before`.
     pub(crate) fn empty(before: Position) -> Self {
         Self {
             segments: VecDeque::new(),
             first: before.index.next(),
             before,
-            places: VecDeque::new(),
-            group: Vec::new(),
-            runs: VecDeque::new(),
+            locations: VecDeque::new(),
+            pending: Vec::new(),
+            term_runs: VecDeque::new(),
         }
     }
 
@@ -103,15 +103,15 @@ impl Contents {
     }
 
     pub(crate) fn last(&self) -> Position {
-        let length = (self.places.len() + self.group.len()) as u64;
-        match self.runs.back() {
+        let length = (self.locations.len() + self.pending.len()) as u64;
+        match self.term_runs.back() {
             Some(run) => Position { term: run.term, index: Index(self.first.0 + length - 1) },
             None => self.before,
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.runs.is_empty()
+        self.term_runs.is_empty()
     }
 
     /// Returns the term of an entry, or `None` if the log does not hold it.
@@ -119,23 +119,23 @@ impl Contents {
         if index < self.first || index > self.last().index {
             return None;
         }
-        let after = self.runs.partition_point(|run| run.first <= index);
-        Some(self.runs[after - 1].term)
+        let after = self.term_runs.partition_point(|run| run.first <= index);
+        Some(self.term_runs[after - 1].term)
     }
 
-    pub(crate) fn runs(&self) -> Vec<TermRun> {
-        self.runs.iter().copied().collect()
+    pub(crate) fn term_runs(&self) -> Vec<TermRun> {
+        self.term_runs.iter().copied().collect()
     }
 
     /// The index below which all entries of the first segment lie, as the name of the second
     /// segment tells.
-    pub(crate) fn second_begins(&self) -> Option<Index> {
+    pub(crate) fn second_segment_start(&self) -> Option<Index> {
         self.segments.get(1).map(|(segment, _)| segment.name.first)
     }
 
     /// The index after the last entry on disk.
-    pub(crate) fn unwritten(&self) -> Index {
-        Index(self.first.0 + self.places.len() as u64)
+    pub(crate) fn first_unwritten(&self) -> Index {
+        Index(self.first.0 + self.locations.len() as u64)
     }
 
     pub(crate) fn into_segments(self) -> impl Iterator<Item = Arc<Segment>> {
@@ -159,35 +159,38 @@ impl Contents {
     /// Removes the first segment and its entries.
     pub(crate) fn pop_segment(&mut self) -> Arc<Segment> {
         assert!(self.segments.len() > 1, "the last segment is written to");
-        let (gone, _) = self.segments.pop_front().expect("there are several");
-        let kept = self.places.iter().take_while(|place| place.sequence() == gone.name.sequence);
-        let dropped = kept.count();
+        let (removed, _) = self.segments.pop_front().expect("there are several");
+        let in_segment = self
+            .locations
+            .iter()
+            .take_while(|location| location.sequence() == removed.name.sequence);
+        let dropped = in_segment.count();
         if dropped == 0 {
-            return gone;
+            return removed;
         }
         let last = Index(self.first.0 + dropped as u64 - 1);
         let term = self.term(last).expect("the removed segment's last entry is still indexed");
         self.before = Position { term, index: last };
         self.first = last.next();
-        self.places.drain(..dropped);
-        if self.places.is_empty() && self.group.is_empty() {
-            self.runs.clear();
+        self.locations.drain(..dropped);
+        if self.locations.is_empty() && self.pending.is_empty() {
+            self.term_runs.clear();
         }
-        while self.runs.get(1).is_some_and(|run| run.first <= self.first) {
-            self.runs.pop_front();
+        while self.term_runs.get(1).is_some_and(|run| run.first <= self.first) {
+            self.term_runs.pop_front();
         }
-        if let Some(run) = self.runs.front_mut() {
+        if let Some(run) = self.term_runs.front_mut() {
             run.first = self.first;
         }
-        gone
+        removed
     }
 
     /// Adds an entry that is on disk, while a log is being opened. Truncates the entries from its
     /// index on.
-    pub(crate) fn add_written(&mut self, position: Position, place: EntryLocation) {
-        assert!(self.group.is_empty(), "while a log is being opened, all entries are on disk");
+    pub(crate) fn add_written(&mut self, position: Position, location: EntryLocation) {
+        assert!(self.pending.is_empty(), "while a log is being opened, all entries are on disk");
         self.truncate(position.index);
-        self.places.push_back(place);
+        self.locations.push_back(location);
         self.extend_runs(position);
     }
 
@@ -198,30 +201,30 @@ impl Contents {
         self.truncate(first.index);
         for entry in entries {
             assert_eq!(entry.index, self.last().index.next(), "entries are contiguous");
-            self.group.push(entry.clone());
+            self.pending.push(entry.clone());
             self.extend_runs(Position { term: entry.term, index: entry.index });
         }
     }
 
-    /// Records that the group is on disk at `places`, and that the last segment is written up to
+    /// Records that the group is on disk at `locations`, and that the last segment is written up to
     /// `end`.
-    pub(crate) fn mark_written(&mut self, places: &[EntryLocation], end: u64) {
-        assert_eq!(places.len(), self.group.len(), "a group is written as a whole");
+    pub(crate) fn mark_written(&mut self, locations: &[EntryLocation], end: u64) {
+        assert_eq!(locations.len(), self.pending.len(), "a group is written as a whole");
         assert!(end >= self.last_segment().1, "the end of the written data moved back to {end}");
-        self.places.extend(places);
-        self.group.clear();
+        self.locations.extend(locations);
+        self.pending.clear();
         self.segments.back_mut().expect("there is a segment to write to").1 = end;
     }
 
     /// Plans a read of the entries from `first` to `last`, as many as may fit into `bytes_max`
     /// bytes of data. Returns the spans to read from disk, and the entries from memory that follow
     /// them.
-    pub(crate) fn plan(
+    pub(crate) fn plan_read(
         &self,
         first: Index,
         last: Index,
         bytes_max: usize,
-    ) -> Result<(Vec<Span>, Vec<Entry>), ReadError> {
+    ) -> Result<(Vec<ReadSpan>, Vec<Entry>), ReadError> {
         /// The most bytes on disk that belong to an entry besides its data: its frame, and the
         /// record of a hard state.
         const OVERHEAD_MAX: u64 = 256;
@@ -235,60 +238,60 @@ impl Contents {
             return Err(ReadError::Missing { last: end });
         }
         let last = last.min(end).min(Index(first.0.saturating_add(ENTRIES_MAX)));
-        let (begin, end) = (self.nth(first), self.nth(last) + 1);
-        let written = self.places.len();
-        let (mut spans, mut data_min): (Vec<Span>, u64) = (Vec::new(), 0);
-        for nth in begin..end.min(written) {
-            let (place, index) = (self.places[nth], Index(self.first.0 + nth as u64));
+        let (begin, end) = (self.slot_of(first), self.slot_of(last) + 1);
+        let written = self.locations.len();
+        let (mut spans, mut data_bytes_min): (Vec<ReadSpan>, u64) = (Vec::new(), 0);
+        for slot in begin..end.min(written) {
+            let (location, index) = (self.locations[slot], Index(self.first.0 + slot as u64));
             let term = self.term(index).expect("every entry in the log has a term");
-            let (segment, segment_end) = self.segment(place.sequence());
-            let next = self.places.get(nth + 1).filter(|next| next.segment == place.segment);
-            let after = next.map_or(segment_end, |next| next.offset());
+            let (segment, segment_end) = self.segment(location.sequence());
+            let next = self.locations.get(slot + 1).filter(|next| next.segment == location.segment);
+            let entry_end = next.map_or(segment_end, |next| next.offset());
             match spans.last_mut().filter(|span| Arc::ptr_eq(&span.segment, segment)) {
                 Some(span) => {
-                    span.entries.push((place, Position { term, index }));
-                    span.end = after;
+                    span.entries.push((location, Position { term, index }));
+                    span.end = entry_end;
                 }
-                None => spans.push(Span {
+                None => spans.push(ReadSpan {
                     segment: Arc::clone(segment),
-                    entries: vec![(place, Position { term, index })],
-                    end: after,
+                    entries: vec![(location, Position { term, index })],
+                    end: entry_end,
                 }),
             }
             // The exact size is known only after the read, so this is a lower bound. The reader
             // applies the limit exactly.
-            data_min += (after - place.offset()).saturating_sub(OVERHEAD_MAX);
-            if data_min > bytes_max as u64 {
+            data_bytes_min += (entry_end - location.offset()).saturating_sub(OVERHEAD_MAX);
+            if data_bytes_min > bytes_max as u64 {
                 return Ok((spans, Vec::new()));
             }
         }
         let in_memory = begin.saturating_sub(written)..end.saturating_sub(written);
-        Ok((spans, self.group[in_memory].to_vec()))
+        Ok((spans, self.pending[in_memory].to_vec()))
     }
 
     fn truncate(&mut self, from: Index) {
-        let kept = self.nth(from);
-        self.group.truncate(kept.saturating_sub(self.places.len()));
-        self.places.truncate(kept);
-        while self.runs.back().is_some_and(|run| run.first >= from) {
-            self.runs.pop_back();
+        let kept = self.slot_of(from);
+        self.pending.truncate(kept.saturating_sub(self.locations.len()));
+        self.locations.truncate(kept);
+        while self.term_runs.back().is_some_and(|run| run.first >= from) {
+            self.term_runs.pop_back();
         }
     }
 
     fn extend_runs(&mut self, position: Position) {
-        if self.runs.back().is_none_or(|run| run.term != position.term) {
-            self.runs.push_back(TermRun { first: position.index, term: position.term });
+        if self.term_runs.back().is_none_or(|run| run.term != position.term) {
+            self.term_runs.push_back(TermRun { first: position.index, term: position.term });
         }
     }
 
     fn segment(&self, sequence: u64) -> (&Arc<Segment>, u64) {
-        let nth = sequence - self.segments[0].0.name.sequence;
-        let (segment, end) = &self.segments[usize::try_from(nth).expect("counted in memory")];
+        let slot = sequence - self.segments[0].0.name.sequence;
+        let (segment, end) = &self.segments[usize::try_from(slot).expect("counted in memory")];
         (segment, *end)
     }
 
     /// The number of entries in this log before `index`. `index` must be at least `self.first`.
-    fn nth(&self, index: Index) -> usize {
+    fn slot_of(&self, index: Index) -> usize {
         usize::try_from(index.0 - self.first.0).expect("entries are counted in memory")
     }
 }

@@ -8,17 +8,17 @@ use std::sync::Arc;
 use raftlog::Fault;
 
 use crate::files::{File, Files};
-use crate::segment::{Name, Segment};
+use crate::segment::{Segment, SegmentName};
 
 /// A directory of segments. It turns every error of the file system into a fault that names the
 /// path.
 #[derive(Clone)]
-pub(crate) struct Directory {
+pub(crate) struct WalDirectory {
     files: Arc<dyn Files>,
     path: PathBuf,
 }
 
-impl Directory {
+impl WalDirectory {
     pub(crate) fn new(files: Arc<dyn Files>, path: &Path) -> Self {
         // A final slash would put the sibling inside the directory.
         Self { files, path: path.components().collect() }
@@ -39,50 +39,51 @@ impl Directory {
         Self { files: Arc::clone(&self.files), path: path.into() }
     }
 
-    pub(crate) fn make(&self) -> Result<(), Fault> {
-        self.files.create_dir(&self.path).map_err(|error| io("creating", &self.path, &error))
+    pub(crate) fn create_dir(&self) -> Result<(), Fault> {
+        self.files.create_dir(&self.path).map_err(|error| io_fault("creating", &self.path, &error))
     }
 
     /// The names in the directory, or `None` if it does not exist.
-    pub(crate) fn names(&self) -> Result<Option<Vec<String>>, Fault> {
+    pub(crate) fn file_names(&self) -> Result<Option<Vec<String>>, Fault> {
         match self.files.list(&self.path) {
             Ok(names) => Ok(Some(names)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(io("listing", &self.path, &error)),
+            Err(error) => Err(io_fault("listing", &self.path, &error)),
         }
     }
 
     /// The names of the existing segments, in the order of their sequence numbers.
-    pub(crate) fn segments(&self) -> Result<Vec<Name>, Fault> {
-        let names = self.names()?.unwrap_or_default();
-        let mut segments: Vec<Name> = names.iter().filter_map(|name| Name::parse(name)).collect();
+    pub(crate) fn segment_names(&self) -> Result<Vec<SegmentName>, Fault> {
+        let names = self.file_names()?.unwrap_or_default();
+        let mut segments: Vec<SegmentName> =
+            names.iter().filter_map(|name| SegmentName::parse(name)).collect();
         segments.sort_unstable();
         Ok(segments)
     }
 
-    pub(crate) fn open(&self, name: Name) -> Result<Segment, Fault> {
+    pub(crate) fn open(&self, name: SegmentName) -> Result<Segment, Fault> {
         let path = self.path.join(name.to_string());
-        let file = self.files.open(&path).map_err(|error| io("opening", &path, &error))?;
+        let file = self.files.open(&path).map_err(|error| io_fault("opening", &path, &error))?;
         Ok(Segment::new(name, path, file))
     }
 
     pub(crate) fn create(&self, name: &str) -> Result<Box<dyn File>, Fault> {
         let path = self.path.join(name);
-        self.files.create(&path).map_err(|error| io("creating", &path, &error))
+        self.files.create(&path).map_err(|error| io_fault("creating", &path, &error))
     }
 
     pub(crate) fn rename(&self, from: &str, to: impl Display) -> Result<(), Fault> {
         let (from, to) = (self.path.join(from), self.path.join(to.to_string()));
-        self.files.rename(&from, &to).map_err(|error| io("renaming", &from, &error))
+        self.files.rename(&from, &to).map_err(|error| io_fault("renaming", &from, &error))
     }
 
     pub(crate) fn remove(&self, name: &str) -> Result<(), Fault> {
         let path = self.path.join(name);
-        self.files.remove(&path).map_err(|error| io("removing", &path, &error))
+        self.files.remove(&path).map_err(|error| io_fault("removing", &path, &error))
     }
 
     pub(crate) fn sync(&self) -> Result<(), Fault> {
-        self.files.sync_dir(&self.path).map_err(|error| io("syncing", &self.path, &error))
+        self.files.sync_dir(&self.path).map_err(|error| io_fault("syncing", &self.path, &error))
     }
 
     /// Makes the directory's own name durable.
@@ -92,27 +93,27 @@ impl Directory {
             Some(_) => Path::new("."),
             None => Path::new("/"),
         };
-        self.files.sync_dir(parent).map_err(|error| io("syncing", parent, &error))
+        self.files.sync_dir(parent).map_err(|error| io_fault("syncing", parent, &error))
     }
 
     /// Renames this directory to the name of `other`, which must be empty or not exist.
-    pub(crate) fn take_place_of(&self, other: &Self) -> Result<(), Fault> {
+    pub(crate) fn rename_to(&self, other: &Self) -> Result<(), Fault> {
         self.files
             .rename(&self.path, &other.path)
-            .map_err(|error| io("renaming", &self.path, &error))
+            .map_err(|error| io_fault("renaming", &self.path, &error))
     }
 
-    pub(crate) fn foreign(&self, what: impl Display) -> Fault {
+    pub(crate) fn foreign_fault(&self, what: impl Display) -> Fault {
         Fault::Foreign { directory: self.path.display().to_string(), what: what.to_string() }
     }
 }
 
 /// Whether the only problem was missing disk space or an exhausted quota.
-pub(crate) fn lacks_room(error: &io::Error) -> bool {
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// A fault for an operation that the file system failed.
-pub(crate) fn io(doing: &str, path: &Path, error: &io::Error) -> Fault {
-    Fault::Io { doing: format!("{doing} {}", path.display()), error: error.to_string() }
+pub(crate) fn io_fault(operation: &str, path: &Path, error: &io::Error) -> Fault {
+    Fault::Io { doing: format!("{operation} {}", path.display()), error: error.to_string() }
 }

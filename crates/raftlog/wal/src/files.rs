@@ -9,8 +9,8 @@ use std::io;
 use std::path::Path;
 
 #[cfg(feature = "sim-disk")]
-pub use simulated::{Call, HiddenFailures, SimulatedDisk};
-pub use system::{Syncs, System};
+pub use simulated::{DiskCallKind, HiddenFailures, SimulatedDisk};
+pub use system::{FsyncMode, OsFiles};
 
 /// The operations of a file system that a log needs.
 pub trait Files: Send + Sync {
@@ -53,7 +53,7 @@ pub trait Files: Send + Sync {
 
     /// Puts an empty file under a temporary name that was just renamed, because `cp -r` fails if a
     /// name that it has listed is gone. The log does not need the file, so errors are ignored.
-    fn keep_name(&self, _path: &Path) {}
+    fn create_placeholder(&self, _path: &Path) {}
 
     /// Removes a file. Open handles can still read it.
     ///
@@ -71,7 +71,7 @@ pub trait Files: Send + Sync {
 
     /// Runs a task in the background, or immediately if this file system does not use threads. A
     /// task that cannot be started is dropped.
-    fn in_background(&self, task: Box<dyn FnOnce() + Send>);
+    fn run_in_background(&self, task: Box<dyn FnOnce() + Send>);
 }
 
 /// An open file.

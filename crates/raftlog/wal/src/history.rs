@@ -6,8 +6,8 @@ mod tests;
 use raftlog::Marker;
 use units::{HardState, Index, Position, Term};
 
-use crate::contents::Contents;
-use crate::replay::Item;
+use crate::contents::LogContents;
+use crate::replay::ReplayedRecord;
 
 /// Why the stored entries, marker and hard state do not form a log.
 #[derive(Debug, thiserror::Error)]
@@ -27,39 +27,41 @@ pub(crate) enum InconsistentSegments {
 ///
 /// Entries before the marker stay readable as far as they are contiguous with it. If there is a
 /// gap, the log begins after the gap. All entries after the marker must be present.
-pub(crate) fn assemble(
-    items: &[Item],
+pub(crate) fn rebuild_log(
+    items: &[ReplayedRecord],
     hard_state: HardState,
-) -> Result<(Contents, Marker), InconsistentSegments> {
-    let counts = |marker: &Marker| marker.position.index <= hard_state.commit;
+) -> Result<(LogContents, Marker), InconsistentSegments> {
+    let is_committed = |marker: &Marker| marker.position.index <= hard_state.commit;
     let markers = items.iter().filter_map(|item| match item {
-        Item::Marker(marker) => Some(&**marker),
-        Item::Entry(..) => None,
+        ReplayedRecord::Marker(marker) => Some(&**marker),
+        ReplayedRecord::Entry(..) => None,
     });
     let Some(marker) =
-        markers.filter(|marker| counts(marker)).max_by_key(|marker| marker.position.index)
+        markers.filter(|marker| is_committed(marker)).max_by_key(|marker| marker.position.index)
     else {
         return Err(InconsistentSegments::NoMarker);
     };
-    let mut contents = Contents::empty(Position::default());
+    let mut contents = LogContents::empty(Position::default());
     for item in items {
         match item {
-            Item::Entry(position, place) => {
+            ReplayedRecord::Entry(position, location) => {
                 let (first, last) = (contents.first(), contents.last().index);
                 if position.index < first || position.index > last.next() {
-                    contents = Contents::empty(position_before(position.index));
+                    contents = LogContents::empty(position_before(position.index));
                 }
-                contents.add_written(*position, *place);
+                contents.add_written(*position, *location);
             }
-            Item::Marker(marker) if counts(marker) => apply_marker(marker, &mut contents),
+            ReplayedRecord::Marker(marker) if is_committed(marker) => {
+                apply_marker(marker, &mut contents)
+            }
             // The marker belongs to a snapshot, and a crash prevented the write of its commit
             // index.
-            Item::Marker(_) => {}
+            ReplayedRecord::Marker(_) => {}
         }
     }
     let Position { term, index } = marker.position;
     if contents.is_empty() || contents.last().index < index {
-        contents = Contents::empty(marker.position);
+        contents = LogContents::empty(marker.position);
     }
     let (first, last) = (contents.first(), contents.last().index);
     if first > index.next() {
@@ -68,7 +70,7 @@ pub(crate) fn assemble(
             last: first.previous(),
         });
     }
-    if contents.term(index).is_some_and(|held| held != term) {
+    if contents.term(index).is_some_and(|found| found != term) {
         return Err(InconsistentSegments::TermMismatch { index, term });
     }
     if hard_state.commit > last {
@@ -81,11 +83,11 @@ pub(crate) fn assemble(
 /// Applies a marker to the entries before it. If the marker conflicts with them or lies after their
 /// end, it belongs to a snapshot that replaced the log. A marker before the first entry has no
 /// effect.
-fn apply_marker(marker: &Marker, contents: &mut Contents) {
+fn apply_marker(marker: &Marker, contents: &mut LogContents) {
     let Position { term, index } = marker.position;
-    let held = contents.term(index) == Some(term);
-    if contents.is_empty() || (index >= contents.first() && !held) {
-        *contents = Contents::empty(marker.position);
+    let is_in_log = contents.term(index) == Some(term);
+    if contents.is_empty() || (index >= contents.first() && !is_in_log) {
+        *contents = LogContents::empty(marker.position);
     }
 }
 

@@ -15,83 +15,93 @@ use home::EngineProgress;
 use raftlog::Fault;
 
 use crate::checked::CheckedLog;
-use crate::directory::Directory;
-use crate::record::{Frame, Stop};
-use crate::replay::Replay;
-use crate::segment::Name;
+use crate::directory::WalDirectory;
+use crate::record::{ParseStop, WalFrame};
+use crate::replay::WalReplay;
+use crate::segment::SegmentName;
 
 /// Segments that continue each other.
-struct Chain {
-    names: Vec<Name>,
+struct SegmentChain {
+    names: Vec<SegmentName>,
     /// The checksum at its end; `None` if its last segment is damaged or torn.
     checksum: Option<u32>,
 }
 
 /// The log among these segments; `None` if leftovers do not explain why they are no single log.
 pub(crate) fn find_log(
-    directory: &Directory,
-    names: &[Name],
+    directory: &WalDirectory,
+    names: &[SegmentName],
     engine: Option<&EngineProgress>,
 ) -> Result<Option<CheckedLog>, Fault> {
     let mut chains = chains(directory, names)?;
     if let Some(engine) = engine
         && let Some(last) = names.iter().rfind(|name| engine.log_files.contains(&name.to_string()))
         && let Some(chain) = chains.iter().find(|chain| chain.names.contains(last))
-        && let Some(log) = read(directory, &chain.names)?.filter(|log| log.continues(engine))
+        && let Some(log) =
+            read_chain(directory, &chain.names)?.filter(|log| log.covers_engine(engine))
     {
         return Ok(Some(log));
     }
     chains.sort_by_key(|chain| chain.names.last().copied());
     let Some((newest, older)) = chains.split_last() else { return Ok(None) };
-    let log = read(directory, &newest.names)?;
+    let log = read_chain(directory, &newest.names)?;
     // A crash right after the installation of a snapshot leaves the former log behind.
-    let is_installed = |engine| log.as_ref().is_some_and(|it| it.is_bare() && it.continues(engine));
-    let Some(engine) = engine.filter(|engine| !is_installed(engine)) else { return Ok(log) };
+    let is_fresh_snapshot =
+        |engine| log.as_ref().is_some_and(|it| it.ends_at_marker() && it.covers_engine(engine));
+    let Some(engine) = engine.filter(|engine| !is_fresh_snapshot(engine)) else { return Ok(log) };
     for chain in older {
-        if read(directory, &chain.names)?.is_some_and(|other| other.continues(engine)) {
-            return Err(ambiguous(directory, names, &chain.names));
+        if read_chain(directory, &chain.names)?.is_some_and(|other| other.covers_engine(engine)) {
+            return Err(ambiguity_fault(directory, names, &chain.names));
         }
     }
     Ok(log)
 }
 
-fn chains(directory: &Directory, names: &[Name]) -> Result<Vec<Chain>, Fault> {
-    let mut chains = Vec::<Chain>::new();
+fn chains(directory: &WalDirectory, names: &[SegmentName]) -> Result<Vec<SegmentChain>, Fault> {
+    let mut chains = Vec::<SegmentChain>::new();
     for &name in names {
-        let (segment, mut replay) = (directory.open(name)?, Replay::default());
-        let image = segment.image()?;
-        let is_whole = replay.segment(&segment, &image).is_ok_and(|end| end.stop == Stop::End);
-        let first = Frame::parse(&image, 0).ok().map(|frame| frame.checksum);
-        let precedes = |chain: &Chain| {
+        let (segment, mut replay) = (directory.open(name)?, WalReplay::default());
+        let image = segment.read_all()?;
+        let is_intact =
+            replay.read_segment(&segment, &image).is_ok_and(|end| end.stop == ParseStop::End);
+        let first_checksum = WalFrame::parse(&image, 0).ok().map(|frame| frame.checksum);
+        let precedes = |chain: &SegmentChain| {
             chain
                 .names
                 .last()
                 .is_some_and(|last| last.sequence.checked_add(1) == Some(name.sequence))
-                && first.is_some()
-                && chain.checksum == first
+                && first_checksum.is_some()
+                && chain.checksum == first_checksum
         };
         let at = chains.iter().position(precedes).unwrap_or_else(|| {
-            chains.push(Chain { names: Vec::new(), checksum: None });
+            chains.push(SegmentChain { names: Vec::new(), checksum: None });
             chains.len() - 1
         });
         let chain = &mut chains[at];
         chain.names.push(name);
-        chain.checksum = is_whole.then_some(replay.checksum);
+        chain.checksum = is_intact.then_some(replay.checksum);
     }
     Ok(chains)
 }
 
 /// `None` if the segments are no whole log.
-fn read(directory: &Directory, names: &[Name]) -> Result<Option<CheckedLog>, Fault> {
+fn read_chain(
+    directory: &WalDirectory,
+    names: &[SegmentName],
+) -> Result<Option<CheckedLog>, Fault> {
     match CheckedLog::read(directory, names) {
         Err(Fault::Corrupt { .. }) => Ok(None),
-        read => read.map(Some),
+        result => result.map(Some),
     }
 }
 
-fn ambiguous(directory: &Directory, names: &[Name], older: &[Name]) -> Fault {
+fn ambiguity_fault(
+    directory: &WalDirectory,
+    names: &[SegmentName],
+    older: &[SegmentName],
+) -> Fault {
     let last = older.last().expect("a chain has a segment");
-    let later = names.iter().filter(|name| *name > last).map(Name::to_string);
+    let later = names.iter().filter(|name| *name > last).map(SegmentName::to_string);
     Fault::Corrupt {
         file: directory.path().join(last.to_string()).display().to_string(),
         offset: 0,

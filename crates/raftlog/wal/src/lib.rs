@@ -27,7 +27,7 @@
 //!
 //! Everything that was appended before a successful `sync` survives a power failure, if the disk
 //! keeps the data that it reports as written. Of later appends, a prefix survives. With
-//! [`files::Syncs::Skipped`] there is no such guarantee.
+//! [`files::FsyncMode::Skipped`] there is no such guarantee.
 //!
 //! # Invariants
 //!

@@ -6,54 +6,55 @@ use home::EngineProgress;
 use raftlog::{Fault, Opened};
 
 use crate::checked::CheckedLog;
-use crate::directory::Directory;
+use crate::directory::WalDirectory;
 use crate::leftovers;
-use crate::segment::Name;
+use crate::segment::SegmentName;
 use crate::wal::Wal;
 
 /// Opens a log. Locks, reads and checks every segment, and changes files only after all checks
 /// succeed.
 pub(crate) fn open(
-    directory: Directory,
+    directory: WalDirectory,
     segment_bytes: u64,
     engine: Option<&EngineProgress>,
 ) -> Result<Opened, Fault> {
-    let names = directory.segments()?;
+    let names = directory.segment_names()?;
     if names.is_empty() {
-        return Err(directory.foreign("it contains no segments"));
+        return Err(directory.foreign_fault("it contains no segments"));
     }
-    let log = find(&directory, &names, engine)?;
+    let log = select_log(&directory, &names, engine)?;
     let mut others = names;
     // The caller refuses a log that does not fit, and then the other segments may still be needed.
-    let fits = engine.is_none_or(|engine| log.continues(engine));
-    others.retain(|name| fits && !log.segments.iter().any(|segment| segment.name == *name));
-    let CheckedLog { mut segments, ends, tail, replay, mut contents, marker } = log;
-    let (stale, later) = others.split_at(others.partition_point(|it| *it < segments[0].name));
+    let matches_engine = engine.is_none_or(|engine| log.covers_engine(engine));
+    others
+        .retain(|name| matches_engine && !log.segments.iter().any(|segment| segment.name == *name));
+    let CheckedLog { mut segments, record_ends: ends, tail, replay, mut contents, marker } = log;
+    let (stale, newer) = others.split_at(others.partition_point(|it| *it < segments[0].name));
     let last = segments.last_mut().expect("there is at least one segment");
 
     let repaired = tail.is_torn.then(|| tail.repair(&directory, last)).transpose()?;
     last.allocate(segment_bytes)?;
     tail.make_durable(last)?;
     remove_leftovers(&directory, stale)?;
-    let repairs = Vec::from_iter(repaired.into_iter().chain(set_aside(&directory, later)?));
+    let repairs = Vec::from_iter(repaired.into_iter().chain(set_aside(&directory, newer)?));
     directory.sync()?;
     directory.sync_parent()?;
 
     for (segment, end) in segments.into_iter().zip(ends) {
         contents.push_segment(Arc::new(segment), end as u64);
     }
-    let mut wal = Wal::opened(directory, segment_bytes, replay, contents, marker);
+    let mut wal = Wal::from_replay(directory, segment_bytes, replay, contents, marker);
     wal.remove_trimmed()?;
     Ok(wal.into_opened((!repairs.is_empty()).then(|| repairs.join("; "))))
 }
 
 /// The log is in the segments after the last gap, unless a copy has left others there.
-fn find(
-    directory: &Directory,
-    names: &[Name],
+fn select_log(
+    directory: &WalDirectory,
+    names: &[SegmentName],
     engine: Option<&EngineProgress>,
 ) -> Result<CheckedLog, Fault> {
-    let newest = &names[beginning(names)..];
+    let newest = &names[after_last_gap(names)..];
     match CheckedLog::read(directory, newest) {
         Ok(log) if newest.len() == names.len() || engine.is_none() => Ok(log),
         Ok(log) => {
@@ -70,23 +71,23 @@ fn find(
 
 /// Renames segments of a later state, which may have the only copy of its writes. Returns a
 /// description of that.
-fn set_aside(directory: &Directory, later: &[Name]) -> Result<Option<String>, Fault> {
-    for name in later {
+fn set_aside(directory: &WalDirectory, newer: &[SegmentName]) -> Result<Option<String>, Fault> {
+    for name in newer {
         directory.rename(&name.to_string(), format_args!("{name}.leftover"))?;
     }
-    let names = Vec::from_iter(later.iter().map(Name::to_string)).join(", ");
+    let names = Vec::from_iter(newer.iter().map(SegmentName::to_string)).join(", ");
     let what = "belong to another state of this directory, and now have the suffix .leftover";
-    Ok((!later.is_empty()).then(|| format!("{names} {what}")))
+    Ok((!newer.is_empty()).then(|| format!("{names} {what}")))
 }
 
 /// The number of segments before the last gap in the sequence. An install or a trim made them
 /// obsolete, and a crash undid their removal.
-fn beginning(names: &[Name]) -> usize {
-    let gap = |two: &[Name]| two[0].sequence.checked_add(1) != Some(two[1].sequence);
+fn after_last_gap(names: &[SegmentName]) -> usize {
+    let gap = |pair: &[SegmentName]| pair[0].sequence.checked_add(1) != Some(pair[1].sequence);
     names.windows(2).rposition(gap).map_or(0, |nth| nth + 1)
 }
 
-fn remove_leftovers(directory: &Directory, stale: &[Name]) -> Result<(), Fault> {
+fn remove_leftovers(directory: &WalDirectory, stale: &[SegmentName]) -> Result<(), Fault> {
     if !stale.is_empty() {
         // The last process may have ended before the name of their successor was durable.
         directory.sync()?;
@@ -94,7 +95,7 @@ fn remove_leftovers(directory: &Directory, stale: &[Name]) -> Result<(), Fault> 
     for name in stale {
         directory.remove(&name.to_string())?;
     }
-    for name in directory.names()?.unwrap_or_default() {
+    for name in directory.file_names()?.unwrap_or_default() {
         // Release 0.1.2 can leave a directory with the name `.tmp`.
         if name.ends_with(".tmp") && name != ".tmp" {
             directory.remove(&name)?;

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use raftlog::{LogReader, ReadError};
 use units::{Entry, Index, Position, planted};
 
-use crate::contents::{EntryLocation, Shared, Span};
-use crate::record::{self, Frame, RecordType};
+use crate::contents::{EntryLocation, ReadSpan, SharedContents};
+use crate::record::{self, RecordType, WalFrame};
 
 /// The least number of bytes read at once, so that small entries do not need a system call each.
 const READ_BYTES_MIN: usize = 64 << 10;
@@ -13,32 +13,32 @@ const READ_BYTES_MIN: usize = 64 << 10;
 /// Reads entries from segments and from memory. It holds the lock only while it plans a read, not
 /// while it reads files. A segment that is removed in the meantime stays readable because the plan
 /// keeps it open.
-pub(crate) struct Reader {
-    contents: Shared,
+pub(crate) struct WalReader {
+    contents: SharedContents,
 }
 
-impl Reader {
-    pub(crate) fn new(contents: Shared) -> Self {
+impl WalReader {
+    pub(crate) fn new(contents: SharedContents) -> Self {
         Self { contents }
     }
 }
 
-impl LogReader for Reader {
+impl LogReader for WalReader {
     fn read(&self, first: Index, last: Index, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
         assert!(first <= last, "{first} to {last} is no range");
-        let (spans, in_memory) = self.contents.lock().plan(first, last, bytes_max)?;
-        let mut found = Found { entries: Vec::new(), bytes: 0, bytes_max };
+        let (spans, in_memory) = self.contents.lock().plan_read(first, last, bytes_max)?;
+        let mut collector = EntryCollector { entries: Vec::new(), bytes: 0, bytes_max };
         for span in spans {
-            if !found.read(&span)? {
-                return Ok(found.entries);
+            if !collector.read_span(&span)? {
+                return Ok(collector.entries);
             }
         }
         for entry in in_memory {
-            if !found.take(entry) {
+            if !collector.try_push(entry) {
                 break;
             }
         }
-        Ok(found.entries)
+        Ok(collector.entries)
     }
 
     fn bounds(&self) -> (Index, Index) {
@@ -48,46 +48,46 @@ impl LogReader for Reader {
 }
 
 /// The entries read so far, and the limit on their data.
-struct Found {
+struct EntryCollector {
     entries: Vec<Entry>,
     bytes: usize,
     bytes_max: usize,
 }
 
-impl Found {
+impl EntryCollector {
     /// Reads the entries of a span. Returns `false` once the limit is reached.
-    fn read(&mut self, span: &Span) -> Result<bool, ReadError> {
+    fn read_span(&mut self, span: &ReadSpan) -> Result<bool, ReadError> {
         let mut rest = &span.entries[..];
         while let Some((first, _)) = rest.first() {
             // Read whole entries: as many as probably fit into the limit, but at least one.
             let begin = first.offset();
-            let room = self.bytes_max.saturating_sub(self.bytes).max(READ_BYTES_MIN) as u64;
-            let ends = rest[1..].iter().map(|(place, _)| place.offset()).chain([span.end]);
-            let count = ends.take_while(|end| end - begin <= room).count().max(1);
-            let (now, later) = rest.split_at(count);
-            let end = later.first().map_or(span.end, |(place, _)| place.offset());
+            let budget = self.bytes_max.saturating_sub(self.bytes).max(READ_BYTES_MIN) as u64;
+            let ends = rest[1..].iter().map(|(location, _)| location.offset()).chain([span.end]);
+            let count = ends.take_while(|end| end - begin <= budget).count().max(1);
+            let (chunk, remaining) = rest.split_at(count);
+            let end = remaining.first().map_or(span.end, |(location, _)| location.offset());
             let length = usize::try_from(end - begin).expect("a segment fits into memory");
             let image = span.segment.read(begin, length)?;
-            for (place, position) in now {
-                let at = usize::try_from(place.offset() - begin).expect("the entry was read");
-                let Some(entry) = entry(&image, at, *place, *position) else {
-                    let offset = usize::try_from(place.offset()).expect("a segment fits");
+            for (location, position) in chunk {
+                let at = usize::try_from(location.offset() - begin).expect("the entry was read");
+                let Some(entry) = decode_entry(&image, at, *location, *position) else {
+                    let offset = usize::try_from(location.offset()).expect("a segment fits");
                     let Position { term, index } = position;
                     let what = format!("entry {index} of term {term} cannot be read back");
-                    return Err(span.segment.corrupt(offset, what).into());
+                    return Err(span.segment.corruption_fault(offset, what).into());
                 };
-                if !self.take(entry) {
+                if !self.try_push(entry) {
                     return Ok(false);
                 }
             }
-            rest = later;
+            rest = remaining;
         }
         Ok(true)
     }
 
     /// Adds an entry if it fits into the limit; the first one always does. Returns whether it was
     /// added.
-    fn take(&mut self, entry: Entry) -> bool {
+    fn try_push(&mut self, entry: Entry) -> bool {
         let bytes = self.bytes.saturating_add(entry.data.len());
         let fits = self.entries.is_empty() || bytes <= self.bytes_max;
         if fits {
@@ -99,9 +99,14 @@ impl Found {
 }
 
 /// Decodes the entry at an offset. Returns `None` if it is not the entry that was written there.
-fn entry(image: &Bytes, at: usize, place: EntryLocation, position: Position) -> Option<Entry> {
-    let frame = Frame::parse(image, at).ok()?;
-    let follows = frame.follows(place.checksum()) || planted!(UncheckedRead);
+fn decode_entry(
+    image: &Bytes,
+    at: usize,
+    location: EntryLocation,
+    position: Position,
+) -> Option<Entry> {
+    let frame = WalFrame::parse(image, at).ok()?;
+    let follows = frame.is_chained_to(location.checksum()) || planted!(UncheckedRead);
     if frame.kind != RecordType::Entry || !follows {
         return None;
     }

@@ -44,14 +44,14 @@ pub(crate) enum RecordType {
 }
 
 /// Encodes records one after the other into a buffer, and keeps track of the checksum.
-pub(crate) struct Encoder {
+pub(crate) struct RecordEncoder {
     checksum: u32,
     bytes: Vec<u8>,
     /// The data of the record being written. Kept to reuse its memory.
     data: Vec<u8>,
 }
 
-impl Encoder {
+impl RecordEncoder {
     /// Continues after a record with this checksum.
     pub(crate) fn new(checksum: u32) -> Self {
         Self { checksum, bytes: Vec::new(), data: Vec::new() }
@@ -68,15 +68,15 @@ impl Encoder {
     /// Clears the buffers and keeps their memory, up to a limit.
     pub(crate) fn clear(&mut self) {
         /// The most memory kept from one group to the next. Groups are rarely larger.
-        const ROOM_MAX: usize = 4 << 20;
+        const CAPACITY_MAX: usize = 4 << 20;
         self.bytes.clear();
-        self.bytes.shrink_to(ROOM_MAX);
+        self.bytes.shrink_to(CAPACITY_MAX);
         self.data.clear();
-        self.data.shrink_to(ROOM_MAX);
+        self.data.shrink_to(CAPACITY_MAX);
     }
 
     /// Writes the records that every segment begins with.
-    pub(crate) fn head(&mut self, identity: Identity) {
+    pub(crate) fn header(&mut self, identity: Identity) {
         self.data.clear();
         self.frame(RecordType::Checksum, &[]);
         let (node, cluster) = (identity.node.0, identity.cluster.0);
@@ -115,14 +115,14 @@ impl Encoder {
     }
 
     pub(crate) fn marker(&mut self, marker: &Marker) {
-        let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+        let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
         let conf_state = &marker.conf_state;
         // As in etcd, the marker with which a log is created has no members.
         let conf_state = (*marker != Marker::default()).then(|| raftpb::ConfState {
-            voters: numbers(&conf_state.voters),
-            learners: numbers(&conf_state.learners),
-            voters_outgoing: numbers(&conf_state.voters_outgoing),
-            learners_next: numbers(&conf_state.learners_next),
+            voters: ids(&conf_state.voters),
+            learners: ids(&conf_state.learners),
+            voters_outgoing: ids(&conf_state.voters_outgoing),
+            learners_next: ids(&conf_state.learners_next),
             auto_leave: Some(conf_state.auto_leave),
         });
         let message = walpb::Snapshot {
@@ -173,7 +173,7 @@ impl Encoder {
 
 /// A record as read from a segment. Its checksum has not been verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Frame {
+pub(crate) struct WalFrame {
     pub(crate) kind: RecordType,
     pub(crate) checksum: u32,
     pub(crate) data: Bytes,
@@ -183,24 +183,24 @@ pub(crate) struct Frame {
 
 /// Why no record can be read at an offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub(crate) enum ParseStop {
     /// No record was written here.
     End,
     /// The record goes beyond the end of the file.
-    Cut,
+    Truncated,
     /// The bytes are not a valid record.
-    Garbled(&'static str),
+    Invalid(&'static str),
 }
 
-impl Frame {
+impl WalFrame {
     /// Parses the frame at an offset of a segment, or of an excerpt of one.
-    pub(crate) fn parse(image: &Bytes, offset: usize) -> Result<Self, Stop> {
-        let (record, end) = bounds(image, offset)?;
+    pub(crate) fn parse(image: &Bytes, offset: usize) -> Result<Self, ParseStop> {
+        let (record, end) = record_bounds(image, offset)?;
         if image[offset..record.start] != length_field(record.len()).to_le_bytes() {
-            return Err(Stop::Garbled("the length field is invalid"));
+            return Err(ParseStop::Invalid("the length field is invalid"));
         }
         let Ok(message) = walpb::Record::decode(image.slice(record)) else {
-            return Err(Stop::Garbled("the record cannot be decoded"));
+            return Err(ParseStop::Invalid("the record cannot be decoded"));
         };
         let kind = match message.r#type {
             Some(1) => RecordType::Metadata,
@@ -208,44 +208,44 @@ impl Frame {
             Some(3) => RecordType::State,
             Some(4) => RecordType::Checksum,
             Some(5) => RecordType::Marker,
-            _ => return Err(Stop::Garbled("the record has an unknown kind")),
+            _ => return Err(ParseStop::Invalid("the record has an unknown kind")),
         };
         let Some(checksum) = message.crc else {
-            return Err(Stop::Garbled("the record has no checksum"));
+            return Err(ParseStop::Invalid("the record has no checksum"));
         };
         Ok(Self { kind, checksum, data: message.data.unwrap_or_default(), end })
     }
 
     /// Whether the record's own checksum is right, given the checksum of the record before it.
-    pub(crate) fn follows(&self, checksum: u32) -> bool {
+    pub(crate) fn is_chained_to(&self, checksum: u32) -> bool {
         crc32c::crc32c_append(checksum, &self.data) == self.checksum
     }
 }
 
 /// Returns the range of the record in the frame at an offset, and the end of the frame.
-pub(crate) fn bounds(
+pub(crate) fn record_bounds(
     image: &Bytes,
     offset: usize,
-) -> Result<(std::ops::Range<usize>, usize), Stop> {
+) -> Result<(std::ops::Range<usize>, usize), ParseStop> {
     let mut rest = image.get(offset..).unwrap_or_default();
     if rest.is_empty() {
-        return Err(Stop::End);
+        return Err(ParseStop::End);
     }
     if rest.len() < LENGTH_BYTES {
-        return Err(Stop::Cut);
+        return Err(ParseStop::Truncated);
     }
     let field = rest.get_u64_le();
     if field == 0 {
-        return Err(Stop::End);
+        return Err(ParseStop::End);
     }
     let padding = if field >> 63 == 1 { field >> 56 & 7 } else { 0 };
     let length = field & LENGTH_MASK;
     if length + padding > rest.len() as u64 {
-        return Err(Stop::Cut);
+        return Err(ParseStop::Truncated);
     }
     let begin = offset + LENGTH_BYTES;
-    let end = begin + usize::try_from(length).map_err(|_| Stop::Cut)?;
-    Ok((begin..end, end + usize::try_from(padding).map_err(|_| Stop::Cut)?))
+    let end = begin + usize::try_from(length).map_err(|_| ParseStop::Truncated)?;
+    Ok((begin..end, end + usize::try_from(padding).map_err(|_| ParseStop::Truncated)?))
 }
 
 /// The length field of a record. If the record is padded, its top byte has the size of the padding.
@@ -301,8 +301,8 @@ pub(crate) fn hard_state(data: &Bytes) -> Option<HardState> {
 
 pub(crate) fn marker(data: &Bytes) -> Option<Marker> {
     let message = walpb::Snapshot::decode(data.clone()).ok()?;
-    let nodes = |numbers: Vec<u64>| {
-        let mut nodes: Vec<NodeId> = numbers.into_iter().map(NodeId).collect();
+    let nodes = |ids: Vec<u64>| {
+        let mut nodes: Vec<NodeId> = ids.into_iter().map(NodeId).collect();
         nodes.sort_unstable();
         nodes.dedup();
         nodes
@@ -334,20 +334,22 @@ mod tests {
     use bytes::Bytes;
     use flate2::read::GzDecoder;
 
-    use super::{Encoder, Frame, RecordType, Stop, entry, hard_state, identity, marker};
+    use super::{
+        ParseStop, RecordEncoder, RecordType, WalFrame, entry, hard_state, identity, marker,
+    };
 
     #[test]
     fn records_are_written_as_etcd_writes_them() {
         let fixture = "tests/fixtures/everyday-3.5.1/0000000000000000-0000000000000000.wal.gz";
-        let packed = File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join(fixture));
+        let gzipped = File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join(fixture));
         let mut image = Vec::new();
-        GzDecoder::new(packed.expect("a fixture")).read_to_end(&mut image).expect("unpacks");
+        GzDecoder::new(gzipped.expect("a fixture")).read_to_end(&mut image).expect("unpacks");
         let image = Bytes::from(image);
 
-        let mut encoder = Encoder::new(0);
+        let mut encoder = RecordEncoder::new(0);
         let (mut offset, mut kinds) = (0, [0; 6]);
         let stop = loop {
-            let frame = match Frame::parse(&image, offset) {
+            let frame = match WalFrame::parse(&image, offset) {
                 Ok(frame) => frame,
                 Err(stop) => break stop,
             };
@@ -355,7 +357,7 @@ mod tests {
             match frame.kind {
                 // `head` writes it together with the metadata.
                 RecordType::Checksum => {}
-                RecordType::Metadata => encoder.head(identity(data).expect("an identity")),
+                RecordType::Metadata => encoder.header(identity(data).expect("an identity")),
                 RecordType::Entry => encoder.entry(&entry(data).expect("an entry")),
                 RecordType::State => encoder.hard_state(hard_state(data).expect("a hard state")),
                 RecordType::Marker => encoder.marker(&marker(data).expect("a marker")),
@@ -363,7 +365,7 @@ mod tests {
             kinds[frame.kind as usize] += 1;
             offset = frame.end;
         };
-        assert_eq!(stop, Stop::End);
+        assert_eq!(stop, ParseStop::End);
         assert!(kinds[1..].iter().all(|seen| *seen > 0), "the fixture has every kind: {kinds:?}");
         assert_eq!(encoder.bytes(), &image[..offset]);
     }

@@ -3,30 +3,32 @@
 use raftlog::Fault;
 use units::{Entry, Index};
 
-use crate::directory::Directory;
-use crate::record::{self, Frame, RecordType, Stop};
+use crate::directory::WalDirectory;
+use crate::record::{self, ParseStop, RecordType, WalFrame};
 
 /// The consecutive entries from index `first` on, up to the first damaged record. They begin later
 /// if the log does. Segments that end before `first` are not read, so their damage does not matter.
-pub(crate) fn valid_prefix(directory: &Directory, first: Index) -> Result<Vec<Entry>, Fault> {
-    let names = directory.segments()?;
+pub(crate) fn valid_prefix(directory: &WalDirectory, first: Index) -> Result<Vec<Entry>, Fault> {
+    let names = directory.segment_names()?;
     let start = names.iter().rposition(|name| name.first <= first).unwrap_or(0);
     let (mut entries, mut checksum) = (Vec::new(), None);
     for name in &names[start..] {
-        let (image, mut offset) = (directory.open(*name)?.image()?, 0);
+        let (image, mut offset) = (directory.open(*name)?.read_all()?, 0);
         loop {
-            let frame = match Frame::parse(&image, offset) {
+            let frame = match WalFrame::parse(&image, offset) {
                 Ok(frame) => frame,
-                Err(Stop::End) => break,
-                Err(Stop::Cut | Stop::Garbled(_)) => return Ok(entries),
+                Err(ParseStop::End) => break,
+                Err(ParseStop::Truncated | ParseStop::Invalid(_)) => return Ok(entries),
             };
             let is_chained = match (frame.kind, checksum) {
                 (RecordType::Checksum, _) => {
                     offset == 0 && checksum.is_none_or(|it| it == frame.checksum)
                 }
-                (_, previous) => previous.is_some_and(|previous| frame.follows(previous)),
+                (_, previous) => previous.is_some_and(|previous| frame.is_chained_to(previous)),
             };
-            if !is_chained || frame.kind == RecordType::Entry && !add(&mut entries, &frame, first) {
+            if !is_chained
+                || frame.kind == RecordType::Entry && !push_entry(&mut entries, &frame, first)
+            {
                 return Ok(entries);
             }
             (checksum, offset) = (Some(frame.checksum), frame.end);
@@ -36,7 +38,7 @@ pub(crate) fn valid_prefix(directory: &Directory, first: Index) -> Result<Vec<En
 }
 
 /// Adds a record's entry. Returns `false` if it cannot follow the others.
-fn add(entries: &mut Vec<Entry>, frame: &Frame, first: Index) -> bool {
+fn push_entry(entries: &mut Vec<Entry>, frame: &WalFrame, first: Index) -> bool {
     let Some(entry) = record::entry(&frame.data) else { return false };
     // Only another leader replaces entries.
     let kept = entries.partition_point(|earlier| earlier.index < entry.index);

@@ -7,21 +7,21 @@ use bytes::Bytes;
 use raftlog::Fault;
 use units::Index;
 
-use crate::directory::{io, lacks_room};
+use crate::directory::{io_fault, is_out_of_space};
 use crate::files::File;
 
 /// The number of bytes read at a time when a whole segment is read.
-const IMAGE_PART_BYTES: usize = 256 << 10;
+const READ_CHUNK_BYTES: usize = 256 << 10;
 
 /// A segment's name. It consists of the sequence number and an index. All entries of earlier
 /// segments have lower indexes, except those that later segments replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Name {
+pub(crate) struct SegmentName {
     pub(crate) sequence: u64,
     pub(crate) first: Index,
 }
 
-impl Name {
+impl SegmentName {
     /// The first segment of a new log.
     pub(crate) const FIRST: Self = Self { sequence: 0, first: Index(0) };
 
@@ -35,7 +35,7 @@ impl Name {
     }
 }
 
-impl Display for Name {
+impl Display for SegmentName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}-{:016x}.wal", self.sequence, self.first.0)
     }
@@ -43,21 +43,21 @@ impl Display for Name {
 
 /// An open segment. It turns every error of the file system into a fault that names the path.
 pub(crate) struct Segment {
-    pub(crate) name: Name,
+    pub(crate) name: SegmentName,
     /// The length to which the file was allocated, or 0 if the disk had too little space. Some file
     /// systems only extend the file and reserve nothing. Writes beyond this length extend the file.
-    pub(crate) room: u64,
+    pub(crate) allocated_bytes: u64,
     path: PathBuf,
     file: Box<dyn File>,
 }
 
 impl Segment {
-    pub(crate) fn new(name: Name, path: PathBuf, file: Box<dyn File>) -> Self {
-        Self { name, room: 0, path, file }
+    pub(crate) fn new(name: SegmentName, path: PathBuf, file: Box<dyn File>) -> Self {
+        Self { name, allocated_bytes: 0, path, file }
     }
 
     /// The same file with the name that it is about to get.
-    pub(crate) fn named(self, name: Name, directory: &Path) -> Self {
+    pub(crate) fn with_name(self, name: SegmentName, directory: &Path) -> Self {
         Self { name, path: directory.join(name.to_string()), ..self }
     }
 
@@ -65,7 +65,7 @@ impl Segment {
         match self.file.lock() {
             Ok(true) => Ok(()),
             Ok(false) => Err(Fault::Locked { path: self.path.display().to_string() }),
-            Err(error) => Err(io("locking", &self.path, &error)),
+            Err(error) => Err(io_fault("locking", &self.path, &error)),
         }
     }
 
@@ -75,27 +75,27 @@ impl Segment {
     }
 
     pub(crate) fn length(&self) -> Result<u64, Fault> {
-        self.file.length().map_err(|error| io("reading the length of", &self.path, &error))
+        self.file.length().map_err(|error| io_fault("reading the length of", &self.path, &error))
     }
 
     /// Reads the whole segment, including the zeros after the last record.
-    pub(crate) fn image(&self) -> Result<Bytes, Fault> {
-        let length =
-            usize::try_from(self.length()?).map_err(|_| self.corrupt(0, "the file is too long"))?;
+    pub(crate) fn read_all(&self) -> Result<Bytes, Fault> {
+        let length = usize::try_from(self.length()?)
+            .map_err(|_| self.corruption_fault(0, "the file is too long"))?;
         // Zeroed memory takes no physical space until it is written, and most of a segment that was
         // allocated ahead consists of zeros. So only chunks with other bytes are copied.
         let mut image = vec![0; length];
-        let zeros = vec![0; IMAGE_PART_BYTES.min(length)];
+        let zeros = vec![0; READ_CHUNK_BYTES.min(length)];
         let mut at = 0;
         while at < length {
-            let part = self.read(at as u64, IMAGE_PART_BYTES.min(length - at))?;
-            if part.is_empty() {
+            let chunk = self.read(at as u64, READ_CHUNK_BYTES.min(length - at))?;
+            if chunk.is_empty() {
                 break;
             }
-            if part[..] != zeros[..part.len()] {
-                image[at..at + part.len()].copy_from_slice(&part);
+            if chunk[..] != zeros[..chunk.len()] {
+                image[at..at + chunk.len()].copy_from_slice(&chunk);
             }
-            at += part.len();
+            at += chunk.len();
         }
         image.truncate(at);
         Ok(image.into())
@@ -107,47 +107,49 @@ impl Segment {
         let read = self
             .file
             .read_at(&mut bytes, offset)
-            .map_err(|error| io("reading", &self.path, &error))?;
+            .map_err(|error| io_fault("reading", &self.path, &error))?;
         bytes.truncate(read);
         Ok(bytes.into())
     }
 
     pub(crate) fn write(&self, bytes: &[u8], offset: u64) -> Result<(), Fault> {
-        self.file.write_at(bytes, offset).map_err(|error| io("writing to", &self.path, &error))
+        self.file
+            .write_at(bytes, offset)
+            .map_err(|error| io_fault("writing to", &self.path, &error))
     }
 
     /// Writes and syncs the bytes at the beginning of the file. Returns `false` if the disk is
     /// full.
-    pub(crate) fn write_copy(&self, bytes: &[u8]) -> Result<bool, Fault> {
+    pub(crate) fn try_write_and_sync(&self, bytes: &[u8]) -> Result<bool, Fault> {
         match self.file.write_at(bytes, 0).and_then(|()| self.file.sync()) {
             Ok(()) => Ok(true),
-            Err(error) if lacks_room(&error) => Ok(false),
-            Err(error) => Err(io("writing to", &self.path, &error)),
+            Err(error) if is_out_of_space(&error) => Ok(false),
+            Err(error) => Err(io_fault("writing to", &self.path, &error)),
         }
     }
 
     pub(crate) fn set_length(&self, len: u64) -> Result<(), Fault> {
-        self.file.set_length(len).map_err(|error| io("truncating", &self.path, &error))
+        self.file.set_length(len).map_err(|error| io_fault("truncating", &self.path, &error))
     }
 
     /// Reserves disk space for the whole length, or for nothing if the disk has too little.
     pub(crate) fn allocate(&mut self, len: u64) -> Result<(), Fault> {
         let length = self.length()?;
         match self.file.allocate(len) {
-            Ok(()) => self.room = len.max(length),
+            Ok(()) => self.allocated_bytes = len.max(length),
             // Give back the space that was reserved, because other files need it more.
-            Err(error) if lacks_room(&error) => self.set_length(length)?,
-            Err(error) => return Err(io("allocating", &self.path, &error)),
+            Err(error) if is_out_of_space(&error) => self.set_length(length)?,
+            Err(error) => return Err(io_fault("allocating", &self.path, &error)),
         }
         Ok(())
     }
 
     pub(crate) fn sync(&self) -> Result<(), Fault> {
-        self.file.sync().map_err(|error| io("syncing", &self.path, &error))
+        self.file.sync().map_err(|error| io_fault("syncing", &self.path, &error))
     }
 
     /// A fault for damage in this segment, with advice for the operator.
-    pub(crate) fn corrupt(&self, offset: usize, what: impl Display) -> Fault {
+    pub(crate) fn corruption_fault(&self, offset: usize, what: impl Display) -> Fault {
         let (file, offset) = (self.path.display().to_string(), offset as u64);
         let what = format!("{what}; replace this member with a new one if it has peers");
         Fault::Corrupt { file, offset, what }

@@ -11,14 +11,14 @@
 use bytes::Bytes;
 use units::Position;
 
-use crate::record::{self, Frame, LENGTH_BYTES, RecordType, Stop, bounds};
+use crate::record::{self, LENGTH_BYTES, ParseStop, RecordType, WalFrame, record_bounds};
 
 /// The smallest unit that disks write atomically.
 const SECTOR_BYTES: usize = 512;
 
 /// The state of the last segment after its last complete record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Tail {
+pub(crate) enum TailState {
     /// No data follows.
     Clean,
     /// An incomplete write follows, and it was not synced.
@@ -29,17 +29,22 @@ pub(crate) enum Tail {
 
 /// Examines the data after the last complete record of the last segment, which ends at `offset`.
 /// `last` is the position of the last complete entry.
-pub(crate) fn examine(image: &Bytes, offset: usize, stop: &Stop, last: Position) -> Tail {
-    if *stop == Stop::End && is_zero(&image[offset..]) {
-        return Tail::Clean;
+pub(crate) fn classify_tail(
+    image: &Bytes,
+    offset: usize,
+    stop: &ParseStop,
+    last: Position,
+) -> TailState {
+    if *stop == ParseStop::End && is_zero(&image[offset..]) {
+        return TailState::Clean;
     }
     if was_synced(image, offset, last) {
-        return Tail::Damaged("a synced record is incomplete: later records follow it");
+        return TailState::Damaged("a synced record is incomplete: later records follow it");
     }
     match stop {
-        Stop::Garbled(what) if !has_empty_sector(image, offset) => Tail::Damaged(what),
+        ParseStop::Invalid(what) if !has_empty_sector(image, offset) => TailState::Damaged(what),
         // The record's first sector, its end, or a sector between them was not written.
-        Stop::End | Stop::Cut | Stop::Garbled(_) => Tail::Torn,
+        ParseStop::End | ParseStop::Truncated | ParseStop::Invalid(_) => TailState::Torn,
     }
 }
 
@@ -47,7 +52,7 @@ pub(crate) fn examine(image: &Bytes, offset: usize, stop: &Stop, last: Position)
 /// covers it. Sectors are counted from the beginning of the file. The length field does not belong
 /// to the record.
 fn has_empty_sector(image: &Bytes, offset: usize) -> bool {
-    let Ok((record, end)) = bounds(image, offset) else { return false };
+    let Ok((record, end)) = record_bounds(image, offset) else { return false };
     let mut begin = record.start;
     while begin < end {
         let next = (begin / SECTOR_BYTES + 1) * SECTOR_BYTES;
@@ -73,10 +78,10 @@ fn is_zero(bytes: &[u8]) -> bool {
 /// syncs everything else.)
 fn was_synced(image: &Bytes, offset: usize, last: Position) -> bool {
     let next_entry = Position { index: last.index.next(), ..last };
-    let mut after_state = false;
+    let mut is_after_hard_state = false;
     let mut at = offset + LENGTH_BYTES;
     while at < image.len() {
-        let Some((frame, next)) = linked(image, at) else {
+        let Some((frame, next)) = parse_chained_pair(image, at) else {
             // Records begin at multiples of 8 bytes, so the search needs no smaller steps.
             at += LENGTH_BYTES;
             continue;
@@ -86,10 +91,12 @@ fn was_synced(image: &Bytes, offset: usize, last: Position) -> bool {
                 RecordType::Entry => record::entry(&record.data),
                 _ => None,
             };
-            if entry.is_some_and(|entry| after_state || record::position(&entry) == next_entry) {
+            if entry
+                .is_some_and(|entry| is_after_hard_state || record::position(&entry) == next_entry)
+            {
                 return true;
             }
-            after_state |= record.kind == RecordType::State;
+            is_after_hard_state |= record.kind == RecordType::State;
         }
         at = frame.end;
     }
@@ -98,8 +105,8 @@ fn was_synced(image: &Bytes, offset: usize, last: Position) -> bool {
 
 /// Returns two consecutive records if the second one's checksum continues the first one's. Other
 /// data practically never matches.
-fn linked(image: &Bytes, at: usize) -> Option<(Frame, Frame)> {
-    let frame = Frame::parse(image, at).ok()?;
-    let next = Frame::parse(image, frame.end).ok()?;
-    next.follows(frame.checksum).then_some((frame, next))
+fn parse_chained_pair(image: &Bytes, at: usize) -> Option<(WalFrame, WalFrame)> {
+    let frame = WalFrame::parse(image, at).ok()?;
+    let next = WalFrame::parse(image, frame.end).ok()?;
+    next.is_chained_to(frame.checksum).then_some((frame, next))
 }

@@ -11,14 +11,14 @@ use home::EngineProgress;
 use raftlog::{Fault, Identity, LogReader, Marker, Opened, RaftLog, WriteCost};
 use units::{Entry, HardState, Index, Position, planted};
 
-use crate::contents::{Contents, EntryLocation, Shared};
-use crate::directory::Directory;
+use crate::contents::{EntryLocation, LogContents, SharedContents};
+use crate::directory::WalDirectory;
 use crate::files::Files;
 use crate::open;
-use crate::reader::Reader;
-use crate::record::Encoder;
-use crate::replay::Replay;
-use crate::segment::{Name, Segment};
+use crate::reader::WalReader;
+use crate::record::RecordEncoder;
+use crate::replay::WalReplay;
+use crate::segment::{Segment, SegmentName};
 
 /// The size that members allocate for a segment. A group that would nearly fill it goes to a new
 /// one, so only a very large group exceeds it. A segment that is longer when the log is opened,
@@ -30,7 +30,7 @@ pub const SEGMENT_BYTES: u64 = 8_000_000;
 
 /// This fraction of a segment stays free while there is a next one. If the disk is full, it holds
 /// the votes and the first entries of thousands of terms.
-const SLACK_DIVISOR: u64 = 32;
+const RESERVE_DIVISOR: u64 = 32;
 
 /// The most data that waits for a sync. A larger group is written and synced immediately, so that
 /// memory stays bounded.
@@ -40,7 +40,7 @@ const GROUP_BYTES_MAX: usize = 16 << 20;
 /// was never written. The first write to an allocated range changes the file's metadata, so the
 /// file system commits its journal, and the sync waits for that. Because of the zeros, only one
 /// sync in many has this cost.
-const AHEAD_BYTES: u64 = 128 << 10;
+const ZERO_FILL_BYTES: u64 = 128 << 10;
 
 /// The zeros of one write. The kernel caches a longer write as one large page, and each later sync
 /// of a few bytes goes through all blocks of that page.
@@ -52,7 +52,7 @@ const SMALL_GROUP_BYTES: usize = 8 << 10;
 
 /// The temporary name of a segment that is being prepared. etcd uses the same name, and both ignore
 /// such a file when they open a log.
-const PREPARED: &str = "0.tmp";
+const PREPARED_NAME: &str = "0.tmp";
 
 /// A raft log in etcd's format, in a directory of its own.
 ///
@@ -63,25 +63,25 @@ const PREPARED: &str = "0.tmp";
 ///   `hard_state` is unwritten.
 /// - After a fault, nothing is written.
 pub struct Wal {
-    directory: Directory,
+    directory: WalDirectory,
     segment_bytes: u64,
     identity: Identity,
-    contents: Shared,
+    contents: SharedContents,
     segment: Arc<Segment>,
     end: u64,
     /// The end of the range that was ever written, including zeros.
     filled: u64,
-    encoder: Encoder,
+    encoder: RecordEncoder,
     marker: Marker,
     /// The newest appended hard state.
     hard_state: HardState,
     /// Whether `hard_state` differs from the last one written.
-    changed: bool,
+    is_hard_state_dirty: bool,
     /// Entries that are appended and not yet written, without those that a later append replaced.
     group: Vec<Entry>,
     group_bytes: usize,
     /// The places of a group's entries. Kept to reuse its memory.
-    places: Vec<EntryLocation>,
+    locations: Vec<EntryLocation>,
     /// Receives the next segment from the background task that prepares it, if there is one.
     prepared: Option<Receiver<Segment>>,
     /// What the last write has cost, until it is reported.
@@ -96,7 +96,7 @@ impl Wal {
     ///
     /// [`Fault::Io`] if the directory cannot be read.
     pub fn exists(files: &Arc<dyn Files>, directory: &Path) -> Result<bool, Fault> {
-        Ok(!Directory::new(Arc::clone(files), directory).segments()?.is_empty())
+        Ok(!WalDirectory::new(Arc::clone(files), directory).segment_names()?.is_empty())
     }
 
     /// Creates an empty log and opens it. The directory's parent must exist. After a crash, the
@@ -111,39 +111,39 @@ impl Wal {
         identity: Identity,
         segment_bytes: u64,
     ) -> Result<Opened, Fault> {
-        let directory = Directory::new(files, directory);
-        let names = directory.names()?;
+        let directory = WalDirectory::new(files, directory);
+        let names = directory.file_names()?;
         let is_data = |name: &String| {
             !(name.starts_with('.') || name.ends_with(".tmp") || name == "lost+found")
         };
         if names.iter().flatten().any(is_data) {
-            return Err(directory.foreign("it is not empty"));
+            return Err(directory.foreign_fault("it is not empty"));
         }
         // An existing directory can be a mount point or a link, which no rename replaces.
         let sibling = names.is_none().then(|| directory.with_suffix(".tmp"));
-        let making = sibling.as_ref().unwrap_or(&directory);
+        let target = sibling.as_ref().unwrap_or(&directory);
         if let Some(sibling) = &sibling {
-            sibling.make()?;
+            sibling.create_dir()?;
         }
-        for name in making.names()?.unwrap_or_default() {
-            if sibling.is_some() || name == PREPARED {
-                making.remove(&name)?;
+        for name in target.file_names()?.unwrap_or_default() {
+            if sibling.is_some() || name == PREPARED_NAME {
+                target.remove(&name)?;
             }
         }
-        let name = Name::FIRST;
+        let name = SegmentName::FIRST;
         let mut segment =
-            Segment::new(name, making.path().join(PREPARED), making.create(PREPARED)?);
+            Segment::new(name, target.path().join(PREPARED_NAME), target.create(PREPARED_NAME)?);
         segment.lock()?;
         segment.allocate(segment_bytes)?;
-        let mut encoder = Encoder::new(0);
-        encoder.head(identity);
+        let mut encoder = RecordEncoder::new(0);
+        encoder.header(identity);
         encoder.marker(&Marker::default());
         segment.write(encoder.bytes(), 0)?;
         segment.sync()?;
-        making.rename(PREPARED, name)?;
-        making.sync()?;
+        target.rename(PREPARED_NAME, name)?;
+        target.sync()?;
         if let Some(sibling) = &sibling {
-            sibling.take_place_of(&directory)?;
+            sibling.rename_to(&directory)?;
         }
         // `open` needs the lock that this handle holds.
         drop(segment);
@@ -163,7 +163,7 @@ impl Wal {
         directory: &Path,
         segment_bytes: u64,
     ) -> Result<Opened, Fault> {
-        open::open(Directory::new(files, directory), segment_bytes, None)
+        open::open(WalDirectory::new(files, directory), segment_bytes, None)
     }
 
     /// Like [`open`](Self::open), for the log of this engine. If a copy was written over the
@@ -178,7 +178,7 @@ impl Wal {
         segment_bytes: u64,
         engine: &EngineProgress,
     ) -> Result<Opened, Fault> {
-        open::open(Directory::new(files, directory), segment_bytes, Some(engine))
+        open::open(WalDirectory::new(files, directory), segment_bytes, Some(engine))
     }
 
     /// Reads the consecutive entries of a damaged log from index `first` on, as far as they are
@@ -192,15 +192,15 @@ impl Wal {
         directory: &Path,
         first: Index,
     ) -> Result<Vec<Entry>, Fault> {
-        crate::salvage::valid_prefix(&Directory::new(files, directory), first)
+        crate::salvage::valid_prefix(&WalDirectory::new(files, directory), first)
     }
 
     /// The owner of a log that `open` has read, including its segments.
-    pub(crate) fn opened(
-        directory: Directory,
+    pub(crate) fn from_replay(
+        directory: WalDirectory,
         segment_bytes: u64,
-        replay: Replay,
-        contents: Contents,
+        replay: WalReplay,
+        contents: LogContents,
         marker: Marker,
     ) -> Self {
         let (segment, end) = contents.last_segment();
@@ -211,17 +211,17 @@ impl Wal {
             segment: Arc::clone(segment),
             end,
             filled: end,
-            encoder: Encoder::new(replay.checksum),
+            encoder: RecordEncoder::new(replay.checksum),
             marker,
             hard_state: replay.hard_state,
-            changed: false,
+            is_hard_state_dirty: false,
             group: Vec::new(),
             group_bytes: 0,
-            places: Vec::new(),
+            locations: Vec::new(),
             prepared: None,
             last_write: None,
             fault: None,
-            contents: Shared::new(contents),
+            contents: SharedContents::new(contents),
         }
     }
 
@@ -229,7 +229,7 @@ impl Wal {
     pub(crate) fn into_opened(self, repaired: Option<String>) -> Opened {
         let (runs, last) = {
             let contents = self.contents.lock();
-            (contents.runs(), contents.last())
+            (contents.term_runs(), contents.last())
         };
         Opened {
             identity: self.identity,
@@ -244,80 +244,85 @@ impl Wal {
 
     /// Runs an operation unless an earlier one failed. After a fault, every operation returns that
     /// fault.
-    fn unless_failed(
+    fn run_unless_failed(
         &mut self,
-        act: impl FnOnce(&mut Self) -> Result<(), Fault>,
+        operation: impl FnOnce(&mut Self) -> Result<(), Fault>,
     ) -> Result<(), Fault> {
         if let Some(fault) = &self.fault {
             return Err(fault.clone());
         }
-        let done = act(self);
-        self.fault = done.as_ref().err().cloned();
-        done
+        let result = operation(self);
+        self.fault = result.as_ref().err().cloned();
+        result
     }
 
     /// Makes all appended data durable, followed by a marker if there is one.
     fn flush(&mut self, marker: Option<&Marker>) -> Result<(), Fault> {
-        if self.group.is_empty() && !self.changed && marker.is_none() {
+        if self.group.is_empty() && !self.is_hard_state_dirty && marker.is_none() {
             return Ok(());
         }
         let sequence = self.segment.name.sequence + 1;
-        let first = self.contents.lock().unwritten();
-        let next = self.next_segment(Name { sequence, first })?;
-        let full = next.is_some();
-        self.write(marker, next)?;
+        let first = self.contents.lock().first_unwritten();
+        let next = self.next_segment(SegmentName { sequence, first })?;
+        let has_rotated = next.is_some();
+        self.write_group(marker, next)?;
         // Until here, readers take the entries of the group from memory.
         let mut contents = self.contents.lock();
-        if full {
+        if has_rotated {
             contents.push_segment(Arc::clone(&self.segment), self.end);
         }
-        contents.mark_written(&self.places, self.end);
+        contents.mark_written(&self.locations, self.end);
         drop(contents);
         self.group.clear();
         self.group_bytes = 0;
         if self.end >= self.full_length() / 2 && self.prepared.is_none() {
-            self.prepare();
+            self.prepare_in_background();
         }
         Ok(())
     }
 
     /// The segment with this name, unless the group goes to the current one. A write beyond the
     /// allocated length would fail on a full disk, so the log moves on while it still has room.
-    fn next_segment(&mut self, name: Name) -> Result<Option<Segment>, Fault> {
+    fn next_segment(&mut self, name: SegmentName) -> Result<Option<Segment>, Fault> {
         let full_length = self.full_length();
         if self.end >= full_length {
             return self.take_prepared(name).map(Some);
         }
         let is_nearly_full =
-            self.end + self.group_bytes as u64 + full_length / SLACK_DIVISOR >= full_length;
+            self.end + self.group_bytes as u64 + full_length / RESERVE_DIVISOR >= full_length;
         let allocated = self.prepared.take_if(|_| is_nearly_full).and_then(|it| it.recv().ok());
-        Ok(allocated.map(|segment| segment.named(name, self.directory.path())))
+        Ok(allocated.map(|segment| segment.with_name(name, self.directory.path())))
     }
 
     /// The length at which the current segment is full.
     fn full_length(&self) -> u64 {
-        self.segment.room.max(self.segment_bytes)
+        self.segment.allocated_bytes.max(self.segment_bytes)
     }
 
     /// Writes and syncs the group, the marker and the hard state. They go to the end of the current
     /// segment, or to the beginning of a new one. A new segment gets its name once its content is
     /// durable.
-    fn write(&mut self, marker: Option<&Marker>, fresh: Option<Segment>) -> Result<(), Fault> {
+    fn write_group(
+        &mut self,
+        marker: Option<&Marker>,
+        new_segment: Option<Segment>,
+    ) -> Result<(), Fault> {
         debug_assert!(self.fault.is_none(), "writing to the WAL after the fault {:?}", self.fault);
-        let next = fresh.as_ref().map(|segment| segment.name);
-        let (segment, begin, filled) = match fresh {
+        let next_name = new_segment.as_ref().map(|segment| segment.name);
+        let (segment, begin, filled) = match new_segment {
             None => (Arc::clone(&self.segment), self.end, self.filled),
             Some(segment) => (Arc::new(segment), 0, 0),
         };
         self.encoder.clear();
-        if next.is_some() {
-            self.encoder.head(self.identity);
+        if next_name.is_some() {
+            self.encoder.header(self.identity);
         }
-        self.places.clear();
+        self.locations.clear();
         for entry in &self.group {
             let offset = begin + self.encoder.bytes().len() as u64;
-            let place = EntryLocation::new(segment.name.sequence, offset, self.encoder.checksum());
-            self.places.push(place.expect("sequence numbers and offsets are far below 2^32"));
+            let location =
+                EntryLocation::new(segment.name.sequence, offset, self.encoder.checksum());
+            self.locations.push(location.expect("sequence numbers and offsets are far below 2^32"));
             self.encoder.entry(entry);
         }
         if let Some(marker) = marker {
@@ -329,20 +334,20 @@ impl Wal {
         }
         let length = self.encoder.bytes().len();
         let end = begin + length as u64;
-        let began = Instant::now();
+        let started = Instant::now();
         segment.write(self.encoder.bytes(), begin)?;
         let is_small_and_new = end > filled && length < SMALL_GROUP_BYTES;
-        let filled = if is_small_and_new { write_ahead(&segment, end)? } else { filled.max(end) };
-        let writing = began.elapsed();
+        let filled = if is_small_and_new { zero_fill(&segment, end)? } else { filled.max(end) };
+        let writing = started.elapsed();
         if !planted!(SkippedSync) {
             segment.sync()?;
         }
-        let syncing = began.elapsed().saturating_sub(writing);
+        let syncing = started.elapsed().saturating_sub(writing);
         let writing = Some(writing);
         self.last_write = Some(WriteCost { bytes: length as u64, writing, syncing });
-        if let Some(name) = next {
-            self.directory.rename(PREPARED, name)?;
-            self.directory.files().keep_name(&self.directory.path().join(PREPARED));
+        if let Some(name) = next_name {
+            self.directory.rename(PREPARED_NAME, name)?;
+            self.directory.files().create_placeholder(&self.directory.path().join(PREPARED_NAME));
             if !planted!(MissingDirectorySync) {
                 self.directory.sync()?;
             }
@@ -352,34 +357,34 @@ impl Wal {
         self.segment = segment;
         self.end = end;
         self.filled = filled;
-        self.changed = false;
+        self.is_hard_state_dirty = false;
         Ok(())
     }
 
     /// Prepares the next segment in the background, so that no sync has to wait for its allocation.
-    fn prepare(&mut self) {
+    fn prepare_in_background(&mut self) {
         debug_assert!(self.prepared.is_none(), "the next segment is already being preallocated");
         let (sender, receiver) = sync_channel(1);
         let (directory, bytes) = (self.directory.clone(), self.segment_bytes);
-        self.directory.files().in_background(Box::new(move || {
+        self.directory.files().run_in_background(Box::new(move || {
             // If this fails, or if the disk lacks space for a whole segment, the owner tries again
             // when it needs the segment, and reports the error. If the owner was dropped, the
             // segment is not needed.
-            match prepare(&directory, bytes) {
-                Ok(segment) if segment.room == bytes => drop(sender.send(segment)),
-                _ => drop(directory.remove(PREPARED)),
+            match create_temp_segment(&directory, bytes) {
+                Ok(segment) if segment.allocated_bytes == bytes => drop(sender.send(segment)),
+                _ => drop(directory.remove(PREPARED_NAME)),
             }
         }));
         self.prepared = Some(receiver);
     }
 
-    fn take_prepared(&mut self, name: Name) -> Result<Segment, Fault> {
-        let made = self.prepared.take().and_then(|receiver| receiver.recv().ok());
-        let segment = match made {
+    fn take_prepared(&mut self, name: SegmentName) -> Result<Segment, Fault> {
+        let received = self.prepared.take().and_then(|receiver| receiver.recv().ok());
+        let segment = match received {
             Some(segment) => segment,
-            None => prepare(&self.directory, self.segment_bytes)?,
+            None => create_temp_segment(&self.directory, self.segment_bytes)?,
         };
-        Ok(segment.named(name, self.directory.path()))
+        Ok(segment.with_name(name, self.directory.path()))
     }
 
     /// Removes the segments that contain no entries after the marker.
@@ -388,7 +393,10 @@ impl Wal {
     /// them, and `open` discards those before a gap.
     pub(crate) fn remove_trimmed(&mut self) -> Result<(), Fault> {
         let (mut contents, mut trimmed) = (self.contents.lock(), Vec::new());
-        while contents.second_begins().is_some_and(|first| first <= self.marker.position.index) {
+        while contents
+            .second_segment_start()
+            .is_some_and(|first| first <= self.marker.position.index)
+        {
             trimmed.push(contents.pop_segment());
         }
         drop(contents);
@@ -406,10 +414,10 @@ impl Wal {
 }
 
 /// Writes zeros from this offset on, within the allocated range. Returns their end.
-fn write_ahead(segment: &Segment, mut at: u64) -> Result<u64, Fault> {
-    let end = segment.room.min(at + AHEAD_BYTES);
+fn zero_fill(segment: &Segment, mut at: u64) -> Result<u64, Fault> {
+    let end = segment.allocated_bytes.min(at + ZERO_FILL_BYTES);
     while at < end {
-        let next = (at + 1).next_multiple_of(ZEROS.len() as u64).min(segment.room);
+        let next = (at + 1).next_multiple_of(ZEROS.len() as u64).min(segment.allocated_bytes);
         segment.write(&ZEROS[..usize::try_from(next - at).expect("a piece is short")], at)?;
         at = next;
     }
@@ -417,9 +425,9 @@ fn write_ahead(segment: &Segment, mut at: u64) -> Result<u64, Fault> {
 }
 
 /// Creates an empty segment under a temporary name, which is removed when the log is opened again.
-fn prepare(directory: &Directory, bytes: u64) -> Result<Segment, Fault> {
-    let file = directory.create(PREPARED)?;
-    let mut segment = Segment::new(Name::FIRST, directory.path().join(PREPARED), file);
+fn create_temp_segment(directory: &WalDirectory, bytes: u64) -> Result<Segment, Fault> {
+    let file = directory.create(PREPARED_NAME)?;
+    let mut segment = Segment::new(SegmentName::FIRST, directory.path().join(PREPARED_NAME), file);
     segment.lock()?;
     segment.allocate(bytes)?;
     segment.sync()?;
@@ -428,7 +436,7 @@ fn prepare(directory: &Directory, bytes: u64) -> Result<Segment, Fault> {
 
 impl RaftLog for Wal {
     fn append(&mut self, entries: &[Entry], hard_state: Option<HardState>) -> Result<(), Fault> {
-        self.unless_failed(|wal| {
+        self.run_unless_failed(|wal| {
             let mut contents = wal.contents.lock();
             if let Some(first) = entries.first().map(|entry| entry.index) {
                 let (last, commit) = (contents.last().index, wal.hard_state.commit);
@@ -451,7 +459,7 @@ impl RaftLog for Wal {
                 assert!(hard_state.commit <= last, "{hard_state:?} is beyond entry {last}");
                 assert!(hard_state.term >= term, "{hard_state:?} is older than term {term}");
                 let hard_state = HardState { commit: hard_state.commit.max(commit), ..hard_state };
-                wal.changed |= wal.hard_state != hard_state;
+                wal.is_hard_state_dirty |= wal.hard_state != hard_state;
                 wal.hard_state = hard_state;
             }
             drop(contents);
@@ -460,7 +468,7 @@ impl RaftLog for Wal {
     }
 
     fn sync(&mut self) -> Result<(), Fault> {
-        self.unless_failed(|wal| wal.flush(None))
+        self.run_unless_failed(|wal| wal.flush(None))
     }
 
     fn trim(&mut self, marker: &Marker) -> Result<(), Fault> {
@@ -468,9 +476,9 @@ impl RaftLog for Wal {
         if index <= self.marker.position.index {
             return Ok(());
         }
-        self.unless_failed(|wal| {
-            let held = wal.contents.lock().term(index);
-            assert_eq!(held, Some(term), "a marker names an entry that is held");
+        self.run_unless_failed(|wal| {
+            let stored_term = wal.contents.lock().term(index);
+            assert_eq!(stored_term, Some(term), "a marker names an entry that is held");
             wal.hard_state.commit = wal.hard_state.commit.max(index);
             wal.flush(Some(marker))?;
             wal.marker = marker.clone();
@@ -479,7 +487,7 @@ impl RaftLog for Wal {
     }
 
     fn install(&mut self, marker: &Marker) -> Result<(), Fault> {
-        self.unless_failed(|wal| {
+        self.run_unless_failed(|wal| {
             let Position { index, .. } = marker.position;
             let commit = wal.hard_state.commit;
             assert!(index >= commit, "{marker:?} is below the commit index {commit}");
@@ -489,13 +497,13 @@ impl RaftLog for Wal {
             // The gap in the sequence numbers separates the new log from the old segments. The
             // index in the name tells etcd to start reading here.
             let sequence = wal.segment.name.sequence + 2;
-            let segment = wal.take_prepared(Name { sequence, first: index })?;
-            wal.write(Some(marker), Some(segment))?;
+            let segment = wal.take_prepared(SegmentName { sequence, first: index })?;
+            wal.write_group(Some(marker), Some(segment))?;
             wal.marker = marker.clone();
-            let mut contents = Contents::empty(marker.position);
+            let mut contents = LogContents::empty(marker.position);
             contents.push_segment(Arc::clone(&wal.segment), wal.end);
-            let before = mem::replace(&mut *wal.contents.lock(), contents);
-            for segment in before.into_segments() {
+            let old_contents = mem::replace(&mut *wal.contents.lock(), contents);
+            for segment in old_contents.into_segments() {
                 segment.prepare_removal();
                 wal.directory.remove(&segment.name.to_string())?;
             }
@@ -505,7 +513,7 @@ impl RaftLog for Wal {
     }
 
     fn reader(&self) -> Arc<dyn LogReader> {
-        Arc::new(Reader::new(self.contents.clone()))
+        Arc::new(WalReader::new(self.contents.clone()))
     }
 
     fn last_write(&mut self) -> Option<WriteCost> {
@@ -521,10 +529,10 @@ impl Drop for Wal {
             // The panic may have interrupted a change and left the state inconsistent.
             return;
         }
-        let _unacknowledged = self.unless_failed(|wal| wal.flush(None));
+        let _unacknowledged = self.run_unless_failed(|wal| wal.flush(None));
         if self.prepared.take().is_some_and(|receiver| receiver.recv().is_ok()) {
             // If this fails, the next start removes the file.
-            let _left = self.directory.remove(PREPARED);
+            let _best_effort = self.directory.remove(PREPARED_NAME);
         }
     }
 }

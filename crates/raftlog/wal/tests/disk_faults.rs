@@ -7,12 +7,12 @@ use std::sync::Arc;
 use powercut::{Disk, LOSE_ALL};
 use raftlog::{Fault, Identity, Opened, RaftLog, suite};
 use raftlog_wal::Wal;
-use raftlog_wal::files::{Syncs, System};
+use raftlog_wal::files::{FsyncMode, OsFiles};
 
 /// Small, so that the log often starts a new segment.
 const SEGMENT_BYTES: u64 = 4096;
 
-const FILES: System = System { syncs: Syncs::Real };
+const FILES: OsFiles = OsFiles { syncs: FsyncMode::Real };
 
 struct Subject<'a> {
     disk: &'a Disk,

@@ -20,7 +20,7 @@ use proto::etcdserverpb::{InternalRaftRequest, PutRequest, RequestHeader};
 use proto::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
 use proto::raftpb;
 use raftlog::{Identity, Marker, Opened, RaftLog};
-use raftlog_wal::files::{Files, Syncs, System};
+use raftlog_wal::files::{Files, FsyncMode, OsFiles};
 use raftlog_wal::{SEGMENT_BYTES, Wal};
 use units::{ClusterId, ConfState, Entry, EntryKind, HardState, Index, NodeId, Position, Term};
 
@@ -35,18 +35,18 @@ struct Etcd(MemberSetup);
 impl Etcd {
     fn new() -> Self {
         let setup = MemberSetup::new("m1");
-        for made in [setup.data_dir(), setup.data_dir().join("member")] {
-            files().create_dir(&made).expect("a directory for the member");
+        for dir in [setup.data_dir(), setup.data_dir().join("member")] {
+            files().create_dir(&dir).expect("a directory for the member");
         }
         Self(setup)
     }
 
-    fn wal(&self) -> PathBuf {
+    fn wal_dir(&self) -> PathBuf {
         self.0.data_dir().join("member/wal")
     }
 
     fn open(&self) -> Opened {
-        Wal::open(files(), &self.wal(), SEGMENT_BYTES).expect("opens")
+        Wal::open(files(), &self.wal_dir(), SEGMENT_BYTES).expect("opens")
     }
 
     fn start(&self) -> Process {
@@ -55,7 +55,7 @@ impl Etcd {
     }
 
     /// Returns the output of etcdctl.
-    fn ctl(&self, arguments: &[&str]) -> String {
+    fn etcdctl(&self, arguments: &[&str]) -> String {
         let mut command = Command::new(installed("etcd-3.5.1/bin/etcdctl"));
         command.args(["--command-timeout=60s", "--endpoints", &self.0.client_url]);
         let output = harness::output(command.args(arguments), "", PATIENCE);
@@ -65,11 +65,11 @@ impl Etcd {
 }
 
 fn files() -> Arc<dyn Files> {
-    Arc::new(System { syncs: Syncs::Real })
+    Arc::new(OsFiles { syncs: FsyncMode::Real })
 }
 
 /// The entries that etcd writes in its bootstrap and its first term, followed by some puts.
-fn bootstrap(member: &Etcd) -> Vec<Entry> {
+fn bootstrap_entries(member: &Etcd) -> Vec<Entry> {
     let json =
         format!(r#"{{"id":{},"peerURLs":["{}"],"name":"m1"}}"#, IDENTITY.node.0, member.0.peer_url);
     let change = raftpb::ConfChange {
@@ -131,38 +131,38 @@ fn append_and_close(mut opened: Opened, data: Bytes) {
 }
 
 /// All keys and values that etcd returns.
-fn everything(member: &Etcd) -> Vec<(String, String)> {
-    let said = member.ctl(&["get", "", "--prefix"]);
-    let lines: Vec<&str> = said.lines().collect();
+fn all_key_values(member: &Etcd) -> Vec<(String, String)> {
+    let stdout = member.etcdctl(&["get", "", "--prefix"]);
+    let lines: Vec<&str> = stdout.lines().collect();
     lines.chunks(2).map(|pair| (pair[0].to_owned(), pair[1].to_owned())).collect()
 }
 
-fn segments(wal: &Path) -> usize {
+fn count_segments(wal: &Path) -> usize {
     let names = files().list(wal).expect("there is a log");
     names.iter().filter(|name| name.ends_with(".wal")).count()
 }
 
 #[test]
-fn etcd_starts_on_our_log_and_we_on_etcd_s() {
+fn etcd_and_this_crate_continue_each_others_logs() {
     let member = Etcd::new();
     let mut log =
-        Wal::create(files(), &member.wal(), IDENTITY, SEGMENT_BYTES).expect("creates").log;
-    write(&mut *log, &bootstrap(&member));
+        Wal::create(files(), &member.wal_dir(), IDENTITY, SEGMENT_BYTES).expect("creates").log;
+    write(&mut *log, &bootstrap_entries(&member));
     drop(log);
 
     let etcd = member.start();
     let mut expected: Vec<_> =
         (0..20).map(|nth| (format!("key-{nth:02}"), format!("value of {nth}"))).collect();
-    assert_eq!(everything(&member), expected);
-    let members = member.ctl(&["member", "list"]);
+    assert_eq!(all_key_values(&member), expected);
+    let members = member.etcdctl(&["member", "list"]);
     let (node, peer_url) = (IDENTITY.node, &member.0.peer_url);
     assert!(members.starts_with(&format!("{node}, started, m1, {peer_url}, ")), "{members}");
-    let locked = Wal::open(files(), &member.wal(), SEGMENT_BYTES);
+    let locked = Wal::open(files(), &member.wal_dir(), SEGMENT_BYTES);
     assert!(
         matches!(locked, Err(raftlog::Fault::Locked { .. })),
         "the log is locked while etcd has it open"
     );
-    member.ctl(&["put", "key-20", "by etcd"]);
+    member.etcdctl(&["put", "key-20", "by etcd"]);
     drop(etcd);
 
     // This crate opens the log again, finds etcd's entry and appends another one.
@@ -175,14 +175,14 @@ fn etcd_starts_on_our_log_and_we_on_etcd_s() {
     let _etcd = member.start();
     expected.push(("key-20".to_owned(), "by etcd".to_owned()));
     expected.push(("key-21".to_owned(), "by us".to_owned()));
-    assert_eq!(everything(&member), expected);
+    assert_eq!(all_key_values(&member), expected);
 }
 
 #[test]
-fn etcd_starts_on_our_log_of_several_segments_and_after_we_trimmed_it() {
+fn etcd_starts_from_a_trimmed_multi_segment_log_with_its_own_snapshot() {
     let member = Etcd::new();
-    let mut log = Wal::create(files(), &member.wal(), IDENTITY, 1000).expect("creates").log;
-    let mut entries = bootstrap(&member);
+    let mut log = Wal::create(files(), &member.wal_dir(), IDENTITY, 1000).expect("creates").log;
+    let mut entries = bootstrap_entries(&member);
     for nth in 20..200 {
         let value = "v".repeat(usize::try_from(nth).expect("it is small"));
         entries.push(Entry {
@@ -194,26 +194,29 @@ fn etcd_starts_on_our_log_of_several_segments_and_after_we_trimmed_it() {
     }
     write(&mut *log, &entries);
     drop(log);
-    let before = segments(&member.wal());
+    let before = count_segments(&member.wal_dir());
     assert!(before > 10, "{before}");
 
     // It varies when etcd takes a snapshot. The log uses the marker of that snapshot.
     let opened = (0..20).find_map(|_| {
         let etcd = member.start();
-        assert_eq!(everything(&member).len(), 200);
-        member.ctl(&["put", "key-00", "by etcd"]);
+        assert_eq!(all_key_values(&member).len(), 200);
+        member.etcdctl(&["put", "key-00", "by etcd"]);
         drop(etcd);
         let opened = member.open();
         (opened.marker.position.index > Index(150)).then_some(opened)
     });
     let opened = opened.expect("etcd takes a snapshot");
     assert_eq!(opened.marker.conf_state.voters, [IDENTITY.node]);
-    assert!(segments(&member.wal()) < 5, "a start removes the segments before the marker");
+    assert!(
+        count_segments(&member.wal_dir()) < 5,
+        "a start removes the segments before the marker"
+    );
     assert!(opened.log.reader().bounds().0 > Index(150));
     append_and_close(opened, put(9999, "key-01", "by us"));
 
     let _etcd = member.start();
-    let found = everything(&member);
+    let found = all_key_values(&member);
     assert_eq!(found.len(), 200);
     assert_eq!(found[0], ("key-00".to_owned(), "by etcd".to_owned()));
     assert_eq!(found[1], ("key-01".to_owned(), "by us".to_owned()));
@@ -221,18 +224,18 @@ fn etcd_starts_on_our_log_of_several_segments_and_after_we_trimmed_it() {
 }
 
 #[test]
-fn etcd_does_not_start_on_a_trimmed_log_alone() {
+fn etcd_does_not_start_from_a_trimmed_log_without_a_snapshot() {
     let member = Etcd::new();
-    let mut log = Wal::create(files(), &member.wal(), IDENTITY, 1000).expect("creates").log;
-    write(&mut *log, &bootstrap(&member));
-    let before = segments(&member.wal());
+    let mut log = Wal::create(files(), &member.wal_dir(), IDENTITY, 1000).expect("creates").log;
+    write(&mut *log, &bootstrap_entries(&member));
+    let before = count_segments(&member.wal_dir());
     log.trim(&Marker {
         position: Position { term: Term(2), index: Index(20) },
         conf_state: ConfState { voters: vec![IDENTITY.node], ..ConfState::default() },
     })
     .expect("trims");
     drop(log);
-    assert!(segments(&member.wal()) < before, "segments were removed");
+    assert!(count_segments(&member.wal_dir()) < before, "segments were removed");
     let etcd = member.0.spawn(&mut Command::new(installed(ETCD)));
     etcd.wait_for_line("wal: file not found", PATIENCE).expect("etcd logs the reason");
     assert_ne!(etcd.end(), Some(0));

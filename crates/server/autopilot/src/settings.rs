@@ -75,7 +75,7 @@ pub fn ignored_lines(directory: &MachineDir) -> Vec<String> {
     let text = pki::read(&path).unwrap_or_default();
     let ignored = |line: &str| {
         let name = line.trim().trim_start_matches("export ").split(['=', ':', ' ', '\t']).next()?;
-        let intended = config::intended_variable(name)?;
+        let intended = config::suggest_env_var(name)?;
         Some(format!("{}: {name} is ignored; write {intended}=VALUE", path.display()))
     };
     text.lines().filter_map(ignored).collect()

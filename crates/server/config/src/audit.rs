@@ -1,6 +1,6 @@
 //! The settings of the audit log.
 
-use crate::{BadConfig, LogConfig, LogOutput, Rotation, Settings};
+use crate::{BadConfig, LogConfig, LogOutput, RawSettings, Rotation};
 
 /// The `--audit-log-*` flags.
 #[derive(Clone, Debug, Default)]
@@ -17,14 +17,14 @@ pub struct AuditConfig {
 }
 
 impl AuditConfig {
-    pub(crate) fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
+    pub(crate) fn from_settings(settings: &RawSettings) -> Result<Self, BadConfig> {
         // An empty prefix, as after a trailing comma, would exclude everything.
-        let words = |flag| {
+        let items = |flag| {
             let trimmed = || settings.list(flag).into_iter().map(str::trim).collect();
             settings.file_list(flag).unwrap_or_else(trimmed).into_iter().filter(|it| !it.is_empty())
         };
-        let outputs = std::collections::BTreeSet::from_iter(words("audit-log-outputs"));
-        let outputs: Vec<_> = outputs.into_iter().map(LogOutput::named).collect();
+        let outputs = std::collections::BTreeSet::from_iter(items("audit-log-outputs"));
+        let outputs: Vec<_> = outputs.into_iter().map(LogOutput::from_name).collect();
         if outputs.is_empty() {
             return Ok(Self::default());
         }
@@ -32,14 +32,15 @@ impl AuditConfig {
         let is_shared =
             |it: &LogOutput| matches!(it, LogOutput::File(_)) && log.outputs.contains(it);
         if log.rotation.is_some() && outputs.iter().any(is_shared) {
-            let why = "with rotation, --audit-log-outputs and --log-outputs need different files";
-            return Err(BadConfig::Log(why.to_owned()));
+            let message =
+                "with rotation, --audit-log-outputs and --log-outputs need different files";
+            return Err(BadConfig::Log(message.to_owned()));
         }
         Ok(Self {
             outputs,
             rotation: log.rotation,
             includes_reads: settings.bool("audit-log-reads"),
-            excluded_prefixes: words("audit-log-exclude-prefixes").map(str::to_owned).collect(),
+            excluded_prefixes: items("audit-log-exclude-prefixes").map(str::to_owned).collect(),
         })
     }
 }

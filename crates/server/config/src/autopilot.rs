@@ -8,7 +8,7 @@ use std::time::Duration;
 use tls::rustls::pki_types::DnsName;
 use urls::{Scheme, Url, Urls};
 
-use crate::flags::Settings;
+use crate::flags::RawSettings;
 use crate::inheritance::inherited_flags;
 use crate::invalid::BadConfig;
 
@@ -19,7 +19,7 @@ pub const RECIPIENTS_FLAG: &str = "backup-encrypt-to";
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 
 /// The shortest life of a certificate. Half of it remains for the renewal.
-const LIFE_MIN: Duration = Duration::from_secs(15);
+const CERTIFICATE_LIFETIME_MIN: Duration = Duration::from_secs(15);
 
 /// How a cluster looks after itself.
 #[derive(Clone, Debug)]
@@ -119,13 +119,13 @@ pub enum AutopilotFlagError {
 }
 
 impl AutopilotConfig {
-    pub(crate) fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
+    pub(crate) fn from_settings(settings: &RawSettings) -> Result<Self, BadConfig> {
         check_combinations(settings)
             .and_then(|()| Self::read(settings))
             .map_err(|error| BadConfig::Cluster(error.to_string()))
     }
 
-    pub(crate) fn read(settings: &Settings) -> Result<Self, AutopilotFlagError> {
+    pub(crate) fn read(settings: &RawSettings) -> Result<Self, AutopilotFlagError> {
         let path = |flag| Some(settings.text(flag)).filter(|it| !it.is_empty()).map(PathBuf::from);
         let at_least = |flag, min| {
             let duration = settings.value(flag).positive_duration().filter(|it| *it >= min);
@@ -162,11 +162,11 @@ impl AutopilotConfig {
             restores: settings.bool("autopilot-restore"),
             restore,
             backups: (!backups.target.is_empty()).then_some(backups),
-            certificate_life: at_least("certificate-life", LIFE_MIN)?,
+            certificate_life: at_least("certificate-life", CERTIFICATE_LIFETIME_MIN)?,
             leader_priority: settings.int("leader-priority"),
             machine_dir: path("machine-dir"),
             backup_spill_dir: path("backup-spill-dir"),
-            sans: sans(settings.text("tls-san"))?,
+            sans: parse_sans(settings.text("tls-san"))?,
             inherited_flags: path("machine-dir")
                 .map(|_| inherited_flags(settings))
                 .unwrap_or_default(),
@@ -180,7 +180,7 @@ pub(crate) fn canonical_host(host: &str) -> String {
     address.map_or_else(|_| host.to_lowercase(), |address| address.to_string())
 }
 
-fn sans(list: &str) -> Result<BTreeSet<String>, AutopilotFlagError> {
+fn parse_sans(list: &str) -> Result<BTreeSet<String>, AutopilotFlagError> {
     // A machine sends the list to a voter, whose limit for a request is a few kilobytes.
     const BYTES_MAX: usize = 2_000;
     if list.len() > BYTES_MAX {
@@ -196,10 +196,10 @@ fn sans(list: &str) -> Result<BTreeSet<String>, AutopilotFlagError> {
     list.split(',').map(str::trim).filter(|it| !it.is_empty()).map(check).collect()
 }
 
-fn check_combinations(settings: &Settings) -> Result<(), AutopilotFlagError> {
-    let defaults = Settings::defaults();
+fn check_combinations(settings: &RawSettings) -> Result<(), AutopilotFlagError> {
+    let defaults = RawSettings::defaults();
     let is_set = |flag: &str| settings.value(flag) != defaults.value(flag);
-    for (flag, needed) in [
+    for (flag, required) in [
         // Otherwise each member would found a cluster of its own.
         ("autopilot-founders", "autopilot"),
         ("autopilot-peers", "autopilot"),
@@ -221,21 +221,21 @@ fn check_combinations(settings: &Settings) -> Result<(), AutopilotFlagError> {
         ("client-cert-optional", "trusted-ca-file"),
         ("tls-san", "machine-dir"),
     ] {
-        if is_set(flag) && !is_set(needed) {
-            return Err(AutopilotFlagError::MissingFlag(flag, needed));
+        if is_set(flag) && !is_set(required) {
+            return Err(AutopilotFlagError::MissingFlag(flag, required));
         }
     }
     if is_set("journal") && (is_set("autopilot") || is_set("leader-priority")) {
         return Err(AutopilotFlagError::Journal);
     }
-    let contacts = ["autopilot-founders", "autopilot-peers", "initial-cluster", "machine-dir"];
-    if is_set("autopilot") && !contacts.into_iter().any(is_set) {
+    let seed_flags = ["autopilot-founders", "autopilot-peers", "initial-cluster", "machine-dir"];
+    if is_set("autopilot") && !seed_flags.into_iter().any(is_set) {
         return Err(AutopilotFlagError::NoPeers);
     }
     Ok(())
 }
 
-fn peer_urls(settings: &Settings, flag: &str) -> Result<Vec<Url>, AutopilotFlagError> {
+fn peer_urls(settings: &RawSettings, flag: &str) -> Result<Vec<Url>, AutopilotFlagError> {
     let mut urls: Vec<Url> =
         settings.urls_if_any(flag).iter().flat_map(Urls::iter).cloned().collect();
     urls.sort_by(|one, other| one.as_str().cmp(other.as_str()));

@@ -16,11 +16,11 @@ use crate::audit::AuditConfig;
 use crate::autopilot::AutopilotConfig;
 use crate::resources::{default_memory, memory_limit};
 use crate::table::NAME_DEFAULT;
-use crate::value::Value;
-use crate::{BadConfig, Settings};
+use crate::value::SettingValue;
+use crate::{BadConfig, RawSettings};
 
 /// How often the leader looks for learners to promote. A promoted one lags by at most this time.
-const PROMOTE_EVERY: Duration = Duration::from_secs(1);
+const LEARNER_PROMOTION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How a member finds its cluster, checks it, and recovers it.
 #[derive(Clone, Debug)]
@@ -106,11 +106,11 @@ impl ClusterConfig {
     /// Whether a repeated `--force-new-cluster` is ignored, because many members may share it.
     #[doc(hidden)]
     #[must_use]
-    pub fn force_acts_once(&self) -> bool {
+    pub fn is_force_one_shot(&self) -> bool {
         self.autopilot.is_on || self.force_names_member
     }
 
-    pub(crate) fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
+    pub(crate) fn from_settings(settings: &RawSettings) -> Result<Self, BadConfig> {
         check_discovery(settings).map_err(|why| BadConfig::Cluster(why.to_owned()))?;
         let duration = |flag| settings.value(flag).positive_duration();
         let [name, suffix, discovery_token] =
@@ -138,9 +138,9 @@ impl ClusterConfig {
             force_names_member: !settings.text("force-new-cluster-on").is_empty(),
             force_has_more_steps: false,
             force_again: settings.text("force-new-cluster-again").to_owned(),
-            corrupt_check_interval: interval(settings, "corrupt-check-time")?,
+            corrupt_check_interval: check_interval(settings, "corrupt-check-time")?,
             compact_hash_check: settings.gates().is_on("CompactHashCheck"),
-            compact_hash_check_interval: interval(settings, "compact-hash-check-time")?
+            compact_hash_check_interval: check_interval(settings, "compact-hash-check-time")?
                 .ok_or_else(|| not_positive("compact-hash-check-time", "0s"))?,
             downgrade_check_interval: duration("downgrade-check-time"),
             discovery_srv: (!name.is_empty()).then_some(Domain { name, suffix }),
@@ -152,7 +152,7 @@ impl ClusterConfig {
             memory_limit: memory_limit(settings.text("memory-limit"))
                 .map_err(|why| BadConfig::Cluster(why.to_string()))?,
             upkeep_slowdown: u32::try_from(settings.uint("upkeep-slowdown")).unwrap_or(u32::MAX),
-            sets_catchup_entries: settings.is_given("snapshot-catchup-entries"),
+            sets_catchup_entries: settings.is_set_explicitly("snapshot-catchup-entries"),
             snapshot_rate_limit: snapshot_rate_limit(settings.text("snapshot-rate-limit"))?,
             discovery_insecure_transport: settings.bool("discovery-insecure-transport"),
         })
@@ -166,7 +166,7 @@ impl ClusterConfig {
 
     /// A new memory budget.
     #[doc(hidden)]
-    pub fn memory(&self) -> Memory {
+    pub fn memory_budget(&self) -> Memory {
         self.memory_limit.map_or_else(default_memory, Memory::new)
     }
 
@@ -177,7 +177,7 @@ impl ClusterConfig {
             keyspace: self.corrupt_check_interval,
             compactions: self.compact_hash_check.then_some(self.compact_hash_check_interval),
             downgrade: self.downgrade_check_interval,
-            learners: self.auto_promote_learners.then_some(PROMOTE_EVERY),
+            learners: self.auto_promote_learners.then_some(LEARNER_PROMOTION_INTERVAL),
         }
     }
 }
@@ -194,11 +194,13 @@ fn snapshot_rate_limit(text: &str) -> Result<Option<NonZeroU64>, BadConfig> {
 }
 
 /// The given members, or this member alone. Discovery finds the others when the member starts.
-pub(crate) fn initial_cluster(settings: &Settings) -> Result<BTreeMap<String, Urls>, BadConfig> {
+pub(crate) fn initial_cluster(settings: &RawSettings) -> Result<BTreeMap<String, Urls>, BadConfig> {
     let name = settings.text("name");
     // As in etcd, only `--name` changes the default. A journal's member needs no list.
     let has_default = name == NAME_DEFAULT && settings.text("journal").is_empty();
-    if discoveries(settings) == 0 && (settings.is_given("initial-cluster") || has_default) {
+    if discovery_method_count(settings) == 0
+        && (settings.is_set_explicitly("initial-cluster") || has_default)
+    {
         return urls::parse_cluster(settings.text("initial-cluster"))
             .map_err(BadConfig::InitialCluster);
     }
@@ -207,7 +209,7 @@ pub(crate) fn initial_cluster(settings: &Settings) -> Result<BTreeMap<String, Ur
     Ok(BTreeMap::from([(name.to_owned(), settings.urls("initial-advertise-peer-urls"))]))
 }
 
-fn journal(settings: &Settings) -> Option<JournalConfig> {
+fn journal(settings: &RawSettings) -> Option<JournalConfig> {
     let flags = ["journal", "journal-cluster", "journal-password-file"];
     let texts = flags.map(|flag| settings.text(flag));
     let [url, cluster, password_file] = texts;
@@ -218,20 +220,20 @@ fn journal(settings: &Settings) -> Option<JournalConfig> {
 }
 
 /// How many kinds of discovery are set.
-fn discoveries(settings: &Settings) -> usize {
+fn discovery_method_count(settings: &RawSettings) -> usize {
     let flags = ["discovery-srv", "discovery-endpoints"];
     flags.iter().filter(|flag| !settings.text(flag).is_empty()).count()
 }
 
-fn check_discovery(settings: &Settings) -> Result<(), &'static str> {
+fn check_discovery(settings: &RawSettings) -> Result<(), &'static str> {
     if settings.text("discovery-fallback") == "proxy" {
         return Err(
             "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
         );
     }
     let listed = settings.text("initial-cluster");
-    let is_listed = !listed.is_empty() && listed != Settings::defaults().text("initial-cluster");
-    if discoveries(settings) + usize::from(is_listed) > 1 {
+    let is_listed = !listed.is_empty() && listed != RawSettings::defaults().text("initial-cluster");
+    if discovery_method_count(settings) + usize::from(is_listed) > 1 {
         return Err("multiple discovery or bootstrap flags are set. Choose one of \
                     \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\"");
     }
@@ -243,16 +245,19 @@ fn check_discovery(settings: &Settings) -> Result<(), &'static str> {
         return Err("--discovery-endpoints must not contain empty endpoints");
     }
     // Otherwise each member would found a cluster of its own.
-    if discoveries(settings) == 0 && !is_listed && !settings.text("discovery-srv-name").is_empty() {
+    if discovery_method_count(settings) == 0
+        && !is_listed
+        && !settings.text("discovery-srv-name").is_empty()
+    {
         return Err("--discovery-srv-name needs --discovery-srv");
     }
     Ok(())
 }
 
 /// The interval of a check; `None` if it is 0.
-fn interval(settings: &Settings, flag: &str) -> Result<Option<Duration>, BadConfig> {
+fn check_interval(settings: &RawSettings, flag: &str) -> Result<Option<Duration>, BadConfig> {
     match settings.value(flag) {
-        Value::Duration { nanoseconds } if *nanoseconds < 0 => {
+        SettingValue::Duration { nanoseconds } if *nanoseconds < 0 => {
             let length = go::format_duration(Duration::from_nanos(nanoseconds.unsigned_abs()));
             Err(not_positive(flag, &format!("-{length}")))
         }
@@ -264,7 +269,7 @@ fn not_positive(flag: &str, value: &str) -> BadConfig {
     BadConfig::Cluster(format!("--{flag} must be >0 (set to {value})"))
 }
 
-fn discovery_client(settings: &Settings) -> Result<client::Options, BadConfig> {
+fn discovery_client(settings: &RawSettings) -> Result<client::Options, BadConfig> {
     let text = |flag: &str| settings.text(&format!("discovery-{flag}"));
     let duration = |flag: &str| settings.value(&format!("discovery-{flag}")).positive_duration();
     let tls = tls::Settings {
@@ -282,20 +287,22 @@ fn discovery_client(settings: &Settings) -> Result<client::Options, BadConfig> {
     let user = Credentials::User { name: name.to_owned(), password: password.to_owned() };
     let endpoints: BTreeSet<&str> =
         text("endpoints").split_terminator(',').map(str::trim).collect();
-    let usual = client::Options::new(endpoints);
+    let defaults = client::Options::new(endpoints);
     Ok(client::Options {
         tls: is_secure.then_some(tls),
         credentials: (!name.is_empty() && !password.is_empty()).then_some(user),
-        connect_timeout: duration("dial-timeout").unwrap_or(usual.connect_timeout),
-        timeout: duration("request-timeout").or(usual.timeout),
-        keep_alive_every: duration("keepalive-time").unwrap_or(usual.keep_alive_every),
-        keep_alive_timeout: duration("keepalive-timeout").unwrap_or(usual.keep_alive_timeout),
-        ..usual
+        connect_timeout: duration("dial-timeout").unwrap_or(defaults.connect_timeout),
+        timeout: duration("request-timeout").or(defaults.timeout),
+        keep_alive_every: duration("keepalive-time").unwrap_or(defaults.keep_alive_every),
+        keep_alive_timeout: duration("keepalive-timeout").unwrap_or(defaults.keep_alive_timeout),
+        ..defaults
     })
 }
 
 /// Names and peer URLs as `--initial-cluster` lists them, in etcd's order.
-pub fn listing<'a>(members: impl IntoIterator<Item = (&'a String, &'a Urls)>) -> String {
+pub fn format_initial_cluster<'a>(
+    members: impl IntoIterator<Item = (&'a String, &'a Urls)>,
+) -> String {
     let urls = |(name, urls): (&String, &Urls)| {
         urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>()
     };

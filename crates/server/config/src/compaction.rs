@@ -6,7 +6,7 @@ use std::time::Duration;
 use go::{Base, format_duration, parse_int, parse_nanoseconds};
 use state::Retention;
 
-use crate::{BadConfig, Settings};
+use crate::{BadConfig, RawSettings};
 
 /// How much history automatic compaction keeps. It is disabled if the value is 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ const SECONDS_PER_HOUR: u64 = 3_600;
 
 impl AutoCompaction {
     /// Reads `--auto-compaction-mode` and `--auto-compaction-retention`.
-    pub(crate) fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
+    pub(crate) fn from_settings(settings: &RawSettings) -> Result<Self, BadConfig> {
         let text = match settings.text("auto-compaction-retention") {
             "" => "0",
             text => text,
@@ -63,16 +63,16 @@ impl AutoCompaction {
         match self {
             Self::Periodic(Duration::ZERO) | Self::Revision(0) => None,
             Self::Periodic(period) => Some(Retention::Period(period)),
-            Self::Revision(kept) => Some(Retention::revisions(kept)),
+            Self::Revision(revisions) => Some(Retention::revisions(revisions)),
         }
     }
 
     /// The mode and the value in the log. etcd writes a number of revisions as nanoseconds.
-    pub(crate) fn shown(self) -> (&'static str, String) {
+    pub(crate) fn log_fields(self) -> (&'static str, String) {
         match self {
             Self::Periodic(period) => ("periodic", format_duration(period)),
-            Self::Revision(kept) => {
-                ("revision", format_duration(Duration::from_nanos(kept.unsigned_abs())))
+            Self::Revision(revisions) => {
+                ("revision", format_duration(Duration::from_nanos(revisions.unsigned_abs())))
             }
         }
     }
@@ -80,7 +80,7 @@ impl AutoCompaction {
 
 impl CompactionSteps {
     /// Values that are not positive mean the default.
-    pub(crate) fn from_settings(settings: &Settings) -> Self {
+    pub(crate) fn from_settings(settings: &RawSettings) -> Self {
         let versions_max = usize::try_from(settings.int("compaction-batch-limit")).ok();
         Self {
             versions_max: versions_max.and_then(NonZeroUsize::new),

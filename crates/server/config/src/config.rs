@@ -12,8 +12,8 @@ use crate::cluster::{self, ClusterConfig};
 use crate::compaction::{AutoCompaction, CompactionSteps};
 use crate::diagnostics::DiagnosticsConfig;
 use crate::error::Error;
-use crate::flags::{Invocation, Settings, parse};
-use crate::gates::Gates;
+use crate::flags::{Invocation, RawSettings, parse};
+use crate::gates::FeatureGates;
 use crate::help::usage;
 use crate::http::HttpConfig;
 use crate::invalid::BadConfig;
@@ -195,7 +195,8 @@ const REQUEST_BYTES_MAX: usize = 1 << 30;
 const PEER_URL_DEFAULT: &str = "http://localhost:2380";
 
 /// The flags that set peer URLs.
-const PEER_URLS: [&str; 3] = ["listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster"];
+const PEER_URL_FLAGS: [&str; 3] =
+    ["listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster"];
 
 impl Config {
     /// Reads a configuration from flags, without environment variables.
@@ -217,11 +218,11 @@ impl Config {
     ///
     /// The first invalid setting, in the order in which etcd checks them.
     #[doc(hidden)]
-    pub fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
+    pub fn from_settings(settings: &RawSettings) -> Result<Self, BadConfig> {
         let name = settings.text("name").to_owned();
         let duration = |flag| settings.value(flag).positive_duration();
         let protocol = security::protocol(settings)?;
-        let part = |flag| Some(settings.text(flag).to_owned()).filter(|name| !name.is_empty());
+        let component = |flag| Some(settings.text(flag).to_owned()).filter(|name| !name.is_empty());
         let config = Self {
             data_dir: data_dir(settings.text("data-dir"), &name),
             wal_dir: Some(settings.text("wal-dir")).filter(|dir| !dir.is_empty()).map(Into::into),
@@ -254,38 +255,43 @@ impl Config {
             set_member_local_addr: settings.gates().is_on("SetMemberLocalAddr"),
             auto_compaction: AutoCompaction::from_settings(settings)?,
             quota_bytes: quota(settings.int("quota-backend-bytes")),
-            bootstrap_defrag_bytes: bytes(settings.uint("bootstrap-defrag-threshold-megabytes")),
-            txn_ops_max: saturated(settings.uint("max-txn-ops")),
-            request_bytes_max: saturated(settings.uint("max-request-bytes")).min(REQUEST_BYTES_MAX),
-            concurrent_streams_max: saturated_32(settings.uint("max-concurrent-streams")),
+            bootstrap_defrag_bytes: megabytes_to_bytes(
+                settings.uint("bootstrap-defrag-threshold-megabytes"),
+            ),
+            txn_ops_max: saturating_usize(settings.uint("max-txn-ops")),
+            request_bytes_max: saturating_usize(settings.uint("max-request-bytes"))
+                .min(REQUEST_BYTES_MAX),
+            concurrent_streams_max: saturating_u32(settings.uint("max-concurrent-streams")),
             keepalive: keepalive(settings),
             watch_progress_interval: watch_progress(duration("watch-progress-notify-interval")),
             compaction_steps: CompactionSteps::from_settings(settings),
             warning_apply_duration: duration("warning-apply-duration").unwrap_or_default(),
             warning_request_duration: duration("warning-unary-request-duration")
                 .unwrap_or(SLOW_REQUEST_DEFAULT),
-            client_tls: security::of_clients(settings, &protocol)?,
+            client_tls: security::client_tls(settings, &protocol)?,
             client_auto_tls: settings.bool("auto-tls"),
-            peer_tls: security::of_peers(settings, &protocol)?,
+            peer_tls: security::peer_tls(settings, &protocol)?,
             peer_auto_tls: settings.bool("peer-auto-tls"),
-            self_signed_cert_validity: saturated_32(settings.uint("self-signed-cert-validity")),
+            self_signed_cert_validity: saturating_u32(settings.uint("self-signed-cert-validity")),
             http: HttpConfig::from_settings(settings),
             auth_token: settings.text("auth-token").to_owned(),
             auth_token_ttl: token_ttl(settings.uint("auth-token-ttl")),
             bcrypt_cost: settings.uint("bcrypt-cost"),
             unsafe_no_fsync: settings.bool("unsafe-no-fsync"),
-            raft_log: part("raft-log"),
-            backend: part("backend"),
-            peer_transport: part("peer-transport"),
-            consensus: part("consensus"),
-            are_peer_urls_default: !PEER_URLS.iter().any(|flag| settings.is_given(flag)),
+            raft_log: component("raft-log"),
+            backend: component("backend"),
+            peer_transport: component("peer-transport"),
+            consensus: component("consensus"),
+            are_peer_urls_default: !PEER_URL_FLAGS
+                .iter()
+                .any(|flag| settings.is_set_explicitly(flag)),
             name,
         };
         config.check()?;
         // etcd checks this last, so every other error takes precedence.
-        let is_listed =
-            !settings.is_given("listen-client-urls") || settings.is_given("advertise-client-urls");
-        if is_listed { Ok(config) } else { Err(BadConfig::AdvertiseClientUrls) }
+        let has_advertise_urls = !settings.is_set_explicitly("listen-client-urls")
+            || settings.is_set_explicitly("advertise-client-urls");
+        if has_advertise_urls { Ok(config) } else { Err(BadConfig::AdvertiseClientUrls) }
     }
 
     /// The same configuration with default peer URLs of this scheme, for a transport that does not
@@ -339,8 +345,8 @@ impl Config {
     /// Checks that a certificate is configured where a URL needs one, and that the schemes are
     /// supported.
     fn check_security(&self) -> Result<(), BadConfig> {
-        let makes_some = self.client_auto_tls || self.peer_auto_tls;
-        if makes_some && self.self_signed_cert_validity == 0 {
+        let uses_auto_tls = self.client_auto_tls || self.peer_auto_tls;
+        if uses_auto_tls && self.self_signed_cert_validity == 0 {
             return Err(BadConfig::SelfSignedCertValidity);
         }
         let mut peers = self.listen_peer_urls.iter();
@@ -359,11 +365,11 @@ impl Config {
         if let Some(url) = urls.find(|url| !url.scheme().is_for_clients()) {
             return Err(BadConfig::Scheme(url.to_string()));
         }
-        let has_none = self.client_tls.own.is_none() && !self.client_auto_tls;
-        if has_none && let Some(url) = listening().find(|url| url.is_secure()) {
+        let lacks_certificate = self.client_tls.own.is_none() && !self.client_auto_tls;
+        if lacks_certificate && let Some(url) = listening().find(|url| url.is_secure()) {
             return Err(BadConfig::NoCertificate(url.to_string()));
         }
-        if has_none && metrics().any(Url::is_secure) {
+        if lacks_certificate && metrics().any(Url::is_secure) {
             return Err(BadConfig::NoCertificateForMetrics);
         }
         Ok(())
@@ -392,7 +398,7 @@ impl Config {
 
     /// The location of the member's data.
     #[doc(hidden)]
-    pub fn site(&self) -> datadir::DataLocation<'_> {
+    pub fn data_location(&self) -> datadir::DataLocation<'_> {
         datadir::DataLocation {
             root: &self.data_dir,
             wal_dir: self.wal_dir.as_deref(),
@@ -451,8 +457,8 @@ fn check_hosts(flag: &'static str, form: &'static str, urls: &Urls) -> Result<()
 }
 
 /// The given directory, or one that is named after the member.
-fn data_dir(given: &str, name: &str) -> PathBuf {
-    if given.is_empty() { format!("{name}.etcd").into() } else { given.into() }
+fn data_dir(dir: &str, name: &str) -> PathBuf {
+    if dir.is_empty() { format!("{name}.etcd").into() } else { dir.into() }
 }
 
 /// The limit in bytes. A negative number means no limit, and 0 means the default.
@@ -464,7 +470,7 @@ fn learners_max(number: i64) -> Result<usize, BadConfig> {
     usize::try_from(number).map_err(|_| BadConfig::TooManyLearners)
 }
 
-fn bytes(megabytes: u64) -> u64 {
+fn megabytes_to_bytes(megabytes: u64) -> u64 {
     megabytes.saturating_mul(1 << 20)
 }
 
@@ -478,11 +484,11 @@ fn token_ttl(seconds: u64) -> Duration {
 
 /// If either value is 0, etcd passes neither to its gRPC library. The library then uses its own
 /// defaults, and a minimum for the interval.
-fn keepalive(settings: &Settings) -> Keepalive {
+fn keepalive(settings: &RawSettings) -> Keepalive {
     let interval = settings.value("grpc-keepalive-interval").positive_duration();
     let timeout = settings.value("grpc-keepalive-timeout").positive_duration();
-    let usual = (KEEPALIVE_INTERVAL_DEFAULT, KEEPALIVE_TIMEOUT_DEFAULT);
-    let (interval, timeout) = interval.zip(timeout).unwrap_or(usual);
+    let defaults = (KEEPALIVE_INTERVAL_DEFAULT, KEEPALIVE_TIMEOUT_DEFAULT);
+    let (interval, timeout) = interval.zip(timeout).unwrap_or(defaults);
     Keepalive { interval: interval.max(KEEPALIVE_INTERVAL_MIN), timeout }
 }
 
@@ -490,7 +496,7 @@ fn watch_progress(interval: Option<Duration>) -> Duration {
     interval.map_or(WATCH_PROGRESS_DEFAULT, |interval| interval.max(WATCH_PROGRESS_MIN))
 }
 
-fn lease_checkpoints(gates: &Gates) -> Result<LeaseCheckpoints, BadConfig> {
+fn lease_checkpoints(gates: &FeatureGates) -> Result<LeaseCheckpoints, BadConfig> {
     match (gates.is_on("LeaseCheckpoint"), gates.is_on("LeaseCheckpointPersist")) {
         (false, false) => Ok(LeaseCheckpoints::Never),
         (true, false) => Ok(LeaseCheckpoints::Noted),
@@ -503,10 +509,10 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn saturated(number: u64) -> usize {
+fn saturating_usize(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }
 
-fn saturated_32(number: u64) -> u32 {
+fn saturating_u32(number: u64) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }

@@ -2,13 +2,13 @@
 
 use ::http::uri::Authority;
 
-use crate::{BadConfig, Settings};
+use crate::{BadConfig, RawSettings};
 
 /// The sampling rate at which every call is traced.
 const MILLION: u32 = 1_000_000;
 
 /// The port of a target of gRPC that names none.
-const TARGET_PORT: u16 = 443;
+const GRPC_PORT_DEFAULT: u16 = 443;
 
 /// Which means to find faults a member offers, beside its log and its metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct TracingConfig {
 }
 
 impl DiagnosticsConfig {
-    pub(crate) fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
+    pub(crate) fn from_settings(settings: &RawSettings) -> Result<Self, BadConfig> {
         let is_debug = settings.text("log-level") == "debug";
         let is_traced = settings.bool("enable-distributed-tracing");
         let tracing = is_traced.then(|| TracingConfig::from_settings(settings));
@@ -64,7 +64,7 @@ enum TracingFlagError {
 }
 
 impl TracingConfig {
-    fn from_settings(settings: &Settings) -> Result<Self, TracingFlagError> {
+    fn from_settings(settings: &RawSettings) -> Result<Self, TracingFlagError> {
         let rate = settings.int("distributed-tracing-sampling-rate");
         let samples_per_million = match u32::try_from(rate) {
             Ok(rate @ ..=MILLION) => rate,
@@ -72,7 +72,7 @@ impl TracingConfig {
             _ => return Err(TracingFlagError::RateTooHigh),
         };
         let address = settings.text("distributed-tracing-address");
-        let address = collector(address)
+        let address = parse_grpc_target(address)
             .ok_or_else(|| TracingFlagError::InvalidAddress { address: address.to_string() })?;
         Ok(Self {
             address,
@@ -85,7 +85,7 @@ impl TracingConfig {
 
 /// The address that a target of gRPC stands for. Returns `None` if the target is malformed, or
 /// names a DNS server of its own.
-fn collector(target: &str) -> Option<String> {
+fn parse_grpc_target(target: &str) -> Option<String> {
     host_and_port(target).or_else(|| {
         let (scheme, rest) = target.split_once(':')?;
         // After two slashes comes the name of a server, which must be empty.
@@ -108,16 +108,16 @@ fn host_and_port(text: &str) -> Option<String> {
     let address: Authority = format!("{host}{text}").parse().ok()?;
     match address.port() {
         Some(_) => Some(address.to_string()),
-        None => (address.host() == text).then(|| format!("{text}:{TARGET_PORT}")),
+        None => (address.host() == text).then(|| format!("{text}:{GRPC_PORT_DEFAULT}")),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::collector;
+    use super::parse_grpc_target;
 
     #[test]
-    fn the_collector_is_a_target_of_grpc() {
+    fn the_collector_address_is_parsed_as_a_grpc_target() {
         for (target, address) in [
             ("a:1", Some("a:1")),
             (":1", Some("localhost:1")),
@@ -136,7 +136,7 @@ mod tests {
             ("a:port", None),
             ("", None),
         ] {
-            assert_eq!(collector(target).as_deref(), address, "{target}");
+            assert_eq!(parse_grpc_target(target).as_deref(), address, "{target}");
         }
     }
 }

@@ -71,13 +71,13 @@ pub enum Error {
     Usage(String),
 }
 
-fn describe(ending: &Ending) -> String {
-    if ending.is_outdated() {
-        format!("{ending}; {OUTDATED_REMEDY}")
-    } else if ending.is_journal_loss() {
-        format!("{ending}; {LOSS_REMEDY}")
+fn describe(reason: &Ending) -> String {
+    if reason.is_outdated() {
+        format!("{reason}; {OUTDATED_REMEDY}")
+    } else if reason.is_journal_loss() {
+        format!("{reason}; {LOSS_REMEDY}")
     } else {
-        ending.to_string()
+        reason.to_string()
     }
 }
 

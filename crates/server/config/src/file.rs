@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 
-use crate::former::FormerFlag;
-use crate::table::{Flag, find};
+use crate::legacy_flags::LegacyFlag;
+use crate::table::{FlagDefinition, find};
 use crate::value::SettingType;
 use crate::yaml::{Yaml, YamlError, parse};
 
@@ -18,7 +18,7 @@ pub(crate) struct ConfigFile {
     /// The items of those that are lists. An item can contain a comma.
     pub(crate) lists: BTreeMap<&'static str, Vec<String>>,
     /// Flags of earlier versions of etcd, and their values.
-    pub(crate) former: Vec<(FormerFlag, String)>,
+    pub(crate) legacy: Vec<(LegacyFlag, String)>,
     /// The common names that client certificates may have. No flag sets them.
     pub(crate) client_common_names: Vec<String>,
     /// Keys that do not exist.
@@ -26,7 +26,7 @@ pub(crate) struct ConfigFile {
 }
 
 /// A section, whose keys have other names than their flags.
-struct Section {
+struct ConfigFileSection {
     /// The section's key, after those of the sections around it and a dot.
     name: &'static str,
     /// etcd's name for the type of the section.
@@ -35,11 +35,11 @@ struct Section {
     keys: &'static [(&'static str, &'static str)],
 }
 
-const CLIENTS: &str = "client-transport-security";
+const CLIENT_TLS_SECTION: &str = "client-transport-security";
 
-const SECTIONS: [Section; 7] = [
-    Section {
-        name: CLIENTS,
+const SECTIONS: [ConfigFileSection; 7] = [
+    ConfigFileSection {
+        name: CLIENT_TLS_SECTION,
         go_type: "embed.securityConfig",
         keys: &[
             ("allowed-cn", CLIENT_COMMON_NAMES),
@@ -53,12 +53,12 @@ const SECTIONS: [Section; 7] = [
             ("trusted-ca-file", "trusted-ca-file"),
         ],
     },
-    Section {
+    ConfigFileSection {
         name: "discovery-config",
         go_type: "v3discovery.DiscoveryConfig",
         keys: &[("token", "discovery-token")],
     },
-    Section {
+    ConfigFileSection {
         name: "discovery-config.client",
         go_type: "clientv3.ConfigSpec",
         keys: &[
@@ -69,12 +69,12 @@ const SECTIONS: [Section; 7] = [
             ("request-timeout", "discovery-request-timeout"),
         ],
     },
-    Section {
+    ConfigFileSection {
         name: "discovery-config.client.auth",
         go_type: "clientv3.AuthConfig",
         keys: &[("password", "discovery-password"), ("username", "discovery-user")],
     },
-    Section {
+    ConfigFileSection {
         name: "discovery-config.client.secure",
         go_type: "clientv3.SecureConfig",
         keys: &[
@@ -85,7 +85,7 @@ const SECTIONS: [Section; 7] = [
             ("key", "discovery-key"),
         ],
     },
-    Section {
+    ConfigFileSection {
         name: "peer-transport-security",
         go_type: "embed.securityConfig",
         keys: &[
@@ -101,7 +101,7 @@ const SECTIONS: [Section; 7] = [
             ("trusted-ca-file", "peer-trusted-ca-file"),
         ],
     },
-    Section {
+    ConfigFileSection {
         name: "socket-options",
         go_type: "transport.SocketOpts",
         keys: &[("reuse-address", "socket-reuse-address"), ("reuse-port", "socket-reuse-port")],
@@ -112,7 +112,7 @@ const SECTIONS: [Section; 7] = [
 const CLIENT_COMMON_NAMES: &str = "";
 
 /// Flags that have no key in etcd. `cert-file` and others have one in a section only.
-const WITHOUT_KEY: [&str; 7] = [
+const FLAGS_WITHOUT_KEY: [&str; 7] = [
     "client-crl-file",
     "config-file",
     "discovery-fallback",
@@ -123,7 +123,7 @@ const WITHOUT_KEY: [&str; 7] = [
 ];
 
 /// etcdd's own flags whose values are lists. A single string counts as a list of one.
-const OWN_LISTS: [&str; 6] = [
+const ETCDD_LIST_FLAGS: [&str; 6] = [
     "audit-log-exclude-prefixes",
     "audit-log-outputs",
     "autopilot-founders",
@@ -133,7 +133,7 @@ const OWN_LISTS: [&str; 6] = [
 ];
 
 /// etcd's flags whose values are lists in the file.
-const LISTS: [&str; 7] = [
+const ETCD_LIST_FLAGS: [&str; 7] = [
     CLIENT_COMMON_NAMES,
     "cipher-suites",
     "client-cert-allowed-hostname",
@@ -154,10 +154,10 @@ pub(crate) enum ConfigFileError {
     #[error("error converting YAML to JSON: {0}")]
     Yaml(#[from] YamlError),
     #[error(
-        "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal {what} into Go \
+        "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal {found_type} into Go \
          {target}"
     )]
-    WrongType { what: String, target: String },
+    WrongType { found_type: String, target: String },
 }
 
 impl ConfigFile {
@@ -179,18 +179,18 @@ impl ConfigFile {
             Yaml::Map(entries) => entries,
             Yaml::Null => BTreeMap::new(),
             other => {
-                let what = word(&other);
-                return Err(mismatch(what, "value of type embed.configYAML"));
+                let found_type = json_type_name(&other);
+                return Err(unmarshal_error(found_type, "value of type embed.configYAML"));
             }
         };
         let mut file = Self::default();
         for (key, value) in entries {
-            match SECTIONS.iter().find(|section| same(section.name, &key)) {
-                Some(section) => file.take_section("configYAML", section, value)?,
-                None => match top_level(&key) {
-                    Some(flag) => file.take(flag, &place(flag), value)?,
-                    None => match former(&key, &value) {
-                        Some(setting) => file.former.push(setting),
+            match SECTIONS.iter().find(|section| key_matches(section.name, &key)) {
+                Some(section) => file.read_section("configYAML", section, value)?,
+                None => match top_level_flag(&key) {
+                    Some(flag) => file.read_value(flag, &go_field_path(flag), value)?,
+                    None => match legacy_setting(&key, &value) {
+                        Some(setting) => file.legacy.push(setting),
                         None => file.unknown.push(key),
                     },
                 },
@@ -200,10 +200,10 @@ impl ConfigFile {
     }
 
     /// `parent` is etcd's name for the structure that contains the section.
-    fn take_section(
+    fn read_section(
         &mut self,
         parent: &str,
-        section: &Section,
+        section: &ConfigFileSection,
         value: Yaml,
     ) -> Result<(), ConfigFileError> {
         let (name, go_type) = (section.name, section.go_type);
@@ -213,22 +213,23 @@ impl ConfigFile {
             Yaml::Null => return Ok(()),
             other => {
                 let field = format!("struct field {parent}.{owner}.{name} of type {go_type}");
-                return Err(mismatch(word(&other), &field));
+                return Err(unmarshal_error(json_type_name(&other), &field));
             }
         };
         let go_struct = go_type.rsplit('.').next().unwrap_or(go_type);
         for (key, value) in entries {
-            match section.keys.iter().find(|(known, _)| same(known, &key)) {
+            match section.keys.iter().find(|(known, _)| key_matches(known, &key)) {
                 Some((known, flag)) => {
-                    self.take(flag, &format!("{go_struct}.{owner}.{name}.{known}"), value)?;
+                    self.read_value(flag, &format!("{go_struct}.{owner}.{name}.{known}"), value)?;
                 }
                 // The addresses in certificates of clients are never compared with those of the
                 // clients, so this server always skips what the key skips.
-                None if name == CLIENTS && same("skip-client-san-verification", &key) => {}
+                None if name == CLIENT_TLS_SECTION
+                    && key_matches("skip-client-san-verification", &key) => {}
                 None => {
                     let path = format!("{name}.{key}");
-                    match SECTIONS.iter().find(|inner| same(inner.name, &path)) {
-                        Some(inner) => self.take_section(go_struct, inner, value)?,
+                    match SECTIONS.iter().find(|inner| key_matches(inner.name, &path)) {
+                        Some(inner) => self.read_section(go_struct, inner, value)?,
                         None => self.unknown.push(path),
                     }
                 }
@@ -237,31 +238,31 @@ impl ConfigFile {
         Ok(())
     }
 
-    /// Takes the value of a flag. `place` is the name of the field in etcd's structures.
-    fn take(
+    /// Takes the value of a flag. `go_field` is the name of the field in etcd's structures.
+    fn read_value(
         &mut self,
         flag: &'static str,
-        place: &str,
+        go_field: &str,
         value: Yaml,
     ) -> Result<(), ConfigFileError> {
-        let wrong = |what: String, go_type: &str| {
-            mismatch(&what, &format!("struct field {place} of type {go_type}"))
+        let type_error = |found_type: String, go_type: &str| {
+            unmarshal_error(&found_type, &format!("struct field {go_field} of type {go_type}"))
         };
-        let is_own_list = OWN_LISTS.contains(&flag);
-        if is_own_list || LISTS.contains(&flag) {
+        let is_etcdd_list = ETCDD_LIST_FLAGS.contains(&flag);
+        if is_etcdd_list || ETCD_LIST_FLAGS.contains(&flag) {
             let value = match value {
-                Yaml::Text(text) if is_own_list && text.is_empty() => Yaml::Null,
-                Yaml::Text(_) if is_own_list => Yaml::List(vec![value]),
+                Yaml::Text(text) if is_etcdd_list && text.is_empty() => Yaml::Null,
+                Yaml::Text(_) if is_etcdd_list => Yaml::List(vec![value]),
                 value => value,
             };
             let items = match value {
                 Yaml::List(items) => items.into_iter().map(|item| match item {
                     Yaml::Text(text) => Ok(text),
                     Yaml::Null => Ok(String::new()),
-                    other => Err(wrong(word(&other).to_owned(), "string")),
+                    other => Err(type_error(json_type_name(&other).to_owned(), "string")),
                 }),
                 Yaml::Null => return Ok(()),
-                other => return Err(wrong(word(&other).to_owned(), "[]string")),
+                other => return Err(type_error(json_type_name(&other).to_owned(), "[]string")),
             };
             let items = items.collect::<Result<Vec<_>, _>>()?;
             if flag == CLIENT_COMMON_NAMES {
@@ -273,17 +274,18 @@ impl ConfigFile {
             return Ok(());
         }
         let row = find(flag).expect("the tables name flags that exist");
-        let text = text(row, &value).map_err(|WrongType(what)| wrong(what, go_type(row)))?;
+        let text = flag_text(row, &value)
+            .map_err(|WrongType(found_type)| type_error(found_type, go_type(row)))?;
         self.values.extend(text.map(|text| (flag, text)));
         Ok(())
     }
 }
 
 /// The flag whose key this is. Like Go's JSON library, this ignores case.
-fn top_level(key: &str) -> Option<&'static str> {
+fn top_level_flag(key: &str) -> Option<&'static str> {
     let has_key = |flag: &&str| {
-        let mut elsewhere = SECTIONS.iter().flat_map(|section| section.keys);
-        !WITHOUT_KEY.contains(flag) && !elsewhere.any(|(_, known)| known == flag)
+        let mut section_keys = SECTIONS.iter().flat_map(|section| section.keys);
+        !FLAGS_WITHOUT_KEY.contains(flag) && !section_keys.any(|(_, known)| known == flag)
     };
     let flag = find(key).or_else(|| find(&key.to_lowercase()));
     flag.map(|flag| flag.name).filter(has_key)
@@ -291,20 +293,20 @@ fn top_level(key: &str) -> Option<&'static str> {
 
 /// The flag of an earlier version whose key this is, and its value. etcd 3.7 ignores such keys, so
 /// a value that does not fit is no error: its key counts as unknown.
-fn former(key: &str, value: &Yaml) -> Option<(FormerFlag, String)> {
-    let former = FormerFlag::of_key(key)?;
-    let given = match (former.gate, value) {
+fn legacy_setting(key: &str, value: &Yaml) -> Option<(LegacyFlag, String)> {
+    let legacy = LegacyFlag::find_by_file_key(key)?;
+    let given = match (legacy.gate, value) {
         (Some(_), Yaml::Bool(is_on)) => is_on.to_string(),
         (Some(_), _) => return None,
         (None, _) => {
-            let flag = find(former.flag)?;
-            text(flag, value).ok().flatten().filter(|given| flag.kind.parse(given).is_ok())?
+            let flag = find(legacy.flag)?;
+            flag_text(flag, value).ok().flatten().filter(|given| flag.kind.parse(given).is_ok())?
         }
     };
-    Some((former, given))
+    Some((legacy, given))
 }
 
-fn same(a: &str, b: &str) -> bool {
+fn key_matches(a: &str, b: &str) -> bool {
     a.eq_ignore_ascii_case(b)
 }
 
@@ -313,14 +315,14 @@ struct WrongType(String);
 
 /// The value as a user would write it on the command line, or `None` if the default holds. The
 /// error says what the value is instead of the expected type.
-fn text(flag: &Flag, value: &Yaml) -> Result<Option<String>, WrongType> {
+fn flag_text(flag: &FlagDefinition, value: &Yaml) -> Result<Option<String>, WrongType> {
     let keeps_default =
         matches!(flag.kind, SettingType::Gates | SettingType::OneOf(_) | SettingType::Urls)
             || NEVER_EMPTY.contains(&flag.name);
     Ok(match (flag.kind, value) {
         (_, Yaml::Null) => None,
         (SettingType::Bool, Yaml::Bool(value)) => Some(value.to_string()),
-        (SettingType::Bool, other) => return Err(WrongType(word(other).to_owned())),
+        (SettingType::Bool, other) => return Err(WrongType(json_type_name(other).to_owned())),
         (
             SettingType::Duration
             | SettingType::Period
@@ -328,29 +330,29 @@ fn text(flag: &Flag, value: &Yaml) -> Result<Option<String>, WrongType> {
             | SettingType::Uint
             | SettingType::Uint32,
             value,
-        ) => Some(number(flag, value)?).filter(|text| !is_validity_of_zero(flag, text)),
+        ) => Some(number_text(flag, value)?).filter(|text| !is_zero_cert_validity(flag, text)),
         (_, Yaml::Text(text)) if text.is_empty() && keeps_default => None,
         // In a file, etcd accepts every value of `v2-deprecation`, the only flag of this kind.
         (SettingType::SomeOf(words), Yaml::Text(text)) if flag.kind.parse(text).is_err() => {
             words.first().map(|word| (*word).to_owned())
         }
         (_, Yaml::Text(text)) => Some(text.clone()),
-        (_, other) => return Err(WrongType(word(other).to_owned())),
+        (_, other) => return Err(WrongType(json_type_name(other).to_owned())),
     })
 }
 
 /// In a file, etcd takes certificates that are valid for no time as those of one year.
-fn is_validity_of_zero(flag: &Flag, text: &str) -> bool {
+fn is_zero_cert_validity(flag: &FlagDefinition, text: &str) -> bool {
     flag.name == "self-signed-cert-validity" && text == "0"
 }
 
 /// A number of the flag's kind. It may be in quotes, although etcd refuses that: the quotes cannot
 /// mean anything else. A duration is a number of nanoseconds.
-fn number(flag: &Flag, value: &Yaml) -> Result<String, WrongType> {
+fn number_text(flag: &FlagDefinition, value: &Yaml) -> Result<String, WrongType> {
     let number = match value {
         Yaml::Number(number) => number,
         Yaml::Text(text) if go::parse_int(text, go::Base::Ten).is_ok() => text,
-        other => return Err(WrongType(word(other).to_owned())),
+        other => return Err(WrongType(json_type_name(other).to_owned())),
     };
     let text = if matches!(flag.kind, SettingType::Duration | SettingType::Period) {
         format!("{number}ns")
@@ -364,8 +366,8 @@ fn number(flag: &Flag, value: &Yaml) -> Result<String, WrongType> {
 }
 
 /// The field of a flag in etcd's structures.
-fn place(flag: &str) -> String {
-    const OF_FILES: [&str; 8] = [
+fn go_field_path(flag: &str) -> String {
+    const CONFIG_JSON_FIELDS: [&str; 8] = [
         "advertise-client-urls",
         "cors",
         "feature-gates",
@@ -375,11 +377,11 @@ fn place(flag: &str) -> String {
         "listen-client-urls",
         "listen-peer-urls",
     ];
-    let owner = if OF_FILES.contains(&flag) { "configJSON" } else { "Config" };
+    let owner = if CONFIG_JSON_FIELDS.contains(&flag) { "configJSON" } else { "Config" };
     format!("configYAML.{owner}.{flag}")
 }
 
-fn go_type(flag: &Flag) -> &'static str {
+fn go_type(flag: &FlagDefinition) -> &'static str {
     match (flag.kind, flag.name) {
         (_, "quota-backend-bytes") => "int64",
         (_, "snapshot-count" | "snapshot-catchup-entries") => "uint64",
@@ -400,12 +402,12 @@ fn go_type(flag: &Flag) -> &'static str {
     }
 }
 
-fn mismatch(what: &str, target: &str) -> ConfigFileError {
-    ConfigFileError::WrongType { what: what.to_string(), target: target.to_string() }
+fn unmarshal_error(found_type: &str, target: &str) -> ConfigFileError {
+    ConfigFileError::WrongType { found_type: found_type.to_string(), target: target.to_string() }
 }
 
 /// The kind of a value, as Go's JSON library names it.
-fn word(value: &Yaml) -> &'static str {
+fn json_type_name(value: &Yaml) -> &'static str {
     match value {
         Yaml::Null => "null",
         Yaml::Bool(_) => "bool",
@@ -418,14 +420,18 @@ fn word(value: &Yaml) -> &'static str {
 
 /// The text of a file in UTF-8, or in UTF-16 with a byte-order mark, as Windows saves it.
 fn decode(bytes: &[u8]) -> Result<String, YamlError> {
-    let wide = |unit: fn([u8; 2]) -> u16, bytes: &[u8]| {
+    let decode_utf16 = |unit: fn([u8; 2]) -> u16, bytes: &[u8]| {
         let (units, rest) = bytes.as_chunks::<2>();
         let units: Vec<u16> = units.iter().map(|bytes| unit(*bytes)).collect();
         String::from_utf16(&units).ok().filter(|_| rest.is_empty())
     };
     let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => wide(u16::from_le_bytes, rest).ok_or(YamlError::InvalidUtf16)?,
-        [0xfe, 0xff, rest @ ..] => wide(u16::from_be_bytes, rest).ok_or(YamlError::InvalidUtf16)?,
+        [0xff, 0xfe, rest @ ..] => {
+            decode_utf16(u16::from_le_bytes, rest).ok_or(YamlError::InvalidUtf16)?
+        }
+        [0xfe, 0xff, rest @ ..] => {
+            decode_utf16(u16::from_be_bytes, rest).ok_or(YamlError::InvalidUtf16)?
+        }
         [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
             String::from_utf8(rest.to_vec()).map_err(|_| YamlError::InvalidUtf8)?
         }

@@ -7,18 +7,18 @@
 
 use std::collections::BTreeMap;
 
-use crate::secrets::{HIDDEN, SECRETS, without_login};
+use crate::secrets::{HIDDEN, SECRET_FLAGS, redact_url_credentials};
 
-use crate::advertise::{beside, host_name, own_addresses, reachable};
+use crate::advertise::{host_name, local_addresses, reachable_urls, urls_like_bootstrap_members};
 use crate::file::ConfigFile;
-use crate::former::FormerFlag;
-use crate::gates::Gates;
-use crate::table::{FLAGS, Flag, IGNORED, Support, find};
-use crate::value::{SettingType, Value, ValueError};
+use crate::gates::FeatureGates;
+use crate::legacy_flags::LegacyFlag;
+use crate::table::{FLAGS, FlagDefinition, FlagSupport, IGNORED, find};
+use crate::value::{SettingType, SettingValue, ValueError};
 
-impl Misuse {
+impl FlagParseError {
     fn refused(error: impl std::error::Error) -> Self {
-        Self::Refused(error.to_string())
+        Self::Invalid(error.to_string())
     }
 }
 
@@ -30,61 +30,61 @@ pub enum Invocation {
     /// Show the version.
     Version,
     /// Run a member with these settings.
-    Run(Settings),
+    Run(RawSettings),
 }
 
 /// The value of every flag, by name. Flags that are not given have their defaults.
 #[derive(Debug)]
-pub struct Settings {
-    values: BTreeMap<&'static str, Value>,
-    given: BTreeMap<&'static str, Origin>,
+pub struct RawSettings {
+    values: BTreeMap<&'static str, SettingValue>,
+    sources: BTreeMap<&'static str, SettingSource>,
     /// The last text of each given flag.
-    pub(crate) texts: BTreeMap<&'static str, String>,
+    pub(crate) raw_values: BTreeMap<&'static str, String>,
     /// The items of the lists in a configuration file.
     lists: BTreeMap<&'static str, Vec<String>>,
     /// The common names that client certificates may have. Only a configuration file sets them.
     pub(crate) client_common_names: Vec<String>,
     /// Messages to write once the log is open.
-    pub remarks: Vec<Remark>,
+    pub notices: Vec<StartupNotice>,
 }
 
 /// Where a setting comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Origin {
+enum SettingSource {
     File,
     Flag,
-    Variable,
+    EnvVar,
 }
 
-impl Origin {
+impl SettingSource {
     /// The flag, variable or key for the setting with this name.
     fn describe(self, name: &str) -> String {
         match self {
             Self::File => format!("{name} in --config-file"),
             Self::Flag => format!("--{name}"),
-            Self::Variable => variable(name),
+            Self::EnvVar => env_var_name(name),
         }
     }
 }
 
 /// A message about a flag or variable, to be written once the log is open.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Remark {
+pub enum StartupNotice {
     /// The configuration file that replaces all other flags and variables.
     File(String),
     /// A setting of an earlier version of etcd.
-    Former {
+    LegacyFlag {
         /// The flag, variable or key.
         setting: String,
         /// The flag and the value that replace it.
         replacement: String,
     },
     /// A setting without effect.
-    Idle {
+    NoEffect {
         /// The flag, variable or key.
         setting: String,
         /// The reason.
-        why: &'static str,
+        reason: &'static str,
     },
     /// A flag that etcd ignores, too.
     IgnoredFlag(String),
@@ -110,13 +110,13 @@ pub enum Remark {
 
 /// Why the arguments or variables are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Misuse {
+pub enum FlagParseError {
     /// An error of Go's `flag` package. The usage is shown with it.
     #[error("{0}")]
     Syntax(String),
     /// An error of etcd itself.
     #[error("{0}")]
-    Refused(String),
+    Invalid(String),
     /// Both a flag and its environment variable are set. The text is the variable's name.
     #[error("{SHADOWED}: {0}")]
     Shadowed(String),
@@ -134,9 +134,9 @@ pub const SHADOWED: &str = "conflicting environment variable is shadowed by corr
 pub fn parse(
     arguments: impl IntoIterator<Item = String>,
     variables: impl IntoIterator<Item = (String, String)>,
-) -> Result<Invocation, Misuse> {
-    let mut settings = Settings::defaults();
-    if let Some(Stop::Help) = settings.take_arguments(arguments)? {
+) -> Result<Invocation, FlagParseError> {
+    let mut settings = RawSettings::defaults();
+    if let Some(EarlyExit::Help) = settings.parse_arguments(arguments)? {
         return Ok(Invocation::Help);
     }
     if settings.bool("version") {
@@ -144,25 +144,28 @@ pub fn parse(
     }
     let variables = variables.into_iter().filter(|(name, _)| name.starts_with(PREFIX));
     let variables: BTreeMap<String, String> = variables.collect();
-    let files = [settings.text("config-file"), variables.get(FILE).map_or("", String::as_str)];
+    let files = [
+        settings.text("config-file"),
+        variables.get(CONFIG_FILE_ENV_VAR).map_or("", String::as_str),
+    ];
     let file = files.into_iter().find(|file| !file.is_empty()).map(str::to_owned);
     match file {
-        Some(file) => settings = Settings::from_file(&file, settings.remarks)?,
+        Some(file) => settings = RawSettings::from_file(&file, settings.notices)?,
         None => {
-            settings.take_variables(variables)?;
-            settings.advertise_listeners()?;
+            settings.parse_env_vars(variables)?;
+            settings.apply_derived_defaults()?;
         }
     }
-    settings.remark_idle();
+    settings.note_ineffective_settings();
     Ok(Invocation::Run(settings))
 }
 
 /// Why the arguments were not read to their end.
-pub(crate) enum Stop {
+pub(crate) enum EarlyExit {
     Help,
 }
 
-impl Settings {
+impl RawSettings {
     pub(crate) fn defaults() -> Self {
         let values = FLAGS.iter().map(|flag| {
             // The default may be no valid value, for example an empty list of URLs. It is kept as
@@ -173,42 +176,44 @@ impl Settings {
         });
         Self {
             values: values.collect(),
-            given: BTreeMap::new(),
-            texts: BTreeMap::new(),
+            sources: BTreeMap::new(),
+            raw_values: BTreeMap::new(),
             lists: BTreeMap::new(),
             client_common_names: Vec::new(),
-            remarks: Vec::new(),
+            notices: Vec::new(),
         }
     }
 
     /// The settings of a configuration file, with the remarks on the command line.
-    fn from_file(path: &str, mut remarks: Vec<Remark>) -> Result<Self, Misuse> {
-        let file = ConfigFile::read(path).map_err(Misuse::refused)?;
-        remarks.push(Remark::File(path.to_owned()));
-        let mut settings = Self::with_values_of(file, remarks)?;
-        settings.advertise_listeners()?;
+    fn from_file(path: &str, mut notices: Vec<StartupNotice>) -> Result<Self, FlagParseError> {
+        let file = ConfigFile::read(path).map_err(FlagParseError::refused)?;
+        notices.push(StartupNotice::File(path.to_owned()));
+        let mut settings = Self::with_values_of(file, notices)?;
+        settings.apply_derived_defaults()?;
         // Without a file, a member that listens on other client URLs must advertise some. With one,
         // etcd advertises its default.
-        settings.given.entry("advertise-client-urls").or_insert(Origin::File);
+        settings.sources.entry("advertise-client-urls").or_insert(SettingSource::File);
         Ok(settings)
     }
 
     /// The defaults, replaced by the values in a file.
     pub(crate) fn with_values_of(
         file: ConfigFile,
-        mut remarks: Vec<Remark>,
-    ) -> Result<Self, Misuse> {
-        remarks.extend(file.unknown.into_iter().map(Remark::UnknownKey));
+        mut notices: Vec<StartupNotice>,
+    ) -> Result<Self, FlagParseError> {
+        notices.extend(file.unknown.into_iter().map(StartupNotice::UnknownKey));
         let (client_common_names, lists) = (file.client_common_names, file.lists);
-        let mut settings = Self { client_common_names, lists, remarks, ..Self::defaults() };
+        let mut settings = Self { client_common_names, lists, notices, ..Self::defaults() };
         // These come first, so that the newer keys win.
-        for (former, text) in file.former {
-            settings.set_former(former, &text, Origin::File).map_err(Misuse::refused)?;
+        for (legacy, text) in file.legacy {
+            settings
+                .set_legacy(legacy, &text, SettingSource::File)
+                .map_err(FlagParseError::refused)?;
         }
         for (name, text) in file.values {
             let flag = find(name).expect("the file's keys are flags");
-            settings.set(flag, &text, Origin::File).map_err(|error| {
-                Misuse::Refused(match flag.kind {
+            settings.set(flag, &text, SettingSource::File).map_err(|error| {
+                FlagParseError::Invalid(match flag.kind {
                     SettingType::Urls => format!("unexpected error setting up {name}: {error}"),
                     SettingType::OneOf(_) => format!("unexpected clusterState {text:?}"),
                     _ => error.to_string(),
@@ -218,10 +223,10 @@ impl Settings {
         Ok(settings)
     }
 
-    pub(crate) fn take_arguments(
+    pub(crate) fn parse_arguments(
         &mut self,
         arguments: impl IntoIterator<Item = String>,
-    ) -> Result<Option<Stop>, Misuse> {
+    ) -> Result<Option<EarlyExit>, FlagParseError> {
         let mut arguments = arguments.into_iter();
         while let Some(argument) = arguments.next() {
             let Some(body) = argument.strip_prefix('-').filter(|body| !body.is_empty()) else {
@@ -233,8 +238,8 @@ impl Settings {
                 return arguments.next().map_or(Ok(None), |next| Err(not_a_flag(&next)));
             }
             if body.starts_with(['-', '=']) {
-                let argument = without_login(&argument);
-                return Err(Misuse::Syntax(format!("bad flag syntax: {argument}")));
+                let argument = redact_url_credentials(&argument);
+                return Err(FlagParseError::Syntax(format!("bad flag syntax: {argument}")));
             }
             let (name, value) = match body.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
@@ -242,138 +247,155 @@ impl Settings {
             };
             if IGNORED.contains(&name) {
                 // These flags are all switches, so the next argument is not a value.
-                self.remarks.push(Remark::IgnoredFlag(name.to_owned()));
+                self.notices.push(StartupNotice::IgnoredFlag(name.to_owned()));
                 continue;
             }
-            if self.take_former_log_flag(name, value.as_deref(), &mut arguments)? {
+            if self.parse_legacy_log_flag(name, value.as_deref(), &mut arguments)? {
                 continue;
             }
-            let former = FormerFlag::find(name);
-            let Some(flag) = find(former.map_or(name, |former| former.flag)) else {
+            let legacy = LegacyFlag::find(name);
+            let Some(flag) = find(legacy.map_or(name, |legacy| legacy.flag)) else {
                 if name == "help" || name == "h" {
-                    return Ok(Some(Stop::Help));
+                    return Ok(Some(EarlyExit::Help));
                 }
-                return Err(Misuse::Syntax(format!("flag provided but not defined: -{name}")));
+                return Err(FlagParseError::Syntax(format!(
+                    "flag provided but not defined: -{name}"
+                )));
             };
             let is_switch = flag.kind == SettingType::Bool
-                || former.is_some_and(|former| former.gate.is_some());
+                || legacy.is_some_and(|legacy| legacy.gate.is_some());
             let value = match value {
                 Some(value) => value,
                 None if is_switch => "true".to_owned(),
-                None => arguments.next().ok_or_else(|| without_argument(name))?,
+                None => arguments.next().ok_or_else(|| missing_argument(name))?,
             };
-            let set = match former {
-                Some(former) => self.set_former(former, &value, Origin::Flag),
-                None => self.set(flag, &value, Origin::Flag),
+            let set = match legacy {
+                Some(legacy) => self.set_legacy(legacy, &value, SettingSource::Flag),
+                None => self.set(flag, &value, SettingSource::Flag),
             };
             set.map_err(|error| {
                 let kind = if is_switch { "boolean value" } else { "value" };
                 let flag_word = if is_switch { "" } else { "flag " };
-                Misuse::Syntax(format!("invalid {kind} {value:?} for {flag_word}-{name}: {error}"))
+                FlagParseError::Syntax(format!(
+                    "invalid {kind} {value:?} for {flag_word}-{name}: {error}"
+                ))
             })?;
         }
         Ok(None)
     }
 
     /// Takes a flag for the log that only etcd 3.4 has. Returns whether it is one of them.
-    fn take_former_log_flag(
+    fn parse_legacy_log_flag(
         &mut self,
         name: &str,
         value: Option<&str>,
         arguments: &mut impl Iterator<Item = String>,
-    ) -> Result<bool, Misuse> {
-        let remark = match name {
+    ) -> Result<bool, FlagParseError> {
+        let notice = match name {
             "debug" => {
                 let value = value.unwrap_or("true");
                 let parsed = SettingType::Bool.parse(value).map_err(|error| {
-                    Misuse::Syntax(format!("invalid boolean value {value:?} for -{name}: {error}"))
+                    FlagParseError::Syntax(format!(
+                        "invalid boolean value {value:?} for -{name}: {error}"
+                    ))
                 })?;
-                let level = if matches!(parsed, Value::Bool(true)) { "debug" } else { "info" };
+                let level =
+                    if matches!(parsed, SettingValue::Bool(true)) { "debug" } else { "info" };
                 // This changes only the default, so that `--log-level` and its variable win.
-                if !self.is_given("log-level") {
-                    self.values.insert("log-level", Value::Text(level.to_owned()));
+                if !self.is_set_explicitly("log-level") {
+                    self.values.insert("log-level", SettingValue::Text(level.to_owned()));
                 }
                 let replacement = format!("--log-level={level}");
-                Remark::Former { setting: Origin::Flag.describe(name), replacement }
+                StartupNotice::LegacyFlag {
+                    setting: SettingSource::Flag.describe(name),
+                    replacement,
+                }
             }
             "log-package-levels" => {
                 if value.is_none() && arguments.next().is_none() {
-                    return Err(without_argument(name));
+                    return Err(missing_argument(name));
                 }
-                let why = "--log-level sets the level of all lines";
-                Remark::Idle { setting: Origin::Flag.describe(name), why }
+                let reason = "--log-level sets the level of all lines";
+                StartupNotice::NoEffect { setting: SettingSource::Flag.describe(name), reason }
             }
             _ => return Ok(false),
         };
-        self.remarks.push(remark);
+        self.notices.push(notice);
         Ok(true)
     }
 
     /// Reads the variables of flags that are not given. If a flag and its variable are both set,
     /// this is an error, even if the variable is empty. Otherwise users would have to know which
     /// one counts.
-    pub(crate) fn take_variables(
+    pub(crate) fn parse_env_vars(
         &mut self,
         mut variables: BTreeMap<String, String>,
-    ) -> Result<(), Misuse> {
+    ) -> Result<(), FlagParseError> {
         // The name looks like that of a flag's variable, but etcd's images set it to their version.
         if let Some((name, value)) = variables.remove_entry("ETCD_VERSION") {
-            self.remarks.push(Remark::SpecialVariable { name, value });
+            self.notices.push(StartupNotice::SpecialVariable { name, value });
         }
-        let shadowed = self.given.keys().map(|flag| variable(flag));
+        let shadowed = self.sources.keys().map(|flag| env_var_name(flag));
         if let Some(name) = shadowed.into_iter().find(|name| variables.contains_key(name)) {
-            return Err(Misuse::Shadowed(name));
+            return Err(FlagParseError::Shadowed(name));
         }
         // If several variables are wrong, etcd names the last one.
-        let mut wrong = None;
+        let mut last_error = None;
         for &flag in &*FLAGS {
-            let name = variable(flag.name);
+            let name = env_var_name(flag.name);
             let Some(value) = variables.remove(&name).filter(|value| !value.is_empty()) else {
                 continue;
             };
-            match self.set(flag, &value, Origin::Variable) {
+            match self.set(flag, &value, SettingSource::EnvVar) {
                 Ok(()) => {
                     let value =
-                        if SECRETS.contains(&flag.name) { HIDDEN.to_owned() } else { value };
-                    self.remarks.push(Remark::UsedVariable { name, value });
+                        if SECRET_FLAGS.contains(&flag.name) { HIDDEN.to_owned() } else { value };
+                    self.notices.push(StartupNotice::UsedVariable { name, value });
                 }
-                Err(error) => wrong = Some(format!("invalid value {value:?} for {name}: {error}")),
+                Err(error) => {
+                    last_error = Some(format!("invalid value {value:?} for {name}: {error}"))
+                }
             }
         }
-        for former in FormerFlag::all() {
+        for legacy in LegacyFlag::all() {
             // The newer name wins. The variable is then reported as unknown.
-            if former.gate.is_none() && self.is_given(former.flag) {
+            if legacy.gate.is_none() && self.is_set_explicitly(legacy.flag) {
                 continue;
             }
-            let name = variable(&former.name());
+            let name = env_var_name(&legacy.name());
             if let Some(value) = variables.remove(&name).filter(|value| !value.is_empty())
-                && let Err(error) = self.set_former(former, &value, Origin::Variable)
+                && let Err(error) = self.set_legacy(legacy, &value, SettingSource::EnvVar)
             {
-                wrong = Some(format!("invalid value {value:?} for {name}: {error}"));
+                last_error = Some(format!("invalid value {value:?} for {name}: {error}"));
             }
         }
         let unknown = variables.into_iter().map(|(name, value)| {
             // Images of etcd have variables of their own, such as `ETCD_ROOT_PASSWORD`.
             let is_secret = ["JOURNAL", "PASS", "SECRET"].iter().any(|word| name.contains(word));
-            format!("{name}={}", without_login(if is_secret { HIDDEN } else { &value }))
+            format!("{name}={}", redact_url_credentials(if is_secret { HIDDEN } else { &value }))
         });
-        self.remarks.extend(unknown.map(Remark::UnknownVariable));
-        wrong.map_or(Ok(()), |wrong| Err(Misuse::Refused(wrong)))
+        self.notices.extend(unknown.map(StartupNotice::UnknownVariable));
+        last_error.map_or(Ok(()), |last_error| Err(FlagParseError::Invalid(last_error)))
     }
 
-    fn set(&mut self, flag: &Flag, text: &str, origin: Origin) -> Result<(), ValueError> {
+    fn set(
+        &mut self,
+        flag: &FlagDefinition,
+        text: &str,
+        origin: SettingSource,
+    ) -> Result<(), ValueError> {
         // etcd ignores an empty list of URLs, but treats the flag as given.
         if flag.kind != SettingType::Urls || !text.is_empty() {
             let value = match (flag.kind.parse(text)?, self.values.remove(flag.name)) {
-                (Value::Gates(later), Some(Value::Gates(former))) => {
-                    Value::Gates(former.and(later))
+                (SettingValue::Gates(later), Some(SettingValue::Gates(earlier))) => {
+                    SettingValue::Gates(earlier.merge(later))
                 }
                 (value, _) => value,
             };
             self.values.insert(flag.name, value);
         }
-        self.given.insert(flag.name, origin);
-        self.texts.insert(flag.name, text.to_owned());
+        self.sources.insert(flag.name, origin);
+        self.raw_values.insert(flag.name, text.to_owned());
         Ok(())
     }
 
@@ -381,12 +403,13 @@ impl Settings {
     /// it is given others. The autopilot also has other defaults.
     ///
     /// The host `0.0.0.0` becomes an address of this machine, because members need different URLs.
-    fn advertise_listeners(&mut self) -> Result<(), Misuse> {
+    fn apply_derived_defaults(&mut self) -> Result<(), FlagParseError> {
         if self.bool("autopilot") {
             for (name, value) in AUTOPILOT_DEFAULTS.into_iter().chain([("name", &*host_name())]) {
-                if !self.is_given(name) {
+                if !self.is_set_explicitly(name) {
                     let flag = find(name).expect("the table has these flags");
-                    self.set(flag, value, self.given["autopilot"]).map_err(Misuse::refused)?;
+                    self.set(flag, value, self.sources["autopilot"])
+                        .map_err(FlagParseError::refused)?;
                 }
             }
         } else if self.text("journal").is_empty() {
@@ -396,98 +419,106 @@ impl Settings {
             ("listen-client-urls", "advertise-client-urls"),
             ("listen-peer-urls", "initial-advertise-peer-urls"),
         ] {
-            let source = if self.is_given(advertise) { advertise } else { listen };
-            let Some(origin) = self.given.get(source).copied() else { continue };
-            let (listening, founders) = (self.urls(source), self.urls_if_any("autopilot-founders"));
-            let urls = founders.and_then(|founders| beside(&listening, &founders, &host_name()));
-            let urls = urls.or_else(|| reachable(&listening, own_addresses)).ok_or_else(|| {
-                Misuse::Refused(format!(
+            let source = if self.is_set_explicitly(advertise) { advertise } else { listen };
+            let Some(origin) = self.sources.get(source).copied() else { continue };
+            let (listening, bootstrap_urls) =
+                (self.urls(source), self.urls_if_any("autopilot-founders"));
+            let urls = bootstrap_urls.and_then(|bootstrap_urls| {
+                urls_like_bootstrap_members(&listening, &bootstrap_urls, &host_name())
+            });
+            let urls = urls.or_else(|| reachable_urls(&listening, local_addresses)).ok_or_else(|| {
+                FlagParseError::Invalid(format!(
                     "--{advertise} must name an address, because the host name of this machine has \
                      none that others can reach"
                 ))
             })?;
             let flag = find(advertise).expect("the table has both flags");
-            self.set(flag, &urls, origin).map_err(Misuse::refused)?;
+            self.set(flag, &urls, origin).map_err(FlagParseError::refused)?;
         }
         Ok(())
     }
 
     /// Sets the flag that replaces a former one.
-    fn set_former(
+    fn set_legacy(
         &mut self,
-        former: FormerFlag,
+        legacy: LegacyFlag,
         text: &str,
-        origin: Origin,
+        origin: SettingSource,
     ) -> Result<(), ValueError> {
-        let (name, value) = (former.name(), former.translate(text));
-        self.set(find(former.flag).expect("the tables name flags that exist"), &value, origin)?;
+        let (name, value) = (legacy.name(), legacy.translate(text));
+        self.set(find(legacy.flag).expect("the tables name flags that exist"), &value, origin)?;
         let setting = origin.describe(&name);
-        let replacement = format!("--{}={value}", former.flag);
-        self.remarks.push(Remark::Former { setting, replacement });
+        let replacement = format!("--{}={value}", legacy.flag);
+        self.notices.push(StartupNotice::LegacyFlag { setting, replacement });
         Ok(())
     }
 
     /// Adds a remark for each setting that has no effect.
-    fn remark_idle(&mut self) {
-        let is_idle =
-            |flag: &&Flag| flag.support == Support::WithoutEffect && self.is_given(flag.name);
+    fn note_ineffective_settings(&mut self) {
+        let is_ineffective = |flag: &&FlagDefinition| {
+            flag.support == FlagSupport::WithoutEffect && self.is_set_explicitly(flag.name)
+        };
         let flags = FLAGS
             .iter()
             .copied()
-            .filter(is_idle)
-            .map(|flag| (self.as_given(flag.name), flag.meaning));
+            .filter(is_ineffective)
+            .map(|flag| (self.describe_source(flag.name), flag.description));
         let gates = self.gates().without_effect();
-        let gates = gates.map(|(gate, why)| (self.gate_as_given(&gate), why));
-        let idle: Vec<_> = flags.chain(gates).collect();
-        self.remarks.extend(idle.into_iter().map(|(setting, why)| Remark::Idle { setting, why }));
+        let gates = gates.map(|(gate, reason)| (self.describe_gate_source(&gate), reason));
+        let ineffective: Vec<_> = flags.chain(gates).collect();
+        self.notices.extend(
+            ineffective
+                .into_iter()
+                .map(|(setting, reason)| StartupNotice::NoEffect { setting, reason }),
+        );
     }
 
     /// The flag, variable or key that set this setting.
-    fn as_given(&self, name: &str) -> String {
-        self.given.get(name).unwrap_or(&Origin::Flag).describe(name)
+    fn describe_source(&self, name: &str) -> String {
+        self.sources.get(name).unwrap_or(&SettingSource::Flag).describe(name)
     }
 
-    fn gate_as_given(&self, gate: &str) -> String {
+    fn describe_gate_source(&self, gate: &str) -> String {
         const GATES: &str = "feature-gates";
-        match self.given.get(GATES) {
-            Some(Origin::File) => format!("{GATES}: {gate} in --config-file"),
-            _ => format!("{}={gate}", self.as_given(GATES)),
+        match self.sources.get(GATES) {
+            Some(SettingSource::File) => format!("{GATES}: {gate} in --config-file"),
+            _ => format!("{}={gate}", self.describe_source(GATES)),
         }
     }
 
     /// Whether a flag, its variable or its key is given.
-    pub(crate) fn is_given(&self, name: &str) -> bool {
-        self.given.contains_key(name)
+    pub(crate) fn is_set_explicitly(&self, name: &str) -> bool {
+        self.sources.contains_key(name)
     }
 
-    pub(crate) fn value(&self, name: &str) -> &Value {
+    pub(crate) fn value(&self, name: &str) -> &SettingValue {
         self.values.get(name).unwrap_or_else(|| panic!("there is no flag {name}"))
     }
 
     pub(crate) fn bool(&self, name: &str) -> bool {
         match self.value(name) {
-            Value::Bool(value) => *value,
+            SettingValue::Bool(value) => *value,
             other => panic!("flag {name} holds {other:?}"),
         }
     }
 
-    pub(crate) fn gates(&self) -> &Gates {
+    pub(crate) fn gates(&self) -> &FeatureGates {
         match self.value("feature-gates") {
-            Value::Gates(value) => value,
+            SettingValue::Gates(value) => value,
             other => panic!("flag feature-gates holds {other:?}"),
         }
     }
 
     pub(crate) fn int(&self, name: &str) -> i64 {
         match self.value(name) {
-            Value::Int(value) => *value,
+            SettingValue::Int(value) => *value,
             other => panic!("flag {name} holds {other:?}"),
         }
     }
 
     pub(crate) fn text(&self, name: &str) -> &str {
         match self.value(name) {
-            Value::Text(value) => value,
+            SettingValue::Text(value) => value,
             other => panic!("flag {name} holds {other:?}"),
         }
     }
@@ -504,7 +535,7 @@ impl Settings {
 
     pub(crate) fn uint(&self, name: &str) -> u64 {
         match self.value(name) {
-            Value::Uint(value) => *value,
+            SettingValue::Uint(value) => *value,
             other => panic!("flag {name} holds {other:?}"),
         }
     }
@@ -516,27 +547,27 @@ impl Settings {
     /// The URLs of a flag that has none by default.
     pub(crate) fn urls_if_any(&self, name: &str) -> Option<urls::Urls> {
         match self.value(name) {
-            Value::Urls(value) => Some(value.clone()),
-            Value::Text(text) if text.is_empty() => None,
+            SettingValue::Urls(value) => Some(value.clone()),
+            SettingValue::Text(text) if text.is_empty() => None,
             other => panic!("flag {name} holds {other:?}"),
         }
     }
 }
 
-fn without_argument(name: &str) -> Misuse {
-    Misuse::Syntax(format!("flag needs an argument: -{name}"))
+fn missing_argument(name: &str) -> FlagParseError {
+    FlagParseError::Syntax(format!("flag needs an argument: -{name}"))
 }
 
-fn not_a_flag(argument: &str) -> Misuse {
-    Misuse::Refused(format!("{:?} is not a valid flag", without_login(argument)))
+fn not_a_flag(argument: &str) -> FlagParseError {
+    FlagParseError::Invalid(format!("{:?} is not a valid flag", redact_url_credentials(argument)))
 }
 
 const PREFIX: &str = "ETCD_";
 
 /// The variable of `--config-file`.
-const FILE: &str = "ETCD_CONFIG_FILE";
+const CONFIG_FILE_ENV_VAR: &str = "ETCD_CONFIG_FILE";
 
-fn variable(flag: &str) -> String {
+fn env_var_name(flag: &str) -> String {
     format!("{PREFIX}{}", flag.replace('-', "_").to_uppercase())
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::file::ConfigFile;
-use crate::flags::Settings;
+use crate::flags::RawSettings;
 use crate::table::FLAGS;
 
 /// The name and the default value of each flag.
@@ -13,14 +13,17 @@ pub fn defaults() -> Vec<(&'static str, &'static str)> {
 }
 
 /// The settings in arguments and variables.
-pub fn read_flags(arguments: Vec<String>, variables: BTreeMap<String, String>) -> Option<Settings> {
-    let mut settings = Settings::defaults();
-    settings.take_arguments(arguments).ok()?;
-    settings.take_variables(variables).ok()?;
+pub fn read_flags(
+    arguments: Vec<String>,
+    variables: BTreeMap<String, String>,
+) -> Option<RawSettings> {
+    let mut settings = RawSettings::defaults();
+    settings.parse_arguments(arguments).ok()?;
+    settings.parse_env_vars(variables).ok()?;
     Some(settings)
 }
 
 /// The settings in the contents of a file.
-pub fn read_file(bytes: &[u8]) -> Option<Settings> {
-    Settings::with_values_of(ConfigFile::parse(bytes).ok()?, Vec::new()).ok()
+pub fn read_file(bytes: &[u8]) -> Option<RawSettings> {
+    RawSettings::with_values_of(ConfigFile::parse(bytes).ok()?, Vec::new()).ok()
 }

@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 
 /// A feature gate of etcd 3.7.
-struct Gate {
+struct GateDefinition {
     name: &'static str,
-    stage: Stage,
-    support: Support,
+    stage: GateStage,
+    support: GateSupport,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum GateStage {
     /// Off unless it is asked for.
     Alpha,
     /// On unless it is turned off.
@@ -20,46 +20,47 @@ enum Stage {
 }
 
 /// Which values of a gate this server supports.
-enum Support {
+enum GateSupport {
     /// Both values.
-    Both,
+    Full,
     /// Both values, but they do not change anything, for this reason.
     WithoutEffect(&'static str),
 }
 
 /// All gates, except those that stand for a whole stage.
-static GATES: [Gate; 9] = [
-    gate("CompactHashCheck", Stage::Alpha, Support::Both),
-    gate("FastLeaseKeepAlive", Stage::Beta, Support::Both),
-    gate("InitialCorruptCheck", Stage::Alpha, Support::Both),
-    gate("LeaseCheckpoint", Stage::Alpha, Support::Both),
-    gate("LeaseCheckpointPersist", Stage::Alpha, Support::Both),
-    gate("PriorityRequest", Stage::Alpha, Support::Both),
-    gate("SetMemberLocalAddr", Stage::Alpha, Support::Both),
+static GATES: [GateDefinition; 9] = [
+    gate("CompactHashCheck", GateStage::Alpha, GateSupport::Full),
+    gate("FastLeaseKeepAlive", GateStage::Beta, GateSupport::Full),
+    gate("InitialCorruptCheck", GateStage::Alpha, GateSupport::Full),
+    gate("LeaseCheckpoint", GateStage::Alpha, GateSupport::Full),
+    gate("LeaseCheckpointPersist", GateStage::Alpha, GateSupport::Full),
+    gate("PriorityRequest", GateStage::Alpha, GateSupport::Full),
+    gate("SetMemberLocalAddr", GateStage::Alpha, GateSupport::Full),
     gate(
         "StopGRPCServiceOnDefrag",
-        Stage::Alpha,
-        Support::WithoutEffect("a member answers requests while it defragments"),
+        GateStage::Alpha,
+        GateSupport::WithoutEffect("a member answers requests while it defragments"),
     ),
     gate(
         "TxnModeWriteWithSharedBuffer",
-        Stage::Beta,
-        Support::WithoutEffect(
+        GateStage::Beta,
+        GateSupport::WithoutEffect(
             "the gate chooses a buffer of bbolt, and there is no bbolt database",
         ),
     ),
 ];
 
 /// Gates that set all gates of a stage, except those that are set by their own names.
-const WHOLE_STAGES: [(&str, Stage); 2] = [("AllAlpha", Stage::Alpha), ("AllBeta", Stage::Beta)];
+const STAGE_GATES: [(&str, GateStage); 2] =
+    [("AllAlpha", GateStage::Alpha), ("AllBeta", GateStage::Beta)];
 
-const fn gate(name: &'static str, stage: Stage, support: Support) -> Gate {
-    Gate { name, stage, support }
+const fn gate(name: &'static str, stage: GateStage, support: GateSupport) -> GateDefinition {
+    GateDefinition { name, stage, support }
 }
 
 /// The gates that were set, in the order in which they were given.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Gates(Vec<(&'static str, bool)>);
+pub(crate) struct FeatureGates(Vec<(&'static str, bool)>);
 
 /// Why `--feature-gates` cannot be parsed. The messages are etcd's.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -72,10 +73,10 @@ pub(crate) enum GateError {
     Unknown { name: String },
 }
 
-impl Gates {
+impl FeatureGates {
     /// Reads a list of gates. The error has etcd's words.
     pub(crate) fn parse(text: &str) -> Result<Self, GateError> {
-        let mut said = BTreeMap::new();
+        let mut values = BTreeMap::new();
         for item in text.split(',').filter(|item| !item.is_empty()) {
             let Some((name, value)) = item.split_once('=') else {
                 return Err(GateError::MissingValue { item: item.trim().to_string() });
@@ -86,20 +87,20 @@ impl Gates {
                 value: value.to_string(),
                 error,
             })?;
-            said.insert(name, on);
+            values.insert(name, on);
         }
         // As in etcd, a value that cannot be read is reported before an unknown name.
-        let stages = WHOLE_STAGES.iter().map(|(name, _)| *name);
+        let stages = STAGE_GATES.iter().map(|(name, _)| *name);
         let known: Vec<&str> = GATES.iter().map(|gate| gate.name).chain(stages).collect();
         let find = |(name, on): (&str, bool)| {
             let known = known.iter().find(|known| **known == name);
             known.map(|name| (*name, on)).ok_or(GateError::Unknown { name: name.to_string() })
         };
-        Ok(Self(said.into_iter().map(find).collect::<Result<_, _>>()?))
+        Ok(Self(values.into_iter().map(find).collect::<Result<_, _>>()?))
     }
 
     /// Adds the gates of a later flag, because the flag may be given more than once.
-    pub(crate) fn and(mut self, later: Self) -> Self {
+    pub(crate) fn merge(mut self, later: Self) -> Self {
         self.0.extend(later.0);
         self
     }
@@ -108,29 +109,29 @@ impl Gates {
     /// value for its whole stage counts, and otherwise the default.
     pub(crate) fn is_on(&self, name: &str) -> bool {
         let gate = GATES.iter().find(|gate| gate.name == name);
-        self.state(gate.unwrap_or_else(|| panic!("there is no gate {name}")))
+        self.is_enabled(gate.unwrap_or_else(|| panic!("there is no gate {name}")))
     }
 
-    fn state(&self, gate: &Gate) -> bool {
-        let own = self.0.iter().rev().find(|(name, _)| *name == gate.name);
-        let stage = || self.0.iter().find(|(name, _)| WHOLE_STAGES.contains(&(name, gate.stage)));
-        own.or_else(stage).map_or(gate.is_on_by_default(), |(_, on)| *on)
+    fn is_enabled(&self, gate: &GateDefinition) -> bool {
+        let by_name = self.0.iter().rev().find(|(name, _)| *name == gate.name);
+        let stage = || self.0.iter().find(|(name, _)| STAGE_GATES.contains(&(name, gate.stage)));
+        by_name.or_else(stage).map_or(gate.is_on_by_default(), |(_, on)| *on)
     }
 
     /// The gates that were changed although they have no effect, as a user would write them, each
     /// with the reason.
     pub(crate) fn without_effect(&self) -> impl Iterator<Item = (String, &'static str)> {
         self.changed().filter_map(move |gate| match gate.support {
-            Support::WithoutEffect(why) => {
-                Some((format!("{}={}", gate.name, self.state(gate)), why))
+            GateSupport::WithoutEffect(reason) => {
+                Some((format!("{}={}", gate.name, self.is_enabled(gate)), reason))
             }
-            Support::Both => None,
+            GateSupport::Full => None,
         })
     }
 
     /// The gates whose value is not the default.
-    fn changed(&self) -> impl Iterator<Item = &'static Gate> {
-        GATES.iter().filter(move |gate| self.state(gate) != gate.is_on_by_default())
+    fn changed(&self) -> impl Iterator<Item = &'static GateDefinition> {
+        GATES.iter().filter(move |gate| self.is_enabled(gate) != gate.is_on_by_default())
     }
 }
 
@@ -139,16 +140,16 @@ pub(crate) type GateState = (&'static str, &'static str, bool);
 
 /// All gates. `setting` says whether one is on; a gate without effect has its default.
 pub(crate) fn states(setting: impl Fn(&str) -> Option<bool>) -> Vec<GateState> {
-    let state = |gate: &Gate| {
-        (gate.name, gate.stage.word(), setting(gate.name).unwrap_or(gate.is_on_by_default()))
+    let to_state = |gate: &GateDefinition| {
+        (gate.name, gate.stage.label(), setting(gate.name).unwrap_or(gate.is_on_by_default()))
     };
-    let stages = WHOLE_STAGES.iter().map(|(name, stage)| (*name, stage.word(), false));
-    GATES.iter().map(state).chain(stages).collect()
+    let stages = STAGE_GATES.iter().map(|(name, stage)| (*name, stage.label(), false));
+    GATES.iter().map(to_state).chain(stages).collect()
 }
 
-impl Stage {
+impl GateStage {
     /// The stage's name in metrics.
-    fn word(self) -> &'static str {
+    fn label(self) -> &'static str {
         match self {
             Self::Alpha => "ALPHA",
             Self::Beta => "BETA",
@@ -156,9 +157,9 @@ impl Stage {
     }
 }
 
-impl Gate {
+impl GateDefinition {
     fn is_on_by_default(&self) -> bool {
-        self.stage == Stage::Beta
+        self.stage == GateStage::Beta
     }
 }
 

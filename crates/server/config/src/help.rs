@@ -1,6 +1,6 @@
 //! The help, and the manual's reference of flags. Both are made from the table.
 
-use crate::table::{Flag, Support, TOPICS};
+use crate::table::{FlagDefinition, FlagSupport, TOPICS};
 
 /// The text above the tables of the reference.
 const INTRODUCTION: &str = "# etcdd flags
@@ -35,9 +35,10 @@ pub fn usage(commands: &[(&str, &str)]) -> String {
 /// The usage, and every flag with its default and meaning.
 #[must_use]
 pub fn help(commands: &[(&str, &str)]) -> String {
-    let entry =
-        |flag: &Flag| format!("  --{} '{}'\n    {}\n", flag.name, flag.default, meaning(flag));
-    usage(commands) + EXAMPLES + &groups(|title| format!("\n{title}:\n"), entry)
+    let entry = |flag: &FlagDefinition| {
+        format!("  --{} '{}'\n    {}\n", flag.name, flag.default, description(flag))
+    };
+    usage(commands) + EXAMPLES + &format_topics(|title| format!("\n{title}:\n"), entry)
 }
 
 /// The page `docs/reference/flags.md`.
@@ -45,26 +46,30 @@ pub fn help(commands: &[(&str, &str)]) -> String {
 pub fn reference() -> String {
     let heading =
         |title: &str| format!("\n## {title}\n\n| Flag | Default | Meaning |\n|---|---|---|\n");
-    let row = |flag: &Flag| {
+    let row = |flag: &FlagDefinition| {
         let default =
             if flag.default.is_empty() { String::new() } else { format!("`{}`", flag.default) };
-        let meaning = meaning(flag).replace('|', "\\|").replace('<', "\\<").replace('*', "\\*");
-        format!("| `--{}` | {default} | {meaning} |\n", flag.name)
+        let description =
+            description(flag).replace('|', "\\|").replace('<', "\\<").replace('*', "\\*");
+        format!("| `--{}` | {default} | {description} |\n", flag.name)
     };
-    INTRODUCTION.to_owned() + &groups(heading, row)
+    INTRODUCTION.to_owned() + &format_topics(heading, row)
 }
 
-fn groups(heading: impl Fn(&str) -> String, entry: impl Fn(&Flag) -> String) -> String {
-    let topic = |(title, flags): &(&str, &[Flag])| {
+fn format_topics(
+    heading: impl Fn(&str) -> String,
+    entry: impl Fn(&FlagDefinition) -> String,
+) -> String {
+    let topic = |(title, flags): &(&str, &[FlagDefinition])| {
         heading(title) + &flags.iter().map(&entry).collect::<String>()
     };
     TOPICS.iter().map(topic).collect()
 }
 
-fn meaning(flag: &Flag) -> String {
+fn description(flag: &FlagDefinition) -> String {
     match flag.support {
-        Support::Full => flag.meaning.to_owned(),
-        Support::WithoutEffect => format!("no effect: {}", flag.meaning),
+        FlagSupport::Full => flag.description.to_owned(),
+        FlagSupport::WithoutEffect => format!("no effect: {}", flag.description),
     }
 }
 

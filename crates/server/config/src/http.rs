@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use urls::Urls;
 
-use crate::Settings;
-use crate::value::Value;
+use crate::RawSettings;
+use crate::value::SettingValue;
 
 /// Which HTTP requests of clients are answered, beside gRPC calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,22 +21,23 @@ pub struct HttpConfig {
 }
 
 impl HttpConfig {
-    pub(crate) fn from_settings(settings: &Settings) -> Self {
+    pub(crate) fn from_settings(settings: &RawSettings) -> Self {
         Self {
             listen_urls: settings.urls_if_any("listen-client-http-urls"),
             cors: match settings.value("cors") {
-                Value::Urls(urls) => urls.to_strings().into_iter().collect(),
-                _ => list("*"),
+                SettingValue::Urls(urls) => urls.to_strings().into_iter().collect(),
+                _ => parse_set("*"),
             },
-            host_whitelist: list(settings.text("host-whitelist")),
+            host_whitelist: parse_set(settings.text("host-whitelist")),
             // The default does not ask for a gateway that is not compiled in.
             enable_grpc_gateway: settings.bool("enable-grpc-gateway")
-                && (cfg!(feature = "front-gateway") || settings.is_given("enable-grpc-gateway")),
+                && (cfg!(feature = "front-gateway")
+                    || settings.is_set_explicitly("enable-grpc-gateway")),
         }
     }
 }
 
 /// The values of a list, without repetitions.
-fn list(text: &str) -> BTreeSet<String> {
+fn parse_set(text: &str) -> BTreeSet<String> {
     text.split(',').map(str::to_owned).collect()
 }

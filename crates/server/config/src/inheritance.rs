@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use urls::Urls;
 
-use crate::flags::{AUTOPILOT_DEFAULTS, Settings};
+use crate::flags::{AUTOPILOT_DEFAULTS, RawSettings};
 use crate::table::find;
 
 /// The flags that `init` and `join` set, unless the operator does.
@@ -17,7 +17,7 @@ pub const INIT_DEFAULTS: [(&str, &str); 3] = [
 
 /// The flags that describe one machine or one start, or that `init` and `join` set themselves.
 /// A name that ends with `*` is a prefix.
-const LOCAL: &str = "advertise-client-urls audit-log-outputs \
+const MACHINE_LOCAL_FLAGS: &str = "advertise-client-urls audit-log-outputs \
     autopilot autopilot-founders autopilot-restore* backend \
     backup-identity-file backup-spill-dir cert-file client-cert-auth client-cert-file \
     client-key-file config-file data-dir discovery-* distributed-tracing-instance-id \
@@ -30,16 +30,16 @@ const LOCAL: &str = "advertise-client-urls audit-log-outputs \
 /// Whether other machines get a flag with this value.
 #[must_use]
 pub fn is_inherited(name: &str, value: &str) -> bool {
-    let is_any = |host: &str| host.parse::<IpAddr>().is_ok_and(|it| it.is_unspecified());
-    let fits_any_machine =
-        || Urls::parse_list(value).is_ok_and(|urls| urls.iter().all(|url| is_any(url.host())));
-    !LOCAL.split(' ').any(|pattern| matches(pattern, name))
-        && (!name.starts_with("listen-") || fits_any_machine())
+    let is_wildcard = |host: &str| host.parse::<IpAddr>().is_ok_and(|it| it.is_unspecified());
+    let has_only_wildcard_urls =
+        || Urls::parse_list(value).is_ok_and(|urls| urls.iter().all(|url| is_wildcard(url.host())));
+    !MACHINE_LOCAL_FLAGS.split(' ').any(|pattern| matches(pattern, name))
+        && (!name.starts_with("listen-") || has_only_wildcard_urls())
 }
 
 /// What to write instead of a variable that looks like a flag, but that no member reads.
 #[must_use]
-pub fn intended_variable(name: &str) -> Option<String> {
+pub fn suggest_env_var(name: &str) -> Option<String> {
     let lower = name.to_lowercase().replace('_', "-");
     let flag =
         ["etcdd-", "etcd-", "-"].iter().fold(&*lower, |it, prefix| it.trim_start_matches(prefix));
@@ -48,10 +48,11 @@ pub fn intended_variable(name: &str) -> Option<String> {
 }
 
 /// What a joining machine needs on top of its defaults to run with these settings.
-pub(crate) fn inherited_flags(settings: &Settings) -> BTreeMap<String, String> {
-    let removed = INIT_DEFAULTS.iter().filter_map(|(name, _)| Some((*name, find(name)?.default)));
-    let given = settings.texts.iter().map(|(name, text)| (*name, text.as_str()));
-    let flags = BTreeMap::from_iter(removed.chain(given)).into_iter().filter(|flag| {
+pub(crate) fn inherited_flags(settings: &RawSettings) -> BTreeMap<String, String> {
+    let plain_defaults =
+        INIT_DEFAULTS.iter().filter_map(|(name, _)| Some((*name, find(name)?.default)));
+    let explicit = settings.raw_values.iter().map(|(name, text)| (*name, text.as_str()));
+    let flags = BTreeMap::from_iter(plain_defaults.chain(explicit)).into_iter().filter(|flag| {
         is_inherited(flag.0, flag.1)
             && !INIT_DEFAULTS.contains(flag)
             && !AUTOPILOT_DEFAULTS.contains(flag)
@@ -66,25 +67,25 @@ fn matches(pattern: &str, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::secrets::SECRETS;
+    use crate::secrets::SECRET_FLAGS;
     use crate::table::FLAGS;
 
     #[test]
-    fn secrets_and_the_addresses_of_one_machine_are_not_inherited() {
-        for pattern in LOCAL.split(' ') {
+    fn secrets_and_machine_specific_addresses_are_not_inherited() {
+        for pattern in MACHINE_LOCAL_FLAGS.split(' ') {
             assert!(FLAGS.iter().any(|flag| matches(pattern, flag.name)), "{pattern}");
         }
-        assert!(!SECRETS.iter().any(|name| is_inherited(name, "")));
+        assert!(!SECRET_FLAGS.iter().any(|name| is_inherited(name, "")));
         assert!(!is_inherited("listen-metrics-urls", "http://10.0.0.1:2381"));
         assert!(is_inherited("listen-metrics-urls", "http://0.0.0.0:2381"));
         assert!(is_inherited("backend-batch-limit", "1"));
     }
 
     #[test]
-    fn flags_in_the_wrong_form_are_recognized() {
+    fn misspelled_environment_variables_get_a_suggestion() {
         for name in ["--log-level", "log-level", "ETCDD_LOG_LEVEL", "etcd_log_level"] {
-            assert_eq!(intended_variable(name).as_deref(), Some("ETCD_LOG_LEVEL"), "{name}");
+            assert_eq!(suggest_env_var(name).as_deref(), Some("ETCD_LOG_LEVEL"), "{name}");
         }
-        assert_eq!(["ETCD_LOG_LEVEL", "AWS_REGION"].map(intended_variable), [None, None]);
+        assert_eq!(["ETCD_LOG_LEVEL", "AWS_REGION"].map(suggest_env_var), [None, None]);
     }
 }

@@ -22,7 +22,6 @@
 //! `table.rs`, then [`parse`] and [`Config`].
 
 mod advertise;
-mod advice;
 mod audit;
 mod autopilot;
 pub mod build_info;
@@ -33,7 +32,6 @@ mod diagnostics;
 mod error;
 mod file;
 mod flags;
-mod former;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod gates;
@@ -41,16 +39,18 @@ mod help;
 mod http;
 mod inheritance;
 mod invalid;
+mod legacy_flags;
 mod live;
 mod logging;
 mod resources;
 pub mod secrets;
 mod security;
-mod shown;
+mod startup_fields;
 mod table;
 #[cfg(test)]
 mod tests;
 mod value;
+mod warnings;
 mod yaml;
 
 pub use self::audit::AuditConfig;
@@ -59,14 +59,14 @@ pub use advertise::host_name;
 pub use autopilot::{
     AutopilotConfig, AutopilotFlagError, BackupConfig, RECIPIENTS_FLAG, RestoreConfig,
 };
-pub use cluster::{ClusterConfig, JournalConfig, listing};
+pub use cluster::{ClusterConfig, JournalConfig, format_initial_cluster};
 pub use compaction::{AutoCompaction, CompactionSteps};
 pub use diagnostics::{DiagnosticsConfig, TracingConfig};
 pub use error::{Error, LOSS_REMEDY, OUTDATED_REMEDY};
-pub use flags::{Invocation, Misuse, Remark, SHADOWED, Settings, parse};
+pub use flags::{FlagParseError, Invocation, RawSettings, SHADOWED, StartupNotice, parse};
 pub use help::{help, reference, usage};
 pub use http::HttpConfig;
-pub use inheritance::{INIT_DEFAULTS, intended_variable, is_inherited};
+pub use inheritance::{INIT_DEFAULTS, is_inherited, suggest_env_var};
 pub use invalid::BadConfig;
 pub use live::{SharedSettingError, check_retention};
 pub use logging::{LogConfig, LogFormat, LogLevel, LogOutput, Rotation};

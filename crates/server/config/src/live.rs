@@ -8,8 +8,8 @@ use crate::autopilot::AutopilotFlagError;
 use crate::autopilot::{AutopilotConfig, canonical_host};
 use crate::compaction::AutoCompaction;
 use crate::config::{Config, quota};
-use crate::flags::Misuse;
-use crate::flags::Settings;
+use crate::flags::FlagParseError;
+use crate::flags::RawSettings;
 use crate::invalid::BadConfig;
 
 /// Why the shared settings of a cluster cannot be changed as requested.
@@ -26,7 +26,7 @@ pub enum SharedSettingError {
     RetentionNotACount,
     /// A value is invalid for its flag.
     #[error(transparent)]
-    Flag(#[from] Misuse),
+    Flag(#[from] FlagParseError),
     /// The compaction settings are invalid.
     #[error(transparent)]
     Compaction(#[from] BadConfig),
@@ -44,14 +44,14 @@ impl Config {
             // The mode has no effect then.
             disabled if disabled.retention().is_none() => ("periodic", "0".to_owned()),
             AutoCompaction::Periodic(period) => ("periodic", format_duration(period)),
-            AutoCompaction::Revision(kept) => ("revision", kept.to_string()),
+            AutoCompaction::Revision(revisions) => ("revision", revisions.to_string()),
         };
         let autopilot = &self.cluster.autopilot;
         let backups = autopilot.backups.as_ref().filter(|it| it.saves);
         let values = [
             ("auto-compaction-mode", Some(mode.to_owned())),
             ("auto-compaction-retention", Some(retention)),
-            ("backup-encrypt-to", backups.map(|it| joined(&it.recipients))),
+            ("backup-encrypt-to", backups.map(|it| join_sorted(&it.recipients))),
             ("backup-interval", backups.map(|it| format_duration(it.interval))),
             ("backup-keep-for", backups.map(|it| format_duration(it.keep_for))),
             ("backup-target", backups.map(|it| it.target.clone())),
@@ -59,7 +59,7 @@ impl Config {
                 "quota-backend-bytes",
                 Some(self.quota_bytes.map_or("-1".into(), |it| it.to_string())),
             ),
-            ("tls-san", Some(joined(&autopilot.sans))),
+            ("tls-san", Some(join_sorted(&autopilot.sans))),
         ];
         values.map(|(name, value)| (name.to_owned(), value.unwrap_or_default())).into()
     }
@@ -76,9 +76,9 @@ impl Config {
         self.check_live_names(changed.keys())?;
         values.retain(|_, value| !value.is_empty());
         values.extend(changed.clone());
-        let mut settings = Settings::defaults();
+        let mut settings = RawSettings::defaults();
         let arguments = values.iter().map(|(name, value)| format!("--{name}={value}"));
-        settings.take_arguments(arguments)?;
+        settings.parse_arguments(arguments)?;
         config.quota_bytes = quota(settings.int("quota-backend-bytes"));
         config.auto_compaction = AutoCompaction::from_settings(&settings)?;
         let AutopilotConfig { backups, sans, .. } = AutopilotConfig::read(&settings)?;
@@ -95,7 +95,7 @@ impl Config {
         let Some(name) = names.find(|name| !known.contains_key(*name)) else { return Ok(()) };
         Err(SharedSettingError::Unknown(
             name.to_string(),
-            joined(known.keys()).replace(',', ", ").to_string(),
+            join_sorted(known.keys()).replace(',', ", ").to_string(),
         ))
     }
 
@@ -118,6 +118,6 @@ pub fn check_retention(flags: &BTreeMap<String, String>) -> Result<(), SharedSet
     Ok(())
 }
 
-fn joined<'a>(items: impl IntoIterator<Item = &'a String>) -> String {
+fn join_sorted<'a>(items: impl IntoIterator<Item = &'a String>) -> String {
     Vec::from_iter(items.into_iter().map(String::as_str).collect::<BTreeSet<_>>()).join(",")
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 
-use crate::{BadConfig, Settings};
+use crate::{BadConfig, RawSettings};
 
 /// `--log-level`, `--log-format`, `--log-outputs` and the flags for rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,7 +76,7 @@ pub enum LogOutput {
 }
 
 impl LogOutput {
-    pub(crate) fn named(word: &str) -> Self {
+    pub(crate) fn from_name(word: &str) -> Self {
         match word {
             "default" | "stderr" => Self::Stderr,
             "stdout" => Self::Stdout,
@@ -92,20 +92,20 @@ impl LogLevel {
 
     /// Reads a level in upper or lower case, as etcd's logging library does.
     fn parse(text: &str) -> Result<Self, BadConfig> {
-        let small = text.to_ascii_lowercase();
-        let known = match small.as_str() {
+        let lowercase = text.to_ascii_lowercase();
+        let known = match lowercase.as_str() {
             "" => Some(Self::Info),
             "warning" => Some(Self::Warn),
             // In this library, a line of this level panics only in development.
             "dpanic" => Some(Self::Panic),
-            word => Self::ALL.into_iter().find(|known| known.word() == word),
+            word => Self::ALL.into_iter().find(|known| known.as_str() == word),
         };
         known.ok_or_else(|| BadConfig::LogLevel(text.to_owned()))
     }
 
     /// The name of the level in a line.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Debug => "debug",
             Self::Info => "info",
@@ -131,7 +131,7 @@ impl LogConfig {
     /// # Errors
     ///
     /// The first invalid setting.
-    pub fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
+    pub fn from_settings(settings: &RawSettings) -> Result<Self, BadConfig> {
         match settings.text("logger") {
             "zap" => {}
             "capnslog" => {
@@ -144,10 +144,10 @@ impl LogConfig {
             // Rotation may be meant for the audit log alone.
             let has_file = outputs.iter().any(|output| matches!(output, LogOutput::File(_)));
             if has_file || settings.text("audit-log-outputs").is_empty() {
-                check_rotated(&outputs)?;
+                check_rotation_outputs(&outputs)?;
             }
-            let rules = Rotation::parse(settings.text("log-rotation-config-json"));
-            Some(rules.map_err(|why| BadConfig::Log(why.to_string()))?)
+            let options = Rotation::parse(settings.text("log-rotation-config-json"));
+            Some(options.map_err(|why| BadConfig::Log(why.to_string()))?)
         } else {
             None
         };
@@ -166,7 +166,7 @@ impl LogConfig {
 }
 
 /// Checks that one file is written. Other outputs may exist, except that one alone has no file.
-fn check_rotated(outputs: &[LogOutput]) -> Result<(), BadConfig> {
+fn check_rotation_outputs(outputs: &[LogOutput]) -> Result<(), BadConfig> {
     let is_file = |output: &&LogOutput| !matches!(output, LogOutput::Stderr | LogOutput::Stdout);
     let files = outputs.iter().filter(is_file).count();
     if files > 1 || (files == 0 && outputs.len() == 1) {
@@ -185,8 +185,8 @@ enum RotationConfigError {
     Truncated,
     #[error("improperly formatted log rotation config: {0}")]
     Syntax(serde_json::Error),
-    #[error("invalid log rotation config: json: cannot unmarshal {what} into Go {target}")]
-    WrongType { what: String, target: String },
+    #[error("invalid log rotation config: json: cannot unmarshal {found_type} into Go {target}")]
+    WrongType { found_type: String, target: String },
 }
 
 impl Rotation {
@@ -202,28 +202,28 @@ impl Rotation {
     /// Reads the rules. Missing ones and 0 mean the default, as in etcd's library. The error begins
     /// with etcd's words.
     fn parse(text: &str) -> Result<Self, RotationConfigError> {
-        let rules: Json = serde_json::from_str(text).map_err(|error| match error.is_eof() {
+        let options: Json = serde_json::from_str(text).map_err(|error| match error.is_eof() {
             true => RotationConfigError::Truncated,
             false => RotationConfigError::Syntax(error),
         })?;
-        let Some(rules) = rules.as_object() else {
-            return Err(wrong_rule(&rules, "value of type embed.logRotationConfig"));
+        let Some(options) = options.as_object() else {
+            return Err(unmarshal_error(&options, "value of type embed.logRotationConfig"));
         };
-        let rule = |name: &str| {
-            let mut rules = rules.iter().filter(|(known, _)| known.eq_ignore_ascii_case(name));
-            rules.next_back().map(|(_, value)| value).filter(|value| !value.is_null())
+        let option = |name: &str| {
+            let mut options = options.iter().filter(|(known, _)| known.eq_ignore_ascii_case(name));
+            options.next_back().map(|(_, value)| value).filter(|value| !value.is_null())
         };
         let field = |name: &str| format!("struct field logRotationConfig.Logger.{name} of type");
         let number = |name| -> Result<Option<u64>, RotationConfigError> {
-            let Some(value) = rule(name) else { return Ok(None) };
+            let Some(value) = option(name) else { return Ok(None) };
             let number = value.as_i64();
-            let number = number.ok_or_else(|| wrong_rule(value, &(field(name) + " int")))?;
+            let number = number.ok_or_else(|| unmarshal_error(value, &(field(name) + " int")))?;
             Ok(u64::try_from(number).ok().filter(|number| *number > 0))
         };
-        let switch = |name| match rule(name) {
+        let boolean = |name| match option(name) {
             None => Ok(false),
             Some(value) => {
-                value.as_bool().ok_or_else(|| wrong_rule(value, &(field(name) + " bool")))
+                value.as_bool().ok_or_else(|| unmarshal_error(value, &(field(name) + " bool")))
             }
         };
         let days = number("maxage")?.map(|days| u32::try_from(days).unwrap_or(u32::MAX));
@@ -234,15 +234,15 @@ impl Rotation {
             files_max: number("maxbackups")?
                 .map_or(usize::MAX, |files| usize::try_from(files).unwrap_or(usize::MAX)),
             age_max: days.map(|days| Self::DAY * days),
-            is_local_time: switch("localtime")?,
-            compresses: switch("compress")?,
+            is_local_time: boolean("localtime")?,
+            compresses: boolean("compress")?,
         })
     }
 }
 
 /// The error of Go's JSON library for a value of another type.
-fn wrong_rule(value: &Json, target: &str) -> RotationConfigError {
-    let what = match value {
+fn unmarshal_error(value: &Json, target: &str) -> RotationConfigError {
+    let found_type = match value {
         Json::Null => "null".to_owned(),
         Json::Bool(_) => "bool".to_owned(),
         Json::Number(number) => format!("number {number}"),
@@ -250,7 +250,7 @@ fn wrong_rule(value: &Json, target: &str) -> RotationConfigError {
         Json::Array(_) => "array".to_owned(),
         Json::Object(_) => "object".to_owned(),
     };
-    RotationConfigError::WrongType { what, target: target.to_string() }
+    RotationConfigError::WrongType { found_type, target: target.to_string() }
 }
 
 /// The word for the journal in `--log-outputs`.
@@ -272,7 +272,7 @@ fn outputs(words: &[&str]) -> Result<Vec<LogOutput>, BadConfig> {
                     "multi logoutput for \"default\" is not supported yet".to_owned(),
                 ));
             }
-            word => LogOutput::named(word),
+            word => LogOutput::from_name(word),
         };
         if !outputs.contains(&output) {
             outputs.push(output);

@@ -30,11 +30,11 @@ pub(crate) fn memory_limit(text: &str) -> Result<Option<u64>, MemoryLimitError> 
 /// three quarters of a cgroup's limit. There is no limit if the system does not report its memory.
 /// A single large read may also use the cgroup's last quarter, as it would in etcd.
 pub(crate) fn default_memory() -> Memory {
-    memory_of(|path| fs::read_to_string(path).ok())
+    detect_memory_budget(|path| fs::read_to_string(path).ok())
 }
 
 /// The caches grow only with a cgroup's limit, because other processes need the machine's memory.
-fn memory_of(read: impl Fn(&Path) -> Option<String>) -> Memory {
+fn detect_memory_budget(read: impl Fn(&Path) -> Option<String>) -> Memory {
     let machine = machine_bytes(&read).map_or(u64::MAX, |bytes| bytes / 2);
     let cgroup = cgroup_bytes(&read).map_or(u64::MAX, |bytes| bytes / 4 * 3);
     let limit = machine.min(cgroup);
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_is_a_size_with_which_a_member_can_work() {
+    fn the_memory_limit_must_be_a_size_of_at_least_the_minimum() {
         assert_eq!(memory_limit(""), Ok(None));
         assert_eq!(memory_limit("512MiB"), Ok(Some(512 << 20)));
         let why = memory_limit("512").unwrap_err().to_string();
@@ -86,8 +86,8 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_limit_of_the_machine_and_the_cgroups_counts() {
-        let with = |groups: &str| {
+    fn the_default_follows_the_lowest_machine_or_cgroup_limit() {
+        let with_cgroups = |groups: &str| {
             let files = [
                 ("/proc/meminfo", "MemTotal:       8388608 kB\nMemFree: 1 kB\n"),
                 ("/proc/self/cgroup", groups),
@@ -98,17 +98,17 @@ mod tests {
                 ("/sys/fs/cgroup/high/memory.high", "1000\n"),
                 ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n"),
             ];
-            memory_of(|path| {
+            detect_memory_budget(|path| {
                 let file = files.iter().find(|(name, _)| Path::new(name) == path);
                 file.map(|(_, text)| (*text).to_owned())
             })
         };
-        assert_eq!(with("0::/\n").limit(), 4 << 30);
-        assert_eq!(with("0::/a/b\n").limit(), 1_500);
-        assert_eq!(with("5:cpu:/a\n4:memory:/docker/c\n").limit(), 2_250);
-        assert_eq!(with("0::/high\n").limit(), 750);
-        assert_eq!(memory_of(|_| None).limit(), u64::MAX);
-        let cache_mib = |groups: &str| with(groups).shares().engine_cache >> 20;
+        assert_eq!(with_cgroups("0::/\n").limit(), 4 << 30);
+        assert_eq!(with_cgroups("0::/a/b\n").limit(), 1_500);
+        assert_eq!(with_cgroups("5:cpu:/a\n4:memory:/docker/c\n").limit(), 2_250);
+        assert_eq!(with_cgroups("0::/high\n").limit(), 750);
+        assert_eq!(detect_memory_budget(|_| None).limit(), u64::MAX);
+        let cache_mib = |groups: &str| with_cgroups(groups).shares().engine_cache >> 20;
         assert_eq!(["0::/", "0::/pods", "0::/pods/own"].map(cache_mib), [64, 64, 256]);
     }
 }

@@ -4,17 +4,17 @@ use std::path::PathBuf;
 
 use tls::{Allowed, Pair, Protocol};
 
-use crate::{BadConfig, Settings};
+use crate::{BadConfig, RawSettings};
 
 /// The versions and cipher suites of TLS, for clients and peers alike.
-pub(crate) fn protocol(settings: &Settings) -> Result<Protocol, BadConfig> {
+pub(crate) fn protocol(settings: &RawSettings) -> Result<Protocol, BadConfig> {
     let (min, max) = (settings.text("tls-min-version"), settings.text("tls-max-version"));
     Protocol::of(min, max, &list(settings, "cipher-suites")).map_err(BadConfig::TlsProtocol)
 }
 
 /// The TLS settings for client connections.
-pub(crate) fn of_clients(
-    settings: &Settings,
+pub(crate) fn client_tls(
+    settings: &RawSettings,
     protocol: &Protocol,
 ) -> Result<tls::Settings, BadConfig> {
     let common = common(settings, "")?;
@@ -33,8 +33,8 @@ pub(crate) fn of_clients(
 }
 
 /// The TLS settings for peer connections, for both sides.
-pub(crate) fn of_peers(
-    settings: &Settings,
+pub(crate) fn peer_tls(
+    settings: &RawSettings,
     protocol: &Protocol,
 ) -> Result<tls::Settings, BadConfig> {
     let common = common(settings, "peer-")?;
@@ -57,7 +57,7 @@ pub(crate) fn of_peers(
 }
 
 /// The settings whose flags differ only in their prefix.
-fn common(settings: &Settings, prefix: &str) -> Result<tls::Settings, BadConfig> {
+fn common(settings: &RawSettings, prefix: &str) -> Result<tls::Settings, BadConfig> {
     let text = |flag: &str| settings.text(&format!("{prefix}{flag}"));
     let own = Pair::of(text("cert-file"), text("key-file"));
     let client = Pair::of_client(text("client-cert-file"), text("client-key-file"));
@@ -74,11 +74,11 @@ fn allowed(common_names: Vec<String>, host_names: Vec<String>) -> Result<Allowed
     Allowed::of(common_names, host_names).map_err(BadConfig::Tls)
 }
 
-fn file(settings: &Settings, flag: &str) -> Option<PathBuf> {
+fn file(settings: &RawSettings, flag: &str) -> Option<PathBuf> {
     Some(settings.text(flag)).filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
-fn list(settings: &Settings, flag: &str) -> Vec<String> {
+fn list(settings: &RawSettings, flag: &str) -> Vec<String> {
     let items = if settings.text(flag).is_empty() { Vec::new() } else { settings.list(flag) };
     items.into_iter().map(str::to_owned).collect()
 }

@@ -11,10 +11,10 @@ use std::sync::LazyLock;
 
 pub(crate) use self::cluster::NAME_DEFAULT;
 pub(crate) use self::ignored::IGNORED;
-pub(crate) use self::row::{Flag, Support};
+pub(crate) use self::row::{FlagDefinition, FlagSupport};
 
 /// The headings of the help, each with its flags. The most common ones come first.
-pub(crate) static TOPICS: &[(&str, &[Flag])] = &[
+pub(crate) static TOPICS: &[(&str, &[FlagDefinition])] = &[
     ("Common", cluster::COMMON),
     ("Client TLS", security::CLIENT_TLS),
     ("Peer TLS", security::PEER_TLS),
@@ -34,14 +34,14 @@ pub(crate) static TOPICS: &[(&str, &[Flag])] = &[
 ];
 
 /// Every flag, sorted by name. etcd logs its environment variables in this order.
-pub(crate) static FLAGS: LazyLock<Vec<&Flag>> = LazyLock::new(|| {
-    let mut flags: Vec<&Flag> = TOPICS.iter().flat_map(|(_, flags)| *flags).collect();
+pub(crate) static FLAGS: LazyLock<Vec<&FlagDefinition>> = LazyLock::new(|| {
+    let mut flags: Vec<&FlagDefinition> = TOPICS.iter().flat_map(|(_, flags)| *flags).collect();
     flags.sort_by_key(|flag| flag.name);
     flags
 });
 
 /// The flag with this name.
-pub(crate) fn find(name: &str) -> Option<&'static Flag> {
-    let at = FLAGS.binary_search_by_key(&name, |flag| flag.name).ok()?;
-    Some(FLAGS[at])
+pub(crate) fn find(name: &str) -> Option<&'static FlagDefinition> {
+    let index = FLAGS.binary_search_by_key(&name, |flag| flag.name).ok()?;
+    Some(FLAGS[index])
 }

@@ -3,9 +3,9 @@ use std::time::Duration;
 
 use listen::Keepalive;
 
-use crate::{AutoCompaction, Config, Invocation, LeaseCheckpoints, Settings, parse};
+use crate::{AutoCompaction, Config, Invocation, LeaseCheckpoints, RawSettings, parse};
 
-pub(crate) fn settings(arguments: &[&str]) -> Settings {
+pub(crate) fn settings(arguments: &[&str]) -> RawSettings {
     match parse(arguments.iter().map(|text| (*text).to_owned()), []) {
         Ok(Invocation::Run(settings)) => settings,
         other => panic!("{arguments:?}: {other:?}"),
@@ -18,15 +18,15 @@ pub(crate) fn config(arguments: &[&str]) -> Config {
 }
 
 /// Checks that each list of arguments is refused with its message.
-pub(crate) fn assert_refused(cases: &[(&[&str], &str)]) {
-    for (arguments, words) in cases {
-        let error = Config::from_flags(arguments.iter().copied()).expect_err(words);
-        assert_eq!(error.to_string(), *words, "{arguments:?}");
+pub(crate) fn assert_rejected(cases: &[(&[&str], &str)]) {
+    for (arguments, message) in cases {
+        let error = Config::from_flags(arguments.iter().copied()).expect_err(message);
+        assert_eq!(error.to_string(), *message, "{arguments:?}");
     }
 }
 
 #[test]
-fn nothing_given_is_one_member_on_the_usual_ports() {
+fn the_default_is_a_single_member_on_the_standard_ports() {
     let config = config(&[]);
     assert_eq!(config.data_dir, Path::new("default.etcd"));
     assert_eq!(config.listen_client_urls.to_string(), "http://localhost:2379");
@@ -44,8 +44,8 @@ fn a_name_alone_makes_a_cluster_of_one() {
 }
 
 #[test]
-fn invalid_flags_for_discovery_and_checks_are_refused() {
-    assert_refused(&[
+fn invalid_discovery_and_check_flags_are_rejected() {
+    assert_rejected(&[
         (&["--compact-hash-check-time=0"], "--compact-hash-check-time must be >0 (set to 0s)"),
         (&["--corrupt-check-time=-1m"], "--corrupt-check-time must be >0 (set to -1m0s)"),
         (&["--discovery-token=a"], "both --discovery-token and --discovery-endpoints must be set"),
@@ -62,7 +62,7 @@ fn invalid_flags_for_discovery_and_checks_are_refused() {
 }
 
 #[test]
-fn peers_from_dns_need_a_certificate_for_the_domain_or_of_the_own_authority() {
+fn srv_discovery_verifies_the_domain_unless_a_peer_ca_is_set() {
     let name = |flags: &[&str]| config(flags).peer_tls.server_name;
     assert_eq!(name(&["--discovery-srv=a.test"]).as_deref(), Some("a.test"));
     assert_eq!(name(&["--discovery-srv=a.test", "--peer-trusted-ca-file=ca.pem"]), None);
@@ -71,7 +71,7 @@ fn peers_from_dns_need_a_certificate_for_the_domain_or_of_the_own_authority() {
 
 #[test]
 fn invalid_settings_get_etcds_errors() {
-    assert_refused(&[
+    assert_rejected(&[
         (&["--heartbeat-interval=0"], "--heartbeat-interval must be >0 (set to 0ms)"),
         (&["--election-timeout=0"], "--election-timeout must be >0 (set to 0ms)"),
         (
@@ -135,7 +135,7 @@ fn invalid_settings_get_etcds_errors() {
 }
 
 #[test]
-fn odd_values_are_taken_as_etcd_takes_them() {
+fn edge_case_values_are_interpreted_as_in_etcd() {
     let config = config(&[
         "--quota-backend-bytes=-1",
         "--max-txn-ops=0",
@@ -153,13 +153,13 @@ fn odd_values_are_taken_as_etcd_takes_them() {
 }
 
 #[test]
-fn the_interval_of_progress_has_etcds_minimum() {
+fn the_watch_progress_interval_has_etcds_minimum() {
     let config = config(&["--watch-progress-notify-interval=1ms"]);
     assert_eq!(config.watch_progress_interval, Duration::from_millis(100));
 }
 
 #[test]
-fn silent_connections_are_tested_as_gos_grpc_does() {
+fn keepalive_settings_follow_grpc_go() {
     let keepalive = |interval: &str, timeout: &str| {
         let config = config(&[
             &format!("--grpc-keepalive-interval={interval}"),
@@ -176,7 +176,7 @@ fn silent_connections_are_tested_as_gos_grpc_does() {
 }
 
 #[test]
-fn the_retention_of_history_has_many_forms() {
+fn compaction_retention_accepts_hours_durations_and_revisions() {
     use AutoCompaction::{Periodic, Revision};
     let (hour, none) = (Duration::from_secs(3_600), Duration::ZERO);
     for (mode, retention, compaction, shown) in [
@@ -197,7 +197,7 @@ fn the_retention_of_history_has_many_forms() {
         let Ok(Invocation::Run(settings)) = parse([], variables) else { panic!("{retention}") };
         let config = Config::from_settings(&settings).expect("the variables are valid");
         assert_eq!(config.auto_compaction, compaction);
-        let fields = config.shown(false, "0.1.3");
+        let fields = config.startup_log_fields(false, "0.1.3");
         let field = |name| &fields.iter().find(|(known, _)| *known == name).expect("it is shown").1;
         assert_eq!(field("auto-compaction-mode"), mode);
         assert_eq!(field("auto-compaction-retention"), shown);
@@ -205,8 +205,8 @@ fn the_retention_of_history_has_many_forms() {
 }
 
 #[test]
-fn other_retentions_are_refused() {
-    assert_refused(&[
+fn invalid_compaction_settings_are_rejected() {
+    assert_rejected(&[
         (&["--auto-compaction-mode="], "undefined auto-compaction-mode"),
         (&["--auto-compaction-mode=Periodic"], "unknown auto-compaction-mode \"Periodic\""),
         (
@@ -225,12 +225,13 @@ fn other_retentions_are_refused() {
 }
 
 #[test]
-fn gates_say_what_is_noted_of_leases() {
-    let noted = |gates: &str| config(&[&format!("--feature-gates={gates}")]).lease_checkpoints;
-    assert_eq!(noted(""), LeaseCheckpoints::Never);
-    assert_eq!(noted("LeaseCheckpoint=true"), LeaseCheckpoints::Noted);
+fn feature_gates_select_the_lease_checkpoint_mode() {
+    let checkpoints =
+        |gates: &str| config(&[&format!("--feature-gates={gates}")]).lease_checkpoints;
+    assert_eq!(checkpoints(""), LeaseCheckpoints::Never);
+    assert_eq!(checkpoints("LeaseCheckpoint=true"), LeaseCheckpoints::Noted);
     let both = "LeaseCheckpoint=true,LeaseCheckpointPersist=true";
-    assert_eq!(noted(both), LeaseCheckpoints::Stored);
+    assert_eq!(checkpoints(both), LeaseCheckpoints::Stored);
 }
 
 #[test]
@@ -258,13 +259,13 @@ fn the_local_address_is_the_first_advertised_one_that_others_can_reach() {
 }
 
 #[test]
-fn http_clients_are_configured() {
+fn http_flags_are_parsed_and_validated() {
     let all = config(&[]).http;
     assert_eq!([all.cors, all.host_whitelist], [["*".to_owned()].into(), ["*".to_owned()].into()]);
     let some = config(&["--cors=http://b:80,http://a:80", "--host-whitelist=b,a,b"]).http;
     assert_eq!(some.cors, ["http://a:80", "http://b:80"].map(String::from).into());
     assert_eq!(some.host_whitelist, ["a", "b"].map(String::from).into());
-    assert_refused(&[(
+    assert_rejected(&[(
         &["--listen-client-http-urls=http://localhost:2379"],
         "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url \
          http://localhost:2379",
@@ -272,7 +273,7 @@ fn http_clients_are_configured() {
 }
 
 #[test]
-fn the_log_lists_the_settings_as_etcd_does() {
+fn the_startup_log_line_has_etcds_fields() {
     // The fields of the line `starting an etcd server` of etcd 3.7, in its order.
     let names = "etcd-version git-sha go-version go-os go-arch max-cpu-set max-cpu-available \
         member-initialized name data-dir wal-dir wal-dir-dedicated member-dir force-new-cluster \
@@ -296,7 +297,7 @@ fn the_log_lists_the_settings_as_etcd_does() {
         "--quota-backend-bytes=-1",
         "--feature-gates=SetMemberLocalAddr=true,FastLeaseKeepAlive=false",
     ]);
-    let fields = config.shown(false, "0.1.3");
+    let fields = config.startup_log_fields(false, "0.1.3");
     assert_eq!(fields.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(" "), names);
     let shown = |fields: &[(&str, serde_json::Value)], name: &str| {
         let field = fields.iter().find(|(known, _)| *known == name);
@@ -319,11 +320,14 @@ fn the_log_lists_the_settings_as_etcd_does() {
     ] {
         assert_eq!(shown(&fields, name).as_deref(), Some(value), "{name}");
     }
-    assert_eq!(shown(&config.shown(true, "0.1.3"), "initial-cluster").as_deref(), Some("\"\""));
+    assert_eq!(
+        shown(&config.startup_log_fields(true, "0.1.3"), "initial-cluster").as_deref(),
+        Some("\"\"")
+    );
 }
 
 #[test]
-fn a_force_can_name_its_member() {
+fn force_new_cluster_on_applies_only_to_the_named_member() {
     let is_forced =
         |name| Config::from_flags([name, "--force-new-cluster-on=b"]).unwrap().cluster.force_new;
     assert_eq!(["--name=a", "--name=b"].map(is_forced), [false, true]);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use go::{Base, NumberError};
 use urls::Urls;
 
-use crate::gates::{GateError, Gates};
+use crate::gates::{FeatureGates, GateError};
 
 /// What a flag holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,13 +38,13 @@ pub(crate) enum SettingType {
 
 /// A value of one of the kinds.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Value {
+pub(crate) enum SettingValue {
     Bool(bool),
     /// Go's durations have a sign.
     Duration {
         nanoseconds: i64,
     },
-    Gates(Gates),
+    Gates(FeatureGates),
     Int(i64),
     Text(String),
     Uint(u64),
@@ -74,39 +74,41 @@ pub(crate) enum ValueError {
 
 impl SettingType {
     /// Reads a value of this kind. The error is the reason that Go's message gives.
-    pub(crate) fn parse(self, text: &str) -> Result<Value, ValueError> {
+    pub(crate) fn parse(self, text: &str) -> Result<SettingValue, ValueError> {
         match self {
-            Self::Bool => go::parse_bool(text).map(Value::Bool).map_err(ValueError::Number),
+            Self::Bool => go::parse_bool(text).map(SettingValue::Bool).map_err(ValueError::Number),
             // Go's `flag` package does not say what is wrong with a duration.
             Self::Duration => go::parse_nanoseconds(text)
-                .map(|nanoseconds| Value::Duration { nanoseconds })
+                .map(|nanoseconds| SettingValue::Duration { nanoseconds })
                 .map_err(|_| ValueError::Duration),
             Self::Period => Self::Duration.parse(&go::format_duration(go::parse_period(text)?)),
-            Self::Gates => Ok(Value::Gates(Gates::parse(text)?)),
-            Self::Int => {
-                go::parse_int(text, Base::AsWritten).map(Value::Int).map_err(ValueError::Number)
+            Self::Gates => Ok(SettingValue::Gates(FeatureGates::parse(text)?)),
+            Self::Int => go::parse_int(text, Base::AsWritten)
+                .map(SettingValue::Int)
+                .map_err(ValueError::Number),
+            Self::OneOf(choices) if choices.contains(&text) => {
+                Ok(SettingValue::Text(text.to_owned()))
             }
-            Self::OneOf(words) if words.contains(&text) => Ok(Value::Text(text.to_owned())),
             Self::OneOf(_) => Err(ValueError::NotAChoice),
             Self::Origins if text != "*" => Self::Urls.parse(text),
-            Self::Origins | Self::Text => Ok(Value::Text(text.to_owned())),
-            Self::SomeOf(words) => match text.split(',').find(|word| !words.contains(word)) {
+            Self::Origins | Self::Text => Ok(SettingValue::Text(text.to_owned())),
+            Self::SomeOf(choices) => match text.split(',').find(|word| !choices.contains(word)) {
                 Some(word) => Err(ValueError::UnknownListItem { item: go::quote(word.as_bytes()) }),
-                None => Ok(Value::Text(text.to_owned())),
+                None => Ok(SettingValue::Text(text.to_owned())),
             },
-            Self::Uint => {
-                go::parse_uint(text, Base::AsWritten).map(Value::Uint).map_err(ValueError::Number)
-            }
+            Self::Uint => go::parse_uint(text, Base::AsWritten)
+                .map(SettingValue::Uint)
+                .map_err(ValueError::Number),
             // etcd reads these flags itself, so the message is a different one.
             Self::Uint32 => go::parse_uint32(text, Base::AsWritten)
-                .map(|number| Value::Uint(number.into()))
+                .map(|number| SettingValue::Uint(number.into()))
                 .map_err(ValueError::Uint32),
-            Self::Urls => Urls::parse_list(text).map(Value::Urls).map_err(ValueError::Urls),
+            Self::Urls => Urls::parse_list(text).map(SettingValue::Urls).map_err(ValueError::Urls),
         }
     }
 }
 
-impl Value {
+impl SettingValue {
     /// The duration, or `None` if it is not positive.
     pub(crate) fn positive_duration(&self) -> Option<Duration> {
         match self {

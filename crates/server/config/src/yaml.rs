@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 pub(crate) use self::error::YamlError;
 use self::error::YamlStructureError;
-use self::syntax::{Event, Form};
+use self::syntax::{ScalarForm, YamlEvent};
 
 /// A value in a YAML document.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,80 +31,88 @@ const DEPTH_MAX: usize = 64;
 
 /// How many values aliases may copy. Without a limit, a few lines of aliases to aliases fill the
 /// memory.
-const COPIES_MAX: usize = 10_000;
+const ALIAS_COPIES_MAX: usize = 10_000;
 
 /// The key that adds the content of another map.
-const MERGE: &str = "<<";
+const MERGE_KEY: &str = "<<";
 
 /// Reads the first document of a file. An empty file contains `Null`.
 pub(crate) fn parse(text: &str) -> Result<Yaml, YamlError> {
-    let mut tree = Tree::default();
+    let mut builder = YamlTreeBuilder::default();
     for (event, anchor, line) in syntax::events(text)? {
-        tree.take(event, anchor).map_err(|why| YamlError::Structure { line, why })?;
+        builder.handle_event(event, anchor).map_err(|why| YamlError::Structure { line, why })?;
     }
-    Ok(tree.root.unwrap_or(Yaml::Null))
+    Ok(builder.root.unwrap_or(Yaml::Null))
 }
 
 /// A tree that is being built.
 #[derive(Default)]
-struct Tree {
+struct YamlTreeBuilder {
     root: Option<Yaml>,
     /// The lists and maps that have begun, each with its anchor.
-    open: Vec<(Open, Option<String>)>,
+    open: Vec<(OpenYamlCollection, Option<String>)>,
     /// The values that have an anchor, by its name.
     anchored: BTreeMap<String, Yaml>,
     copies: usize,
 }
 
-enum Open {
+enum OpenYamlCollection {
     List(Vec<Yaml>),
     /// The entries, and the key whose value comes next.
-    Map(BTreeMap<String, Yaml>, Option<Key>),
+    Map(BTreeMap<String, Yaml>, Option<YamlMapKey>),
 }
 
-enum Key {
+enum YamlMapKey {
     Merge,
     Name(String),
 }
 
-impl Tree {
-    fn take(&mut self, event: Event, anchor: Option<String>) -> Result<(), YamlStructureError> {
+impl YamlTreeBuilder {
+    fn handle_event(
+        &mut self,
+        event: YamlEvent,
+        anchor: Option<String>,
+    ) -> Result<(), YamlStructureError> {
         match event {
-            Event::Scalar(text, Form::Text) => self.add(Yaml::Text(text), anchor),
-            Event::Scalar(text, Form::Plain) => match self.open.last_mut() {
-                Some((Open::Map(_, key @ None), _)) if text == MERGE => {
-                    *key = Some(Key::Merge);
+            YamlEvent::Scalar(text, ScalarForm::Text) => self.add(Yaml::Text(text), anchor),
+            YamlEvent::Scalar(text, ScalarForm::Plain) => match self.open.last_mut() {
+                Some((OpenYamlCollection::Map(_, key @ None), _)) if text == MERGE_KEY => {
+                    *key = Some(YamlMapKey::Merge);
                     Ok(())
                 }
-                _ => self.add(plain(&text), anchor),
+                _ => self.add(resolve_plain_scalar(&text), anchor),
             },
-            Event::Alias(name) => {
+            YamlEvent::Alias(name) => {
                 if self.open.iter().any(|(_, anchor)| anchor.as_ref() == Some(&name)) {
                     return Err(YamlStructureError::RecursiveAnchor);
                 }
                 let value = self.anchored.get(&name).cloned();
                 let value = value
                     .ok_or_else(|| YamlStructureError::UnknownAnchor { name: name.to_string() })?;
-                self.copies += size(&value);
-                if self.copies > COPIES_MAX {
+                self.copies += node_count(&value);
+                if self.copies > ALIAS_COPIES_MAX {
                     return Err(YamlStructureError::ExcessiveAliasing);
                 }
                 self.add(value, None)
             }
-            Event::List => self.begin(Open::List(Vec::new()), anchor),
-            Event::Map => self.begin(Open::Map(BTreeMap::new(), None), anchor),
-            Event::End => {
+            YamlEvent::List => self.begin(OpenYamlCollection::List(Vec::new()), anchor),
+            YamlEvent::Map => self.begin(OpenYamlCollection::Map(BTreeMap::new(), None), anchor),
+            YamlEvent::End => {
                 let (open, anchor) = self.open.pop().expect("each end has a beginning");
                 let value = match open {
-                    Open::List(items) => Yaml::List(items),
-                    Open::Map(entries, _) => Yaml::Map(entries),
+                    OpenYamlCollection::List(items) => Yaml::List(items),
+                    OpenYamlCollection::Map(entries, _) => Yaml::Map(entries),
                 };
                 self.add(value, anchor)
             }
         }
     }
 
-    fn begin(&mut self, open: Open, anchor: Option<String>) -> Result<(), YamlStructureError> {
+    fn begin(
+        &mut self,
+        open: OpenYamlCollection,
+        anchor: Option<String>,
+    ) -> Result<(), YamlStructureError> {
         if self.open.len() == DEPTH_MAX {
             return Err(YamlStructureError::TooDeep(DEPTH_MAX));
         }
@@ -117,18 +125,18 @@ impl Tree {
         self.anchored.extend(anchor.map(|name| (name, value.clone())));
         match self.open.last_mut() {
             None => self.root = Some(value),
-            Some((Open::List(items), _)) => items.push(value),
-            Some((Open::Map(entries, key), _)) => match key.take() {
-                None => *key = Some(Key::Name(key_of(value)?)),
-                Some(Key::Merge) => merge(entries, value)?,
-                Some(Key::Name(name)) => drop(entries.insert(name, value)),
+            Some((OpenYamlCollection::List(items), _)) => items.push(value),
+            Some((OpenYamlCollection::Map(entries, key), _)) => match key.take() {
+                None => *key = Some(YamlMapKey::Name(to_map_key(value)?)),
+                Some(YamlMapKey::Merge) => merge(entries, value)?,
+                Some(YamlMapKey::Name(name)) => drop(entries.insert(name, value)),
             },
         }
         Ok(())
     }
 }
 
-fn key_of(value: Yaml) -> Result<String, YamlStructureError> {
+fn to_map_key(value: Yaml) -> Result<String, YamlStructureError> {
     match value {
         Yaml::Bool(value) => Ok(value.to_string()),
         Yaml::Number(text) | Yaml::Text(text) => Ok(text),
@@ -149,15 +157,15 @@ fn merge(entries: &mut BTreeMap<String, Yaml>, value: Yaml) -> Result<(), YamlSt
     Ok(())
 }
 
-fn size(value: &Yaml) -> usize {
+fn node_count(value: &Yaml) -> usize {
     1 + match value {
-        Yaml::List(items) => items.iter().map(size).sum::<usize>(),
-        Yaml::Map(entries) => entries.values().map(size).sum(),
+        Yaml::List(items) => items.iter().map(node_count).sum::<usize>(),
+        Yaml::Map(entries) => entries.values().map(node_count).sum(),
         _ => 0,
     }
 }
 
-fn plain(text: &str) -> Yaml {
+fn resolve_plain_scalar(text: &str) -> Yaml {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => Yaml::Null,
         "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => {
@@ -166,12 +174,12 @@ fn plain(text: &str) -> Yaml {
         "n" | "N" | "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => {
             Yaml::Bool(false)
         }
-        _ => number(text).map_or_else(|| Yaml::Text(text.to_owned()), Yaml::Number),
+        _ => normalize_number(text).map_or_else(|| Yaml::Text(text.to_owned()), Yaml::Number),
     }
 }
 
 /// A number as JSON writes it, or `None` for other text. Underscores may separate digits.
-fn number(text: &str) -> Option<String> {
+fn normalize_number(text: &str) -> Option<String> {
     if !text.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c)) {
         return None;
     }

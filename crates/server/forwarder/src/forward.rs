@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use go::format_duration;
-use listen::{BindError, Bound, Listening, Ports};
+use listen::{BindError, BoundSockets, Listeners, PortSharing};
 use parking_lot::Mutex;
 use tls::Connector;
 use tokio::io::copy_bidirectional;
@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use tracing::{debug, info, warn};
 use urls::{Url, Urls};
 
-use crate::rotation::{Endpoint, Rotation};
+use crate::rotation::{Endpoint, EndpointRotation};
 
 /// How long connecting to an endpoint may take. This leaves time for one lost packet, and for a
 /// second endpoint within the five seconds that etcd's clients wait.
@@ -28,7 +28,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY_FOR_ZERO: Duration = Duration::from_secs(300);
 
 /// File descriptors that connections leave for the runtime, name lookups and retries.
-const DESCRIPTORS_KEPT: u64 = 64;
+const RESERVED_DESCRIPTORS: u64 = 64;
 
 /// The settings of a gateway.
 #[derive(Clone, Debug)]
@@ -89,29 +89,29 @@ pub async fn start(
     if endpoints.is_empty() {
         return Err(Error::NoEndpoints);
     }
-    let listening = Bound::bind(&listen, Ports::Exclusive).await?.listen()?;
+    let listening = BoundSockets::bind(&listen, PortSharing::Exclusive).await?.listen()?;
     if let Some(own) = listening.address() {
-        refuse_loops(&endpoints, own).await?;
+        reject_loops(&endpoints, own).await?;
     }
-    let members = Arc::new(Members {
-        rotation: Mutex::new(Rotation::new(&endpoints)),
+    let pool = Arc::new(EndpointPool {
+        rotation: Mutex::new(EndpointRotation::new(&endpoints)),
         endpoints,
         connector: Connector::new(&tls::Settings::default(), &[])
             .with_connect_timeout(CONNECT_TIMEOUT),
         retry_delay: if retry_delay.is_zero() { RETRY_DELAY_FOR_ZERO } else { retry_delay },
     });
     Ok(async move {
-        let addresses: Vec<_> = members.endpoints.iter().map(|one| one.url.address()).collect();
+        let addresses: Vec<_> = pool.endpoints.iter().map(|one| one.url.address()).collect();
         info!("endpoints" = ?addresses, "ready to proxy client requests");
         tokio::select! {
-            () = accept(&listening, &members) => {}
-            () = members.retry_inactive() => {}
+            () = accept_loop(&listening, &pool) => {}
+            () = pool.retry_inactive() => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
     })
 }
 
-async fn refuse_loops(endpoints: &[Endpoint], own: SocketAddr) -> Result<(), Error> {
+async fn reject_loops(endpoints: &[Endpoint], own: SocketAddr) -> Result<(), Error> {
     for Endpoint { url, .. } in endpoints {
         if let Some(resolved) = resolves_to(url, own).await {
             return Err(Error::Loop { endpoint: url.address(), resolved, own });
@@ -124,7 +124,7 @@ async fn refuse_loops(endpoints: &[Endpoint], own: SocketAddr) -> Result<(), Err
 /// cannot be resolved is logged and has none, because its name may exist later.
 pub async fn resolves_to(endpoint: &Url, own: SocketAddr) -> Option<SocketAddr> {
     match lookup_host((endpoint.host(), endpoint.port())).await {
-        Ok(mut addresses) => addresses.find(|address| reaches(*address, own)),
+        Ok(mut addresses) => addresses.find(|address| reaches_listener(*address, own)),
         Err(error) => {
             warn!("host" = endpoint.host(), "error" = %error, "failed to resolve endpoint host");
             None
@@ -133,7 +133,7 @@ pub async fn resolves_to(endpoint: &Url, own: SocketAddr) -> Option<SocketAddr> 
 }
 
 /// Whether a connection to `address` arrives at a listener at `own`.
-fn reaches(address: SocketAddr, own: SocketAddr) -> bool {
+fn reaches_listener(address: SocketAddr, own: SocketAddr) -> bool {
     let ip = address.ip();
     // Only an address of this machine can be bound.
     let is_local = || UdpSocket::bind((ip, 0)).is_ok();
@@ -144,10 +144,10 @@ fn reaches(address: SocketAddr, own: SocketAddr) -> bool {
 }
 
 /// Forwards connections until the future is dropped, which closes them.
-async fn accept(listening: &Listening, members: &Arc<Members>) {
+async fn accept_loop(listening: &Listeners, pool: &Arc<EndpointPool>) {
     // Each connection takes two descriptors. Further connections wait in the kernel, because an
     // endpoint would seem to fail if no descriptor were left for it.
-    let connections_max = listen::connections_max(DESCRIPTORS_KEPT).div_ceil(2);
+    let connections_max = listen::connections_max(RESERVED_DESCRIPTORS).div_ceil(2);
     let mut connections = JoinSet::new();
     loop {
         // The set keeps every ended task until its result is taken.
@@ -155,20 +155,20 @@ async fn accept(listening: &Listening, members: &Arc<Members>) {
         if connections.len() >= connections_max {
             connections.join_next().await;
         }
-        let client = listening.next_tcp().await;
-        connections.spawn(Arc::clone(members).forward(client));
+        let client = listening.accept_tcp().await;
+        connections.spawn(Arc::clone(pool).forward(client));
     }
 }
 
 /// The endpoints, and which of them answer.
-struct Members {
+struct EndpointPool {
     endpoints: Vec<Endpoint>,
-    rotation: Mutex<Rotation>,
+    rotation: Mutex<EndpointRotation>,
     connector: Connector,
     retry_delay: Duration,
 }
 
-impl Members {
+impl EndpointPool {
     async fn forward(self: Arc<Self>, mut client: TcpStream) {
         let Some(mut member) = self.connect_any().await else { return };
         if let Err(error) = copy_bidirectional(&mut client, &mut member).await {
@@ -178,12 +178,12 @@ impl Members {
 
     async fn connect_any(&self) -> Option<TcpStream> {
         for _ in 0..self.endpoints.len() {
-            let position = self.rotation.lock().choose()?;
-            match self.connect(position).await {
+            let index = self.rotation.lock().choose()?;
+            match self.connect(index).await {
                 Ok(stream) => return Some(stream),
                 Err(error) => {
-                    self.rotation.lock().deactivate(position);
-                    self.warn(position, &error, "deactivated endpoint");
+                    self.rotation.lock().deactivate(index);
+                    self.warn(index, &error, "deactivated endpoint");
                 }
             }
         }
@@ -194,30 +194,30 @@ impl Members {
         loop {
             sleep(self.retry_delay).await;
             let inactive = self.rotation.lock().inactive();
-            join_all(inactive.into_iter().map(|position| self.retry(position))).await;
+            join_all(inactive.into_iter().map(|index| self.retry(index))).await;
         }
     }
 
-    async fn retry(&self, position: usize) {
-        if let Err(error) = self.connect(position).await {
+    async fn retry(&self, index: usize) {
+        if let Err(error) = self.connect(index).await {
             let message = "failed to activate endpoint (stay inactive for another interval)";
-            self.warn(position, &error, message);
+            self.warn(index, &error, message);
         } else {
-            self.rotation.lock().activate(position);
-            info!("address" = self.endpoints[position].url.address(), "activated");
+            self.rotation.lock().activate(index);
+            info!("address" = self.endpoints[index].url.address(), "activated");
         }
     }
 
-    async fn connect(&self, position: usize) -> io::Result<TcpStream> {
-        let url = &self.endpoints[position].url;
+    async fn connect(&self, index: usize) -> io::Result<TcpStream> {
+        let url = &self.endpoints[index].url;
         let stream = self.connector.connect_plain(url.host(), url.port()).await?;
         stream.set_nodelay(true)?;
         Ok(stream)
     }
 
-    fn warn(&self, position: usize, error: &io::Error, message: &str) {
+    fn warn(&self, index: usize, error: &io::Error, message: &str) {
         warn!(
-            "address" = self.endpoints[position].url.address(),
+            "address" = self.endpoints[index].url.address(),
             "interval" = format_duration(self.retry_delay),
             "error" = %error,
             "{message}"
@@ -246,11 +246,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_follows_the_end_of_the_request() {
-        let (own, absent, present) = (free_address(), free_address(), free_address());
-        let listener = TcpListener::bind(&present).await.unwrap();
+    async fn a_response_is_forwarded_after_the_client_half_closes() {
+        let (own, unreachable, reachable) = (free_address(), free_address(), free_address());
+        let listener = TcpListener::bind(&reachable).await.unwrap();
         let stop = watch::Sender::new(false);
-        let serving = start(config(&own, &[&absent, &present]), stop.subscribe()).await.unwrap();
+        let serving =
+            start(config(&own, &[&unreachable, &reachable]), stop.subscribe()).await.unwrap();
         let exchange = async {
             let mut client = TcpStream::connect(&own).await.unwrap();
             client.write_all(b"request").await.unwrap();
@@ -279,7 +280,8 @@ mod tests {
 
     #[test]
     fn a_listener_on_all_addresses_is_reached_by_loopback() {
-        let is_loop = |to: &str, own: &str| reaches(to.parse().unwrap(), own.parse().unwrap());
+        let is_loop =
+            |to: &str, own: &str| reaches_listener(to.parse().unwrap(), own.parse().unwrap());
         assert!(is_loop("127.0.0.1:1", "[::]:1"));
         assert!(!is_loop("127.0.0.1:2", "[::]:1"));
         assert!(!is_loop("127.0.0.2:1", "127.0.0.1:1"));

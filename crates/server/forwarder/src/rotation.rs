@@ -30,52 +30,60 @@ impl Endpoint {
 
 /// Smooth weighted round robin: in each turn, every candidate gains its weight as credit. The one
 /// with the most credit is chosen, and pays for all.
-pub(crate) struct Rotation(Vec<Candidate>);
+pub(crate) struct EndpointRotation(Vec<WeightedEndpoint>);
 
-struct Candidate {
+struct WeightedEndpoint {
     priority: u16,
     weight: i64,
     credit: i64,
     is_active: bool,
 }
 
-impl Rotation {
+impl EndpointRotation {
     /// All endpoints are active at first. Other methods refer to them by their positions.
     pub(crate) fn new(endpoints: &[Endpoint]) -> Self {
-        let candidate = |endpoint: &Endpoint| Candidate {
+        let weighted = |endpoint: &Endpoint| WeightedEndpoint {
             priority: endpoint.priority,
             weight: (i64::from(endpoint.weight) * WEIGHT_FACTOR).max(1),
             credit: 0,
             is_active: true,
         };
-        Self(endpoints.iter().map(candidate).collect())
+        Self(endpoints.iter().map(weighted).collect())
     }
 
     /// The endpoint for the next connection; `None` if all are inactive.
     pub(crate) fn choose(&mut self) -> Option<usize> {
-        let best = self.0.iter().filter(|one| one.is_active).map(|one| one.priority).min()?;
-        let competes = |one: &Candidate| one.is_active && one.priority == best;
+        let best_priority = self
+            .0
+            .iter()
+            .filter(|candidate| candidate.is_active)
+            .map(|candidate| candidate.priority)
+            .min()?;
+        let is_eligible = |candidate: &WeightedEndpoint| {
+            candidate.is_active && candidate.priority == best_priority
+        };
         let mut total = 0;
-        for one in self.0.iter_mut().filter(|one| competes(one)) {
-            one.credit += one.weight;
-            total += one.weight;
+        for candidate in self.0.iter_mut().filter(|candidate| is_eligible(candidate)) {
+            candidate.credit += candidate.weight;
+            total += candidate.weight;
         }
-        let candidates = self.0.iter_mut().enumerate().filter(|(_, one)| competes(one));
-        let (position, chosen) = candidates.min_by_key(|(_, one)| Reverse(one.credit))?;
+        let candidates =
+            self.0.iter_mut().enumerate().filter(|(_, candidate)| is_eligible(candidate));
+        let (index, chosen) = candidates.min_by_key(|(_, candidate)| Reverse(candidate.credit))?;
         chosen.credit -= total;
-        Some(position)
+        Some(index)
     }
 
-    pub(crate) fn activate(&mut self, position: usize) {
-        self.0[position].is_active = true;
+    pub(crate) fn activate(&mut self, index: usize) {
+        self.0[index].is_active = true;
     }
 
-    pub(crate) fn deactivate(&mut self, position: usize) {
-        self.0[position].is_active = false;
+    pub(crate) fn deactivate(&mut self, index: usize) {
+        self.0[index].is_active = false;
     }
 
     pub(crate) fn inactive(&self) -> Vec<usize> {
-        (0..self.0.len()).filter(|position| !self.0[*position].is_active).collect()
+        (0..self.0.len()).filter(|index| !self.0[*index].is_active).collect()
     }
 }
 
@@ -83,24 +91,24 @@ impl Rotation {
 mod tests {
     use urls::Urls;
 
-    use super::{Endpoint, Rotation};
+    use super::{Endpoint, EndpointRotation};
 
-    fn rotation(records: &[(u16, u16)]) -> Rotation {
+    fn rotation(records: &[(u16, u16)]) -> EndpointRotation {
         let urls = Urls::parse(&["http://a:1"]).unwrap();
         let url = urls.iter().next().unwrap();
         let endpoint =
             |&(priority, weight): &(u16, u16)| Endpoint::new(url.clone(), priority, weight);
-        Rotation::new(&records.iter().map(endpoint).collect::<Vec<_>>())
+        EndpointRotation::new(&records.iter().map(endpoint).collect::<Vec<_>>())
     }
 
-    fn shares<const N: usize>(rotation: &mut Rotation, connections: usize) -> [usize; N] {
+    fn shares<const N: usize>(rotation: &mut EndpointRotation, connections: usize) -> [usize; N] {
         let mut shares = [0; N];
         (0..connections).for_each(|_| shares[rotation.choose().unwrap()] += 1);
         shares
     }
 
     #[test]
-    fn endpoints_without_weights_take_turns() {
+    fn endpoints_without_weights_are_chosen_round_robin() {
         let mut rotation = rotation(&[(0, 0); 3]);
         assert_eq!([(); 4].map(|()| rotation.choose().unwrap()), [0, 1, 2, 0]);
     }
@@ -111,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_priority_is_used_while_the_earlier_one_is_inactive() {
+    fn a_backup_priority_is_used_while_the_preferred_one_is_inactive() {
         let mut rotation = rotation(&[(2, 9), (1, 0)]);
         assert_eq!(shares(&mut rotation, 5), [0, 5]);
         rotation.deactivate(1);

@@ -13,7 +13,7 @@ use tokio::runtime::Handle as Runtime;
 use tokio::sync::Semaphore;
 use tracing::warn;
 use transport::{
-    Answer, CallError, CallTicket, ETCD_SNAPSHOT, Lane, Sink, Source, UnreadableSnapshot,
+    CallError, CallTicket, ETCD_SNAPSHOT, Lane, Responder, Sink, Source, UnreadableSnapshot,
 };
 use units::{EntryKind, NodeId};
 use upkeep::peer_rpc::{PeerRequest, is_repair_copy};
@@ -107,7 +107,7 @@ impl Sink for Inbox {
         }
     }
 
-    fn call(&self, _from: NodeId, request: Bytes, responder: Box<dyn Answer>) {
+    fn call(&self, _from: NodeId, request: Bytes, responder: Box<dyn Responder>) {
         let Some(member) = self.member() else { return };
         // A hash from another timeline would raise the CORRUPT alarm, or start a repair.
         if !member.latest.timeline_gate().accepts(&request) {

@@ -136,7 +136,7 @@ impl Sink for OfflineRepairDriver {
         }
     }
 
-    fn call(&self, from: NodeId, request: Bytes, responder: Box<dyn transport::Answer>) {
+    fn call(&self, from: NodeId, request: Bytes, responder: Box<dyn transport::Responder>) {
         if !self.gate.accepts(&request) {
             return;
         }

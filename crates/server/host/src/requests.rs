@@ -470,7 +470,7 @@ struct PendingProposal<'a>(&'a metrics::Gauge);
 
 impl<'a> PendingProposal<'a> {
     fn new(metrics: &'a Metrics) -> Self {
-        let pending = metrics.proposals_pending.own();
+        let pending = metrics.proposals_pending.local();
         pending.add(1);
         Self(pending)
     }

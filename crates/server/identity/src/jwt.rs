@@ -11,8 +11,8 @@ use parking_lot::RwLock;
 use serde_json::{Map, Value, json};
 
 use crate::Error;
-use crate::keys::Key;
-use crate::method::Method;
+use crate::keys::JwtKey;
+use crate::method::SigningMethod;
 
 /// Base64 without padding. The unused bits of the last character can have any value.
 const BASE64: GeneralPurpose =
@@ -23,7 +23,7 @@ const VERIFIED_MAX: usize = 1_024;
 
 /// Signs and verifies tokens.
 pub struct Jwt {
-    key: Key,
+    key: JwtKey,
     /// The name of the signing method.
     method: &'static str,
     /// The encoded header of the tokens that this value signs.
@@ -44,7 +44,7 @@ pub struct Claims {
 }
 
 impl Jwt {
-    pub(crate) fn new(method: Method, key: Key, ttl: Duration) -> Self {
+    pub(crate) fn new(method: SigningMethod, key: JwtKey, ttl: Duration) -> Self {
         let header = json!({ "alg": method.name, "typ": "JWT" });
         Self {
             key,
@@ -74,20 +74,20 @@ impl Jwt {
     #[must_use]
     pub fn verify(&self, token: &str, now: SystemTime) -> Option<Claims> {
         if let Some(claims) = self.verified.read().get(token) {
-            return Claims::read(claims, now);
+            return Claims::validate(claims, now);
         }
-        let (signed, signature) = token.rsplit_once('.')?;
-        let (header, claims) = signed.split_once('.')?;
+        let (signing_input, signature) = token.rsplit_once('.')?;
+        let (header, claims) = signing_input.split_once('.')?;
         // Most tokens have the header that this value writes, so it need not be decoded.
-        if header != self.header && read(header)?.get("alg")?.as_str()? != self.method {
+        if header != self.header && decode_segment(header)?.get("alg")?.as_str()? != self.method {
             return None;
         }
         let signature = BASE64.decode(signature).ok()?;
-        if !self.key.verifies(signed.as_bytes(), &signature) {
+        if !self.key.is_valid_signature(signing_input.as_bytes(), &signature) {
             return None;
         }
-        let claims = read(claims)?;
-        let valid = Claims::read(&claims, now)?;
+        let claims = decode_segment(claims)?;
+        let valid = Claims::validate(&claims, now)?;
         let mut verified = self.verified.write();
         if verified.len() >= VERIFIED_MAX {
             verified.clear();
@@ -99,19 +99,19 @@ impl Jwt {
 
 impl fmt::Debug for Jwt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("Jwt");
-        shown.field("method", &self.method).field("ttl", &self.ttl).finish_non_exhaustive()
+        let mut debug = f.debug_struct("Jwt");
+        debug.field("method", &self.method).field("ttl", &self.ttl).finish_non_exhaustive()
     }
 }
 
 impl Claims {
     /// The claims of a token that is valid at this time. All numbers are read as floating point,
     /// because `golang-jwt` does that.
-    fn read(claims: &Map<String, Value>, now: SystemTime) -> Option<Self> {
+    fn validate(claims: &Map<String, Value>, now: SystemTime) -> Option<Self> {
         let now = since_epoch(now).as_secs() as f64;
-        let begins = date(claims, "nbf", f64::NEG_INFINITY)?;
-        let expires = date(claims, "exp", f64::INFINITY)?;
-        if now < begins || now >= expires {
+        let not_before = date_claim(claims, "nbf", f64::NEG_INFINITY)?;
+        let expires = date_claim(claims, "exp", f64::INFINITY)?;
+        if now < not_before || now >= expires {
             return None;
         }
         let user = claims.get("username")?.as_str()?.to_owned();
@@ -121,14 +121,14 @@ impl Claims {
 }
 
 /// A date in whole seconds, or `None` if it is not a number. A zero counts as a missing date.
-fn date(claims: &Map<String, Value>, name: &str, missing: f64) -> Option<f64> {
+fn date_claim(claims: &Map<String, Value>, name: &str, default: f64) -> Option<f64> {
     let seconds = claims.get(name).map_or(Some(0.0), Value::as_f64)?;
-    Some(if seconds == 0.0 { missing } else { seconds.floor() })
+    Some(if seconds == 0.0 { default } else { seconds.floor() })
 }
 
 /// Reads the JSON object in a part of a token.
-fn read(part: &str) -> Option<Map<String, Value>> {
-    serde_json::from_slice(&BASE64.decode(part).ok()?).ok()
+fn decode_segment(segment: &str) -> Option<Map<String, Value>> {
+    serde_json::from_slice(&BASE64.decode(segment).ok()?).ok()
 }
 
 fn since_epoch(time: SystemTime) -> Duration {

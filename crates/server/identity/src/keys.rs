@@ -14,8 +14,8 @@ use x509_cert::der::{Decode, Encode};
 use x509_cert::spki::SubjectPublicKeyInfoRef;
 
 use crate::Error;
-use crate::method::{Algorithm, Method, Scheme};
-use crate::pss::{self, Hash};
+use crate::method::{KeyPairAlgorithm, SigningMethod, SigningScheme};
+use crate::pss::{self, PssHash};
 
 /// A file that an option names.
 pub(crate) struct KeyFile<'a> {
@@ -26,56 +26,65 @@ pub(crate) struct KeyFile<'a> {
 }
 
 /// The keys of a signing method.
-pub(crate) enum Key {
+pub(crate) enum JwtKey {
     Secret(hmac::Key),
     /// Without a private key, tokens can only be verified.
     Pair {
-        private: Option<Private>,
+        private: Option<JwtPrivateKey>,
         public: ParsedPublicKey,
         /// For methods with PSS: their hash, and the public key in PKCS #1.
-        pss: Option<(Hash, Vec<u8>)>,
+        pss: Option<(PssHash, Vec<u8>)>,
     },
 }
 
-pub(crate) enum Private {
+pub(crate) enum JwtPrivateKey {
     Rsa(RsaKeyPair, &'static RsaSignatureEncoding),
     Ecdsa(EcdsaKeyPair),
     Ed25519(Ed25519KeyPair),
 }
 
-impl Key {
+impl JwtKey {
     /// Reads the keys for a method, and checks that they belong together.
     pub(crate) fn load(
-        method: Method,
+        method: SigningMethod,
         private: Option<KeyFile<'_>>,
         public: Option<KeyFile<'_>>,
     ) -> Result<Self, Error> {
         let missing = |files: &str| Error::MissingKey(format!("{} needs {files}", method.name));
         let algorithm = match method.scheme {
-            Scheme::Pair(algorithm) => algorithm,
+            SigningScheme::Pair(algorithm) => algorithm,
             // As in etcd, the secret consists of all bytes of the file, even the end of its line.
-            Scheme::Secret(algorithm) => {
+            SigningScheme::Secret(algorithm) => {
                 let secret = private.ok_or_else(|| missing("a secret in the file priv-key"))?;
                 return Ok(Self::Secret(hmac::Key::new(algorithm, &secret.bytes)));
             }
         };
         let private = private
-            .map(|file| file.key("private", method.name, algorithm, Algorithm::private))
+            .map(|file| {
+                file.parse_pem(
+                    "private",
+                    method.name,
+                    algorithm,
+                    KeyPairAlgorithm::parse_private_key,
+                )
+            })
             .transpose()?;
         let public = public
-            .map(|file| file.key("public", method.name, algorithm, Algorithm::public))
+            .map(|file| {
+                file.parse_pem("public", method.name, algorithm, KeyPairAlgorithm::parse_public_key)
+            })
             .transpose()?;
         let (private, public) = match (private, public) {
             (None, None) => return Err(missing("a key in the file priv-key or pub-key")),
             (None, Some(public)) => (None, public),
-            (Some((_, own)), Some(public)) if !equal(&own, &public) => {
+            (Some((_, derived)), Some(public)) if !is_same_key(&derived, &public) => {
                 return Err(Error::KeyMismatch);
             }
             (Some((private, public)), _) => (Some(private), public),
         };
         let pss = match algorithm {
-            Algorithm::Rsa { pss, .. } => pss.zip(pkcs1(&public)),
-            Algorithm::Ecdsa(_) | Algorithm::Ed25519 => None,
+            KeyPairAlgorithm::Rsa { pss, .. } => pss.zip(to_pkcs1(&public)),
+            KeyPairAlgorithm::Ecdsa(_) | KeyPairAlgorithm::Ed25519 => None,
         };
         Ok(Self::Pair { private, public, pss })
     }
@@ -91,13 +100,14 @@ impl Key {
     }
 
     /// Whether this key signed the message.
-    pub(crate) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
+    pub(crate) fn is_valid_signature(&self, message: &[u8], signature: &[u8]) -> bool {
         match self {
             Self::Secret(key) => hmac::verify(key, message, signature).is_ok(),
             // The parsed key is faster, and accepts the salt with which members sign.
             Self::Pair { public, pss, .. } => {
-                let any_salt =
-                    |(hash, key): &(Hash, Vec<u8>)| pss::verifies(key, *hash, message, signature);
+                let any_salt = |(hash, key): &(PssHash, Vec<u8>)| {
+                    pss::is_valid_signature(key, *hash, message, signature)
+                };
                 public.verify_sig(message, signature).is_ok() || pss.as_ref().is_some_and(any_salt)
             }
         }
@@ -106,12 +116,12 @@ impl Key {
 
 impl KeyFile<'_> {
     /// Reads the key in the first PEM block. As in etcd, the label of the block has no influence.
-    fn key<T>(
+    fn parse_pem<T>(
         &self,
-        side: &str,
+        key_role: &str,
         method: &str,
-        algorithm: Algorithm,
-        read: fn(Algorithm, &[u8]) -> Option<T>,
+        algorithm: KeyPairAlgorithm,
+        read: fn(KeyPairAlgorithm, &[u8]) -> Option<T>,
     ) -> Result<T, Error> {
         let Self { option, path, bytes } = self;
         let block = pem::parse(bytes).map_err(|_| {
@@ -120,14 +130,14 @@ impl KeyFile<'_> {
         })?;
         read(algorithm, block.contents()).ok_or_else(|| {
             let (kind, needed) = match algorithm {
-                Algorithm::Rsa { .. } => ("RSA", "an RSA key with 2048 to 8192 bits".to_owned()),
-                Algorithm::Ecdsa(algorithm) => {
+                KeyPairAlgorithm::Rsa { .. } => ("RSA", "an RSA key with 2048 to 8192 bits".to_owned()),
+                KeyPairAlgorithm::Ecdsa(algorithm) => {
                     ("ECDSA", format!("an ECDSA key on the curve {:?}", algorithm.curve()))
                 }
-                Algorithm::Ed25519 => ("Ed25519", "an Ed25519 key".to_owned()),
+                KeyPairAlgorithm::Ed25519 => ("Ed25519", "an Ed25519 key".to_owned()),
             };
             Error::Key(format!(
-                "key is not a valid {kind} {side} key ({option} {path}: {method} needs {needed}, \
+                "key is not a valid {kind} {key_role} key ({option} {path}: {method} needs {needed}, \
                  and the first PEM block has the label {})",
                 go::quote(block.tag().as_bytes())
             ))
@@ -135,36 +145,36 @@ impl KeyFile<'_> {
     }
 }
 
-impl Algorithm {
+impl KeyPairAlgorithm {
     /// Reads a private key in PKCS #8, an RSA key also in PKCS #1, and an ECDSA key also in SEC 1.
     /// Returns it with its public key.
-    fn private(self, der: &[u8]) -> Option<(Private, ParsedPublicKey)> {
+    fn parse_private_key(self, der: &[u8]) -> Option<(JwtPrivateKey, ParsedPublicKey)> {
         let private = match self {
-            Self::Rsa { signs, .. } => {
+            Self::Rsa { signing: signs, .. } => {
                 let key = RsaKeyPair::from_pkcs8(der).or_else(|_| RsaKeyPair::from_der(der));
-                Private::Rsa(key.ok()?, signs)
+                JwtPrivateKey::Rsa(key.ok()?, signs)
             }
             Self::Ecdsa(algorithm) => {
-                Private::Ecdsa(EcdsaKeyPair::from_private_key_der(algorithm, der).ok()?)
+                JwtPrivateKey::Ecdsa(EcdsaKeyPair::from_private_key_der(algorithm, der).ok()?)
             }
-            Self::Ed25519 => Private::Ed25519(Ed25519KeyPair::from_pkcs8(der).ok()?),
+            Self::Ed25519 => JwtPrivateKey::Ed25519(Ed25519KeyPair::from_pkcs8(der).ok()?),
         };
-        let public = self.public(private.public_key())?;
+        let public = self.parse_public_key(private.public_key())?;
         Some((private, public))
     }
 
     /// Reads a public key: PKIX, the key of a certificate, or an RSA key in PKCS #1.
-    fn public(self, der: &[u8]) -> Option<ParsedPublicKey> {
+    fn parse_public_key(self, der: &[u8]) -> Option<ParsedPublicKey> {
         let certificate =
             Certificate::from_der(if tls::has_valid_lengths(der) { der } else { &[] });
-        let certified =
+        let certificate_key =
             certificate.and_then(|read| read.tbs_certificate.subject_public_key_info.to_der());
-        let der = certified.as_deref().unwrap_or(der);
+        let der = certificate_key.as_deref().unwrap_or(der);
         match self {
-            Self::Rsa { verifies, .. } => {
+            Self::Rsa { verification: verifies, .. } => {
                 let key = ParsedPublicKey::new(verifies, der).ok()?;
                 // `ParsedPublicKey` checks the size only when it verifies. This type checks it now.
-                PublicEncryptingKey::from_der(pkix(&key)?.as_ref()).ok()?;
+                PublicEncryptingKey::from_der(to_pkix(&key)?.as_ref()).ok()?;
                 Some(key)
             }
             Self::Ecdsa(algorithm) => {
@@ -175,7 +185,7 @@ impl Algorithm {
     }
 }
 
-impl Private {
+impl JwtPrivateKey {
     fn public_key(&self) -> &[u8] {
         match self {
             Self::Rsa(key, _) => key.public_key().as_ref(),
@@ -198,21 +208,21 @@ impl Private {
     }
 }
 
-fn equal(one: &ParsedPublicKey, other: &ParsedPublicKey) -> bool {
-    match (pkix(one), pkix(other)) {
+fn is_same_key(one: &ParsedPublicKey, other: &ParsedPublicKey) -> bool {
+    match (to_pkix(one), to_pkix(other)) {
         (Some(one), Some(other)) => one.as_ref() == other.as_ref(),
         _ => false,
     }
 }
 
 /// The encoding that all public keys have in common.
-fn pkix(key: &ParsedPublicKey) -> Option<PublicKeyX509Der<'static>> {
+fn to_pkix(key: &ParsedPublicKey) -> Option<PublicKeyX509Der<'static>> {
     key.as_der().ok()
 }
 
 /// The encoding of an RSA key without the name of its algorithm.
-fn pkcs1(key: &ParsedPublicKey) -> Option<Vec<u8>> {
-    let pkix = pkix(key)?;
+fn to_pkcs1(key: &ParsedPublicKey) -> Option<Vec<u8>> {
+    let pkix = to_pkix(key)?;
     let info = SubjectPublicKeyInfoRef::from_der(pkix.as_ref()).ok()?;
     Some(info.subject_public_key.raw_bytes().to_vec())
 }

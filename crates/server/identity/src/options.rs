@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tracing::warn;
 
-use crate::keys::{Key, KeyFile};
-use crate::method::Method;
+use crate::keys::{JwtKey, KeyFile};
+use crate::method::SigningMethod;
 use crate::{Error, Jwt};
 
 /// How long a token is valid if the options do not contain `ttl`.
@@ -32,13 +32,13 @@ impl AuthToken {
     /// If the value is malformed, a file cannot be read, or the keys do not match the signing
     /// method or each other.
     pub fn parse(text: &str) -> Result<Self, Error> {
-        let mut parts = text.split(',');
-        let kind = parts.next().unwrap_or_default();
+        let mut fields = text.split(',');
+        let kind = fields.next().unwrap_or_default();
         let mut options = BTreeMap::new();
-        for part in parts {
-            let option = part.split_once('=').filter(|(_, value)| !value.contains('='));
+        for field in fields {
+            let option = field.split_once('=').filter(|(_, value)| !value.contains('='));
             let Some((name, value)) = option else {
-                return Err(invalid(part, "is not of the form name=value"));
+                return Err(invalid(field, "is not of the form name=value"));
             };
             if options.insert(name, value).is_some() {
                 return Err(invalid(name, "is given twice"));
@@ -49,18 +49,18 @@ impl AuthToken {
                 warn!("simple token is not cryptographically signed");
                 Ok(Self::Simple)
             }
-            "jwt" => Ok(Self::Jwt(Box::new(jwt(options)?))),
+            "jwt" => Ok(Self::Jwt(Box::new(parse_jwt_options(options)?))),
             "" => Ok(Self::Disabled),
             _ => Err(invalid(kind, "is neither simple nor jwt")),
         }
     }
 }
 
-fn invalid(part: &str, what: &str) -> Error {
-    Error::Options(format!("{} {what}", go::quote(part.as_bytes())))
+fn invalid(field: &str, reason: &str) -> Error {
+    Error::Options(format!("{} {reason}", go::quote(field.as_bytes())))
 }
 
-fn jwt(mut options: BTreeMap<&str, &str>) -> Result<Jwt, Error> {
+fn parse_jwt_options(mut options: BTreeMap<&str, &str>) -> Result<Jwt, Error> {
     let mut take = |name: &str| options.remove(name).filter(|value| !value.is_empty());
     let (method, ttl) = (take("sign-method"), take("ttl"));
     let (private, public) = (take("priv-key"), take("pub-key"));
@@ -70,13 +70,17 @@ fn jwt(mut options: BTreeMap<&str, &str>) -> Result<Jwt, Error> {
     let ttl = ttl
         .map_or(Ok(TTL_DEFAULT), go::parse_duration)
         .map_err(|error| Error::Options(error.to_string()))?;
-    let (private, public) = (file("priv-key", private)?, file("pub-key", public)?);
-    let method = Method::named(method.unwrap_or_default())?;
-    Ok(Jwt::new(method, Key::load(method, private, public)?, ttl))
+    let (private, public) =
+        (read_key_file("priv-key", private)?, read_key_file("pub-key", public)?);
+    let method = SigningMethod::from_name(method.unwrap_or_default())?;
+    Ok(Jwt::new(method, JwtKey::load(method, private, public)?, ttl))
 }
 
 /// Reads the file that an option names. An empty file counts as a missing option.
-fn file<'a>(option: &'static str, path: Option<&'a str>) -> Result<Option<KeyFile<'a>>, Error> {
+fn read_key_file<'a>(
+    option: &'static str,
+    path: Option<&'a str>,
+) -> Result<Option<KeyFile<'a>>, Error> {
     let Some(path) = path else { return Ok(None) };
     let bytes = go::read_input(path.as_ref()).map_err(|error| {
         Error::Options(format!("{option}: open {path}: {}", go::system_words(&error)))

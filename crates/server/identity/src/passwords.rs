@@ -46,11 +46,11 @@ impl Password {
 pub struct Passwords {
     cost: u32,
     /// A hash of this cost, for which no password is known.
-    decoy: String,
+    decoy_hash: String,
     /// One permit for each hash that is computed at the same time.
-    turns: Arc<Semaphore>,
+    hash_permits: Arc<Semaphore>,
     /// One permit for each request that has a turn or waits for one.
-    places: Arc<Semaphore>,
+    queue_permits: Arc<Semaphore>,
 }
 
 impl Passwords {
@@ -68,15 +68,20 @@ impl Passwords {
                 "use default bcrypt cost instead of the invalid given cost"
             );
         }
-        let processors = thread::available_parallelism().map_or(1, usize::from);
-        Self::with_limits(valid.unwrap_or(COST_DEFAULT), (processors / 2).max(1), WAITING_MAX)
+        let cpus = thread::available_parallelism().map_or(1, usize::from);
+        Self::with_limits(valid.unwrap_or(COST_DEFAULT), (cpus / 2).max(1), WAITING_MAX)
     }
 
-    fn with_limits(cost: u32, turns: usize, waiting: usize) -> Self {
+    fn with_limits(cost: u32, concurrency: usize, waiting: usize) -> Self {
         // A dot is a zero in the base64 of bcrypt.
-        let decoy = format!("$2a${cost:02}${}", ".".repeat(53));
+        let decoy_hash = format!("$2a${cost:02}${}", ".".repeat(53));
         let semaphore = |permits| Arc::new(Semaphore::new(permits));
-        Self { cost, decoy, turns: semaphore(turns), places: semaphore(turns + waiting) }
+        Self {
+            cost,
+            decoy_hash,
+            hash_permits: semaphore(concurrency),
+            queue_permits: semaphore(concurrency + waiting),
+        }
     }
 
     /// The hash of a password, in the form in which etcd stores it.
@@ -93,7 +98,7 @@ impl Passwords {
             let hash = bcrypt::hash_with_salt(&password.0[..], cost, random::bytes());
             hash.expect("the cost is in the allowed range").format_for_version(Version::TwoA)
         };
-        self.run(hash).await
+        self.run_blocking(hash).await
     }
 
     /// Whether a hash belongs to a password. A malformed hash belongs to none.
@@ -104,7 +109,7 @@ impl Passwords {
     pub async fn matches(&self, password: &Password, hash: &[u8]) -> Result<bool, Error> {
         let Ok(hash) = str::from_utf8(hash) else { return Ok(false) };
         let (password, hash) = (password.clone(), hash.to_owned());
-        self.run(move || bcrypt::verify(&password.0[..], &hash).unwrap_or(false)).await
+        self.run_blocking(move || bcrypt::verify(&password.0[..], &hash).unwrap_or(false)).await
     }
 
     /// Takes as long as [`matches`](Self::matches), for the name of a user that does not exist. So
@@ -114,22 +119,24 @@ impl Passwords {
     ///
     /// [`Error::Busy`] if too many requests wait.
     pub async fn match_unknown_user(&self, password: &Password) -> Result<(), Error> {
-        self.matches(password, self.decoy.as_bytes()).await.map(drop)
+        self.matches(password, self.decoy_hash.as_bytes()).await.map(drop)
     }
 
     /// Runs a function on a thread for blocking calls, when it is this request's turn. If the
     /// request is cancelled, the function ends nevertheless, and keeps its turn until then.
-    async fn run<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         function: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| Error::Busy)?;
-        let turn = Arc::clone(&self.turns).acquire_owned().await.map_err(|_| Error::Busy)?;
+        let queue_permit =
+            Arc::clone(&self.queue_permits).try_acquire_owned().map_err(|_| Error::Busy)?;
+        let hash_permit =
+            Arc::clone(&self.hash_permits).acquire_owned().await.map_err(|_| Error::Busy)?;
         let running = spawn_blocking(move || {
-            let _held = (place, turn);
+            let _permits = (queue_permit, hash_permit);
             function()
         });
-        running.await.or_else(|ended| match ended.try_into_panic() {
+        running.await.or_else(|error| match error.try_into_panic() {
             Ok(panic) => resume_unwind(panic),
             // The runtime is shutting down.
             Err(_) => Err(Error::Busy),
@@ -148,7 +155,7 @@ mod tests {
     use super::*;
 
     /// Hashes that golang.org/x/crypto v0.58.0 computed with `GenerateFromPassword(password, 4)`.
-    const OF_GO: [(&str, &str); 4] = [
+    const GO_HASHES: [(&str, &str); 4] = [
         ("", "$2a$04$ChxEXdxoUkZ2cTzumS.b0uV4b2MW1i6E.Y3AwzcRCmrEmrukY.3cq"),
         ("allmine", "$2a$04$yU2GFnTr9QLTdIHgeNtG3.EBeyqDwgxAcGyHjODYIkRtD26zP7JBq"),
         ("p\0é", "$2a$04$210v9v7Udb.Spfudoa9UDOYlJgWVC2alX7zsg4T/vFH48elte.4JS"),
@@ -159,14 +166,14 @@ mod tests {
     ];
 
     #[tokio::test]
-    async fn hashes_are_those_of_go() {
+    async fn hashes_are_compatible_with_go() {
         let passwords = Passwords::new(4);
-        for (text, hash) in OF_GO {
+        for (text, hash) in GO_HASHES {
             let password = Password::new(text);
             assert_eq!(passwords.matches(&password, hash.as_bytes()).await, Ok(true), "{text:?}");
             let own = passwords.hash(&password).await.expect("the password is short enough");
             assert!(own.starts_with("$2a$04$") && own.len() == hash.len(), "{own}");
-            for (other, _) in OF_GO {
+            for (other, _) in GO_HASHES {
                 let matches = passwords.matches(&Password::new(other), own.as_bytes()).await;
                 assert_eq!(matches, Ok(other == text), "{text:?} {other:?}");
             }
@@ -174,9 +181,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn long_passwords_have_no_hash() {
+    async fn a_password_over_72_bytes_cannot_be_hashed() {
         let passwords = Passwords::new(4);
-        let (text, hash) = OF_GO[3];
+        let (text, hash) = GO_HASHES[3];
         let long = Password::new(format!("{text}2 and more"));
         assert_eq!(passwords.hash(&long).await, Err(Error::PasswordTooLong));
         // As in Go, only the first 72 bytes are compared.
@@ -185,7 +192,7 @@ mod tests {
 
     #[tokio::test]
     async fn malformed_hashes_match_no_password() {
-        let (text, hash) = OF_GO[1];
+        let (text, hash) = GO_HASHES[1];
         let malformed = [
             b"".to_vec(),
             b"$2a$04$".to_vec(),
@@ -203,35 +210,36 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn a_hash_has_the_priority_of_other_programs() {
+    async fn hashing_runs_at_normal_scheduling_priority() {
         let niceness = || rustix::process::getpriority_process(None).expect("the thread exists");
-        assert_eq!(Passwords::new(4).run(niceness).await, Ok(niceness()));
+        assert_eq!(Passwords::new(4).run_blocking(niceness).await, Ok(niceness()));
     }
 
     #[test]
     fn the_cost_is_configurable() {
         for (configured, cost) in [(3, 10), (4, 4), (12, 12), (31, 31), (32, 10), (u64::MAX, 10)] {
             let passwords = Passwords::new(configured);
-            let decoy = passwords.decoy.parse::<bcrypt::HashParts>().map(|hash| hash.get_cost());
-            assert_eq!((passwords.cost, decoy.ok()), (cost, Some(cost)), "{configured}");
+            let decoy_hash =
+                passwords.decoy_hash.parse::<bcrypt::HashParts>().map(|hash| hash.get_cost());
+            assert_eq!((passwords.cost, decoy_hash.ok()), (cost, Some(cost)), "{configured}");
         }
     }
 
     #[tokio::test]
-    async fn further_requests_are_refused_when_too_many_wait() {
+    async fn requests_are_rejected_when_the_queue_is_full() {
         let passwords = Passwords::with_limits(4, 1, 1);
         let password = Password::new("allmine");
-        let turn = Arc::clone(&passwords.turns).acquire_owned().await;
-        let place = Arc::clone(&passwords.places).acquire_owned().await;
+        let hash_permit = Arc::clone(&passwords.hash_permits).acquire_owned().await;
+        let queue_permit = Arc::clone(&passwords.queue_permits).acquire_owned().await;
         {
             let mut waiting = pin!(passwords.match_unknown_user(&password));
             let first = poll_fn(|context| Poll::Ready(waiting.as_mut().poll(context))).await;
             assert_eq!(first, Poll::Pending);
             assert_eq!(passwords.match_unknown_user(&password).await, Err(Error::Busy));
             assert_eq!(passwords.hash(&password).await, Err(Error::Busy));
-            drop((turn, place));
+            drop((hash_permit, queue_permit));
             assert_eq!(waiting.await, Ok(()));
         }
-        assert_eq!(passwords.matches(&password, OF_GO[1].1.as_bytes()).await, Ok(true));
+        assert_eq!(passwords.matches(&password, GO_HASHES[1].1.as_bytes()).await, Ok(true));
     }
 }

@@ -8,22 +8,27 @@ use aws_lc_rs::digest;
 use aws_lc_sys as aws_lc;
 
 /// The value with which the library finds the length of the salt in the signature.
-const ANY_SALT: i32 = -2;
+const ANY_SALT_LENGTH: i32 = -2;
 
 /// The hash of a signing method.
 #[derive(Clone, Copy)]
-pub(crate) enum Hash {
+pub(crate) enum PssHash {
     Sha256,
     Sha384,
     Sha512,
 }
 
 /// Whether the key, an `RSAPublicKey` of PKCS #1, has signed the message.
-pub(crate) fn verifies(key: &[u8], hash: Hash, message: &[u8], signature: &[u8]) -> bool {
+pub(crate) fn is_valid_signature(
+    key: &[u8],
+    hash: PssHash,
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
     let (algorithm, method): (_, unsafe extern "C" fn() -> *const aws_lc::EVP_MD) = match hash {
-        Hash::Sha256 => (&digest::SHA256, aws_lc::EVP_sha256),
-        Hash::Sha384 => (&digest::SHA384, aws_lc::EVP_sha384),
-        Hash::Sha512 => (&digest::SHA512, aws_lc::EVP_sha512),
+        PssHash::Sha256 => (&digest::SHA256, aws_lc::EVP_sha256),
+        PssHash::Sha384 => (&digest::SHA384, aws_lc::EVP_sha384),
+        PssHash::Sha512 => (&digest::SHA512, aws_lc::EVP_sha512),
     };
     let digest = digest::digest(algorithm, message);
     let digest = digest.as_ref();
@@ -41,7 +46,7 @@ pub(crate) fn verifies(key: &[u8], hash: Hash, message: &[u8], signature: &[u8])
             digest.len(),
             method(),
             method(),
-            ANY_SALT,
+            ANY_SALT_LENGTH,
             signature.as_ptr(),
             signature.len(),
         );

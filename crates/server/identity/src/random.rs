@@ -7,7 +7,7 @@ const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXY
 const PREFIX_LETTERS: usize = 16;
 /// Bytes below this limit stand for a letter. It is a multiple of the number of letters, so that
 /// all letters are equally likely.
-const FAIR_BYTES: u8 = 208;
+const UNBIASED_LIMIT: u8 = 208;
 
 /// The random part of a simple token: 16 letters. The complete token also has the index of the log
 /// entry that created it.
@@ -15,7 +15,7 @@ const FAIR_BYTES: u8 = 208;
 pub fn fresh_prefix() -> String {
     let mut prefix = String::with_capacity(PREFIX_LETTERS);
     while prefix.len() < PREFIX_LETTERS {
-        let bytes = bytes::<PREFIX_LETTERS>().into_iter().filter(|byte| *byte < FAIR_BYTES);
+        let bytes = bytes::<PREFIX_LETTERS>().into_iter().filter(|byte| *byte < UNBIASED_LIMIT);
         let letters = bytes.map(|byte| char::from(LETTERS[usize::from(byte) % LETTERS.len()]));
         prefix.extend(letters.take(PREFIX_LETTERS - prefix.len()));
     }

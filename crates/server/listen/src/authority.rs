@@ -3,7 +3,7 @@
 //! Some clients of etcd send values that HTTP/2 does not allow. `etcdctl` 3.4 sends the whole
 //! endpoint (`http://127.0.0.1:2379`), Go's naming resolver the name of the service
 //! (`some/service`, or with `%2F`). Go's server accepts any value and does not use it. `h2` resets
-//! the stream (`malformed authority`), and nothing above `h2` can prevent that. So [`Tolerant`]
+//! the stream (`malformed authority`), and nothing above `h2` can prevent that. So [`AuthorityFixer`]
 //! reads the socket for `h2`, and replaces the invalid characters of such a value by `-`.
 //!
 //! ```text
@@ -57,7 +57,7 @@ const BLOCK_BYTES_MAX: usize = HEADERS_BYTES_MAX as usize;
 /// The largest frame that a server must accept by default (RFC 9113, §4.2).
 const FRAME_BYTES_MAX: usize = 16 << 10;
 
-pub(crate) const FRAME_HEAD_BYTES: usize = 9;
+pub(crate) const FRAME_HEADER_BYTES: usize = 9;
 const PRIORITY_BYTES: usize = 5;
 
 pub(crate) const HEADERS: u8 = 1;
@@ -70,19 +70,19 @@ const PRIORITY: u8 = 0x20;
 /// A reader whose HTTP/2 requests have a valid authority or none. The bytes are not encrypted: with
 /// TLS, this reads the decrypted bytes.
 #[derive(Debug)]
-pub(crate) struct Tolerant<S> {
+pub(crate) struct AuthorityFixer<S> {
     stream: S,
     /// `None` once parsing has stopped and all bytes of the rewriter are read.
-    rewriter: Option<Rewriter>,
+    rewriter: Option<AuthorityRewriter>,
 }
 
-impl<S> Tolerant<S> {
+impl<S> AuthorityFixer<S> {
     pub(crate) fn new(stream: S) -> Self {
-        Self { stream, rewriter: Some(Rewriter::default()) }
+        Self { stream, rewriter: Some(AuthorityRewriter::default()) }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Tolerant<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for AuthorityFixer<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -95,12 +95,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for Tolerant<S> {
             return Poll::Ready(Ok(()));
         }
         while let Some(rewriter) = &mut this.rewriter {
-            if !rewriter.passed.is_empty() {
-                let size = rewriter.passed.len().min(buffer.remaining());
-                buffer.put_slice(&rewriter.passed.split_to(size));
+            if !rewriter.output.is_empty() {
+                let size = rewriter.output.len().min(buffer.remaining());
+                buffer.put_slice(&rewriter.output.split_to(size));
                 return Poll::Ready(Ok(()));
             }
-            if rewriter.stage == Stage::Stopped {
+            if rewriter.stage == RewriteStage::Stopped {
                 this.rewriter = None;
                 break;
             }
@@ -121,15 +121,15 @@ impl<S: AsyncRead + Unpin> AsyncRead for Tolerant<S> {
 
 /// Parsing stops, because there is nothing to rewrite or because bytes are malformed. All further
 /// bytes pass unchanged.
-struct Stop;
+struct StopParsing;
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-enum Stage {
+enum RewriteStage {
     /// The protocol is not known yet.
     #[default]
     Preface,
     /// The protocol is HTTP/2, and no header block has arrived.
-    First,
+    FirstBlock,
     /// The first block had an invalid authority.
     Rewriting,
     /// Parsing has stopped. All bytes pass unchanged.
@@ -141,86 +141,86 @@ enum Stage {
 /// Invariant: between two calls of `feed`, `held` is shorter than a frame's head and
 /// [`BLOCK_BYTES_MAX`] together.
 #[derive(Debug, Default)]
-struct Rewriter {
-    stage: Stage,
+struct AuthorityRewriter {
+    stage: RewriteStage,
     /// Bytes that are not parsed yet. After the first `pass` bytes they begin with a frame.
-    held: BytesMut,
+    input: BytesMut,
     /// How many of the next bytes pass unchanged. Some of them may not have arrived yet.
-    pass: usize,
+    passthrough_bytes: usize,
     /// Bytes that the server can read.
-    passed: BytesMut,
+    output: BytesMut,
 }
 
-impl Rewriter {
+impl AuthorityRewriter {
     fn feed(&mut self, bytes: &[u8]) {
-        self.held.put_slice(bytes);
+        self.input.put_slice(bytes);
         loop {
             match self.step() {
                 Ok(true) => {}
                 Ok(false) => return,
-                Err(Stop) => return self.stop(),
+                Err(StopParsing) => return self.stop(),
             }
         }
     }
 
     fn stop(&mut self) {
-        self.stage = Stage::Stopped;
-        self.passed.unsplit(self.held.split());
+        self.stage = RewriteStage::Stopped;
+        self.output.unsplit(self.input.split());
     }
 
     /// Parses the preface or the next frame. Returns `false` if more bytes are needed.
-    fn step(&mut self) -> Result<bool, Stop> {
-        let size = self.pass.min(self.held.len());
-        self.passed.put_slice(&self.held.split_to(size));
-        self.pass -= size;
-        if self.held.is_empty() {
+    fn step(&mut self) -> Result<bool, StopParsing> {
+        let size = self.passthrough_bytes.min(self.input.len());
+        self.output.put_slice(&self.input.split_to(size));
+        self.passthrough_bytes -= size;
+        if self.input.is_empty() {
             return Ok(false);
         }
-        if self.stage == Stage::Preface {
-            return self.step_over_preface();
+        if self.stage == RewriteStage::Preface {
+            return self.parse_preface();
         }
-        let Some(frame) = Frame::first_of(&self.held) else { return Ok(false) };
+        let Some(frame) = FrameHeader::parse(&self.input) else { return Ok(false) };
         if frame.kind != HEADERS {
-            self.pass = FRAME_HEAD_BYTES + frame.length;
+            self.passthrough_bytes = FRAME_HEADER_BYTES + frame.length;
             return Ok(true);
         }
-        let Some(headers) = Headers::first_of(&self.held)? else { return Ok(false) };
-        match with_valid_authority(&headers.block).ok_or(Stop)? {
-            Cow::Borrowed(_) if self.stage == Stage::First => return Err(Stop),
-            Cow::Borrowed(_) => self.pass = headers.size,
+        let Some(headers) = HeaderBlock::parse(&self.input)? else { return Ok(false) };
+        match with_valid_authority(&headers.block).ok_or(StopParsing)? {
+            Cow::Borrowed(_) if self.stage == RewriteStage::FirstBlock => return Err(StopParsing),
+            Cow::Borrowed(_) => self.passthrough_bytes = headers.size,
             Cow::Owned(block) => {
-                self.stage = Stage::Rewriting;
-                headers.write_with(&block, &mut self.passed);
-                drop(self.held.split_to(headers.size));
+                self.stage = RewriteStage::Rewriting;
+                headers.write_with_block(&block, &mut self.output);
+                drop(self.input.split_to(headers.size));
             }
         }
         Ok(true)
     }
 
-    fn step_over_preface(&mut self) -> Result<bool, Stop> {
-        let size = self.held.len().min(PREFACE.len());
-        if self.held[..size] != PREFACE[..size] {
-            return Err(Stop);
+    fn parse_preface(&mut self) -> Result<bool, StopParsing> {
+        let size = self.input.len().min(PREFACE.len());
+        if self.input[..size] != PREFACE[..size] {
+            return Err(StopParsing);
         }
         if size == PREFACE.len() {
-            self.stage = Stage::First;
-            self.pass = size;
+            self.stage = RewriteStage::FirstBlock;
+            self.passthrough_bytes = size;
         }
-        Ok(self.stage == Stage::First)
+        Ok(self.stage == RewriteStage::FirstBlock)
     }
 }
 
 /// The head of a frame (RFC 9113, §4.1).
 #[derive(Clone, Copy, Debug)]
-struct Frame {
+struct FrameHeader {
     length: usize,
     kind: u8,
     flags: u8,
     stream: [u8; 4],
 }
 
-impl Frame {
-    fn first_of(bytes: &[u8]) -> Option<Self> {
+impl FrameHeader {
+    fn parse(bytes: &[u8]) -> Option<Self> {
         let &[high, middle, low, kind, flags, s0, s1, s2, s3] = bytes.first_chunk()?;
         let length = usize::from(high) << 16 | usize::from(middle) << 8 | usize::from(low);
         Some(Self { length, kind, flags, stream: [s0, s1, s2, s3] })
@@ -236,8 +236,8 @@ impl Frame {
 
 /// A HEADERS frame with its CONTINUATION frames.
 #[derive(Debug)]
-struct Headers {
-    frame: Frame,
+struct HeaderBlock {
+    frame: FrameHeader,
     /// The priority fields of the HEADERS frame, or nothing.
     priority: Vec<u8>,
     /// The header fields, encoded with HPACK.
@@ -246,18 +246,19 @@ struct Headers {
     size: usize,
 }
 
-impl Headers {
+impl HeaderBlock {
     /// Parses the headers at the beginning of `bytes`. Returns `None` if their end has not arrived.
-    fn first_of(bytes: &[u8]) -> Result<Option<Self>, Stop> {
-        let Some(frame) = Frame::first_of(bytes) else { return Ok(None) };
+    fn parse(bytes: &[u8]) -> Result<Option<Self>, StopParsing> {
+        let Some(frame) = FrameHeader::parse(bytes) else { return Ok(None) };
         let Some(size) = Self::size(bytes, frame)? else { return Ok(None) };
-        let (first, mut rest) = bytes[..size].split_at(FRAME_HEAD_BYTES + frame.length);
-        let payload = &first[FRAME_HEAD_BYTES..];
-        let (priority, fragment) = unwrapped(frame.flags, payload).ok_or(Stop)?;
+        let (first, mut rest) = bytes[..size].split_at(FRAME_HEADER_BYTES + frame.length);
+        let payload = &first[FRAME_HEADER_BYTES..];
+        let (priority, fragment) =
+            split_headers_payload(frame.flags, payload).ok_or(StopParsing)?;
         let mut block = fragment.to_vec();
-        while let Some(next) = Frame::first_of(rest) {
-            let (frame, others) = rest.split_at(FRAME_HEAD_BYTES + next.length);
-            block.extend_from_slice(&frame[FRAME_HEAD_BYTES..]);
+        while let Some(next) = FrameHeader::parse(rest) {
+            let (frame, others) = rest.split_at(FRAME_HEADER_BYTES + next.length);
+            block.extend_from_slice(&frame[FRAME_HEADER_BYTES..]);
             rest = others;
         }
         Ok(Some(Self { frame, priority: priority.to_vec(), block, size }))
@@ -265,17 +266,17 @@ impl Headers {
 
     /// The length of all frames that belong to the first one. Reads only their heads, because this
     /// function is called again after each read until the last frame has arrived.
-    fn size(bytes: &[u8], first: Frame) -> Result<Option<usize>, Stop> {
+    fn size(bytes: &[u8], first: FrameHeader) -> Result<Option<usize>, StopParsing> {
         let mut size = 0;
         loop {
-            let Some(next) = Frame::first_of(&bytes[size..]) else { return Ok(None) };
+            let Some(next) = FrameHeader::parse(&bytes[size..]) else { return Ok(None) };
             let kind = if size == 0 { HEADERS } else { CONTINUATION };
             if next.kind != kind || next.stream != first.stream {
-                return Err(Stop);
+                return Err(StopParsing);
             }
-            size += FRAME_HEAD_BYTES + next.length;
+            size += FRAME_HEADER_BYTES + next.length;
             if size > BLOCK_BYTES_MAX {
-                return Err(Stop);
+                return Err(StopParsing);
             }
             if size > bytes.len() {
                 return Ok(None);
@@ -287,9 +288,10 @@ impl Headers {
     }
 
     /// Writes the frames with another block and without padding.
-    fn write_with(&self, block: &[u8], to: &mut BytesMut) {
+    fn write_with_block(&self, block: &[u8], to: &mut BytesMut) {
         let payload = [&self.priority, block].concat();
-        let mut frame = Frame { flags: self.frame.flags & !(PADDED | END_HEADERS), ..self.frame };
+        let mut frame =
+            FrameHeader { flags: self.frame.flags & !(PADDED | END_HEADERS), ..self.frame };
         // The new block can be longer than the old one, because its authority is not Huffman-coded.
         let mut chunks = payload.chunks(FRAME_BYTES_MAX).peekable();
         while let Some(chunk) = chunks.next() {
@@ -297,13 +299,13 @@ impl Headers {
                 frame.flags |= END_HEADERS;
             }
             frame.write(chunk, to);
-            frame = Frame { kind: CONTINUATION, flags: 0, ..frame };
+            frame = FrameHeader { kind: CONTINUATION, flags: 0, ..frame };
         }
     }
 }
 
 /// The priority and the fields in a HEADERS frame, without the padding (RFC 9113, §6.2).
-fn unwrapped(flags: u8, mut payload: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_headers_payload(flags: u8, mut payload: &[u8]) -> Option<(&[u8], &[u8])> {
     if flags & PADDED != 0 {
         let (&padding, rest) = payload.split_first()?;
         payload = &rest[..rest.len().checked_sub(usize::from(padding))?];
@@ -314,8 +316,8 @@ fn unwrapped(flags: u8, mut payload: &[u8]) -> Option<(&[u8], &[u8])> {
 /// The block with a valid authority. Returns it borrowed if its authority is valid or missing, and
 /// `None` if the block is malformed.
 fn with_valid_authority(block: &[u8]) -> Option<Cow<'_, [u8]>> {
-    let mut changed = Vec::new();
-    // How many bytes of the block `changed` replaces.
+    let mut rewritten = Vec::new();
+    // How many bytes of the block `rewritten` replaces.
     let mut done = 0;
     let mut rest = block;
     while let Some(&first) = rest.first() {
@@ -335,7 +337,7 @@ fn with_valid_authority(block: &[u8]) -> Option<Cow<'_, [u8]>> {
             continue;
         }
         let is_authority = match index {
-            0 => take_string(&mut rest)?.text()?.as_ref() == b":authority",
+            0 => take_string(&mut rest)?.decode()?.as_ref() == b":authority",
             index => index == AUTHORITY_INDEX,
         };
         let start = block.len() - rest.len();
@@ -343,22 +345,22 @@ fn with_valid_authority(block: &[u8]) -> Option<Cow<'_, [u8]>> {
         if !is_authority {
             continue;
         }
-        let text = value.text()?;
+        let text = value.decode()?;
         if text.is_empty() || Authority::try_from(text.as_ref()).is_ok() {
             continue;
         }
-        changed.extend_from_slice(&block[done..start]);
-        put_string(&mut changed, text.iter().map(|&byte| harmless(byte)));
+        rewritten.extend_from_slice(&block[done..start]);
+        put_string(&mut rewritten, text.iter().map(|&byte| sanitize(byte)));
         done = block.len() - rest.len();
     }
     if done == 0 {
         return Some(Cow::Borrowed(block));
     }
-    changed.extend_from_slice(&block[done..]);
-    Some(Cow::Owned(changed))
+    rewritten.extend_from_slice(&block[done..]);
+    Some(Cow::Owned(rewritten))
 }
 
-fn harmless(byte: u8) -> u8 {
+fn sanitize(byte: u8) -> u8 {
     if byte.is_ascii_alphanumeric() || byte == b'.' { byte } else { b'-' }
 }
 

@@ -11,15 +11,15 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 /// No younger connection is dismissed. This bounds the handshakes of a client that always returns.
-const LIFE_MIN: Duration = Duration::from_millis(250);
+const LIFETIME_MIN: Duration = Duration::from_millis(250);
 
 /// Runs a connection. After `stop` or a dismissal, it takes no further requests.
-pub(crate) async fn in_order<C: GracefulConnection>(
+pub(crate) async fn with_graceful_shutdown<C: GracefulConnection>(
     mut connection: Pin<&mut C>,
     mut stop: watch::Receiver<bool>,
     holder: Option<&Holder>,
 ) -> C::Output {
-    let earliest = Instant::now() + LIFE_MIN;
+    let earliest = Instant::now() + LIFETIME_MIN;
     let dismissed = async {
         let Some(holder) = holder else { return pending().await };
         holder.dismissed().await;
@@ -36,7 +36,7 @@ pub(crate) async fn in_order<C: GracefulConnection>(
 }
 
 /// Waits until other clients need the memory that this connection's client does not free.
-pub(crate) async fn evicted(holder: Option<&Holder>) {
+pub(crate) async fn wait_for_eviction(holder: Option<&Holder>) {
     let Some(holder) = holder else { return pending().await };
     holder.evicted().await;
     tracing::warn!(

@@ -14,7 +14,7 @@
 //!   ends. So nothing that an honest client does may end it. If a client sends too much, flow
 //!   control holds it back. The limits are the constants in `serve.rs`, `gathering.rs` and
 //!   `requests.rs`. The exception is a connection that holds memory that other clients need, and
-//!   has stalled or has the most unread bytes; see [`Listening::within`].
+//!   has stalled or has the most unread bytes; see [`Listeners::with_memory_budget`].
 //! - A connection stays on one thread, with all its requests. A busy one takes turns with the
 //!   others on that thread.
 //!
@@ -24,31 +24,32 @@
 //!
 //! # Where to start
 //!
-//! [`Bound`], then [`Listening::serve`].
+//! [`BoundSockets`], then [`Listeners::serve`].
 
 mod authority;
 mod closing;
-mod early;
+mod coalescing;
 mod escaping;
-mod gathering;
-mod guard;
+mod handshake;
 mod head_timer;
 mod requests;
 mod serve;
 mod socket;
+mod startup;
 mod streams;
 mod time_slices;
 mod unread;
 mod workers;
 
-pub use early::Starting;
-pub use guard::Handshaker;
+pub use handshake::Handshaker;
 pub use serve::{
-    Bound, Client, Keepalive, Listening, Options, connections_max, for_all_clients, log_descriptors,
+    BoundSockets, ClientInfo, Keepalive, Listeners, Options, connections_max, for_all_clients,
+    log_descriptors,
 };
-pub use socket::{BindError, IncomingTunnels, Ports, Tunnel};
+pub use socket::{BindError, IncomingTunnels, PortSharing, Tunnel};
+pub use startup::StartupGate;
 pub use unread::RequestBody;
-pub use workers::Workers;
+pub use workers::ConnectionThreads;
 
 // Released names, which programs may still use.
 #[cfg_attr(not(semver_check), doc(hidden))]

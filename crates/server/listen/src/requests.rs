@@ -26,14 +26,14 @@ use hyper::{Request, Response, StatusCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower_service::Service;
 
-use crate::unread::{RequestBody, Unread};
+use crate::unread::{RequestBody, UnreadTracker};
 
 /// The default of [`Options::requests_max`](crate::Options::requests_max). A few clients that each
 /// watch tens of thousands of keys, with a stream for each, stay below it.
 pub(crate) const REQUESTS_MAX: usize = 250_000;
 
 /// A connection with no more requests than these in progress is always served.
-pub(crate) const FEW: usize = 1_000;
+pub(crate) const GUARANTEED_REQUESTS: usize = 1_000;
 
 /// The resident memory of an idle connection: its task, and the used pages of HTTP/2's buffers.
 const CONNECTION_BYTES: usize = 24 << 10;
@@ -41,11 +41,11 @@ const CONNECTION_BYTES: usize = 24 << 10;
 /// Idle connections take at most this fraction of the memory for work.
 const IDLE_DIVISOR: usize = 3;
 
-/// The most connections of the kind [`Seat::Surplus`]. They take 6 MiB.
-const SURPLUS_MAX: usize = 256;
+/// The most connections of the kind [`ConnectionSlot::Overflow`]. They take 6 MiB.
+const OVERFLOW_MAX: usize = 256;
 
 /// The beginnings of the paths that are served although memory is short.
-const VITAL_PATHS: [&str; 7] = [
+const ESSENTIAL_PATHS: [&str; 7] = [
     "/etcdserverpb.Lease/LeaseKeepAlive",
     "/grpc.health.v1.Health/",
     "/health",
@@ -60,75 +60,75 @@ const REQUEST_BYTES: usize = 6 << 10;
 
 /// Requests are charged in groups of this size, so that most of them do not touch the budget. A
 /// connection's first group is never refused.
-const CHARGED_TOGETHER: usize = 16;
+const CHARGE_BATCH: usize = 16;
 
 /// The requests in progress in all connections.
 #[derive(Clone)]
-pub(crate) struct Requests {
+pub(crate) struct RequestLimiter {
     count: Arc<AtomicUsize>,
     max: usize,
     memory: Option<Memory>,
     /// The free seats of each kind, in the order in which they are taken.
-    seats: Vec<(Seat, Arc<Semaphore>)>,
+    slots: Vec<(ConnectionSlot, Arc<Semaphore>)>,
     warning: Arc<Once>,
 }
 
 /// Where the memory of an idle connection comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Seat {
+enum ConnectionSlot {
     /// From memory that the process may use beyond its budget.
     Spare,
     Charged,
     /// The budget has no room. The connection stays only to be told so, or to check the health.
-    Surplus,
+    Overflow,
 }
 
 /// The requests in progress in one connection.
 #[derive(Clone)]
-pub(crate) struct Share(Arc<Counts>);
+pub(crate) struct ConnectionLoad(Arc<UsageCounters>);
 
-struct Counts {
-    own: AtomicUsize,
-    all: Requests,
-    seat: Seat,
+struct UsageCounters {
+    in_flight: AtomicUsize,
+    limiter: RequestLimiter,
+    slot: ConnectionSlot,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// Counts one request until this is dropped.
-pub(crate) struct RequestPermit(Share);
+pub(crate) struct RequestPermit(ConnectionLoad);
 
-impl Requests {
+impl RequestLimiter {
     pub(crate) fn new(max: usize) -> Self {
         Self {
             count: Arc::default(),
             max,
             memory: None,
-            seats: Vec::new(),
+            slots: Vec::new(),
             warning: Arc::new(Once::new()),
         }
     }
 
     /// Also limits connections and requests by this budget. Idle connections may take `spare_bytes`
     /// beyond it.
-    pub(crate) fn within(self, memory: Option<Memory>, spare_bytes: usize) -> Self {
+    pub(crate) fn with_memory_budget(self, memory: Option<Memory>, spare_bytes: usize) -> Self {
         let Some(memory) = memory else { return self };
-        let seats = [
-            (Seat::Spare, spare_bytes / CONNECTION_BYTES),
-            (Seat::Charged, memory.shares().work / IDLE_DIVISOR / CONNECTION_BYTES),
-            (Seat::Surplus, SURPLUS_MAX),
+        let slots = [
+            (ConnectionSlot::Spare, spare_bytes / CONNECTION_BYTES),
+            (ConnectionSlot::Charged, memory.shares().work / IDLE_DIVISOR / CONNECTION_BYTES),
+            (ConnectionSlot::Overflow, OVERFLOW_MAX),
         ];
-        let seats = seats.map(|(seat, count)| (seat, Arc::new(Semaphore::new(count)))).into();
-        Self { memory: Some(memory), seats, ..self }
+        let slots = slots.map(|(slot, count)| (slot, Arc::new(Semaphore::new(count)))).into();
+        Self { memory: Some(memory), slots, ..self }
     }
 
     /// The share of a new connection; `None` if it must be closed at once.
-    pub(crate) fn admit(&self) -> Option<Share> {
-        let Some(memory) = &self.memory else { return Some(self.share()) };
-        let (seat, permit) = self
-            .seats
+    pub(crate) fn admit(&self) -> Option<ConnectionLoad> {
+        let Some(memory) = &self.memory else { return Some(self.usage_without_slot()) };
+        let (slot, permit) = self
+            .slots
             .iter()
-            .find_map(|(seat, free)| Some((*seat, Arc::clone(free).try_acquire_owned().ok()?)))?;
-        if seat == Seat::Surplus {
+            .find_map(|(slot, free)| Some((*slot, Arc::clone(free).try_acquire_owned().ok()?)))?;
+        if slot == ConnectionSlot::Overflow {
             self.warning.call_once(|| {
                 tracing::warn!(
                     "memory-limit" = memory.limit(),
@@ -136,89 +136,98 @@ impl Requests {
                 );
             });
         }
-        Some(self.seated(seat, Some(permit)))
+        Some(self.usage_with_slot(slot, Some(permit)))
     }
 
     /// The share of a connection that takes no seat.
-    pub(crate) fn share(&self) -> Share {
-        self.seated(Seat::Charged, None)
+    pub(crate) fn usage_without_slot(&self) -> ConnectionLoad {
+        self.usage_with_slot(ConnectionSlot::Charged, None)
     }
 
-    fn seated(&self, seat: Seat, permit: Option<OwnedSemaphorePermit>) -> Share {
-        let (own, all) = (AtomicUsize::new(0), self.clone());
-        Share(Arc::new(Counts { own, all, seat, _permit: permit }))
+    fn usage_with_slot(
+        &self,
+        slot: ConnectionSlot,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> ConnectionLoad {
+        let (in_flight, limiter) = (AtomicUsize::new(0), self.clone());
+        ConnectionLoad(Arc::new(UsageCounters { in_flight, limiter, slot, _permit: permit }))
     }
 }
 
-impl Share {
-    pub(crate) fn enter(&self) -> RequestPermit {
+impl ConnectionLoad {
+    pub(crate) fn start_request(&self) -> RequestPermit {
         let Self(counts) = self;
-        counts.own.fetch_add(1, Ordering::Relaxed);
-        counts.all.count.fetch_add(1, Ordering::Relaxed);
+        counts.in_flight.fetch_add(1, Ordering::Relaxed);
+        counts.limiter.count.fetch_add(1, Ordering::Relaxed);
         RequestPermit(self.clone())
     }
 
     /// Whether the budget has no room for the connection, so that it must end soon.
-    pub(crate) fn is_surplus(&self) -> bool {
-        self.0.seat == Seat::Surplus
+    pub(crate) fn is_overflow(&self) -> bool {
+        self.0.slot == ConnectionSlot::Overflow
     }
 
     /// What the connection is charged without requests.
     pub(crate) fn idle_bytes(&self) -> usize {
-        if self.0.seat == Seat::Spare { 0 } else { CONNECTION_BYTES }
+        if self.0.slot == ConnectionSlot::Spare { 0 } else { CONNECTION_BYTES }
     }
 
     /// The memory of the connection with its requests.
     pub(crate) fn bytes(&self) -> usize {
-        let own = self.0.own.load(Ordering::Relaxed);
-        self.idle_bytes() + (own - own % CHARGED_TOGETHER) * REQUEST_BYTES
+        let in_flight = self.0.in_flight.load(Ordering::Relaxed);
+        self.idle_bytes() + (in_flight - in_flight % CHARGE_BATCH) * REQUEST_BYTES
     }
 
     /// The refusal of a request, if connections take too much of the budget. Connections with many
     /// requests are refused first.
-    fn shortage<T>(&self, request: &Request<T>) -> Option<Exhausted> {
-        let (memory, own) = (self.0.all.memory.as_ref()?, self.0.own.load(Ordering::Relaxed));
-        if self.is_surplus() {
-            let is_served = own <= CHARGED_TOGETHER && is_vital(request);
+    fn check_memory<T>(&self, request: &Request<T>) -> Option<Exhausted> {
+        let (memory, in_flight) =
+            (self.0.limiter.memory.as_ref()?, self.0.in_flight.load(Ordering::Relaxed));
+        if self.is_overflow() {
+            let is_served = in_flight <= CHARGE_BATCH && is_essential(request);
             return (!is_served).then(|| memory.refuse(Purpose::Connection, CONNECTION_BYTES));
         }
-        let bytes_max = memory.shares().work / if own > FEW { 3 } else { 2 };
-        let is_short = own > CHARGED_TOGETHER && memory.used(Purpose::Connection) > bytes_max;
-        let is_refused = is_short && (own > FEW || !is_vital(request));
+        let bytes_max = memory.shares().work / if in_flight > GUARANTEED_REQUESTS { 3 } else { 2 };
+        let is_short = in_flight > CHARGE_BATCH && memory.used(Purpose::Connection) > bytes_max;
+        let is_refused = is_short && (in_flight > GUARANTEED_REQUESTS || !is_essential(request));
         is_refused.then(|| memory.refuse(Purpose::Connection, REQUEST_BYTES))
     }
 
     /// Whether there are too many requests, including the one that is about to be served.
-    fn is_exceeded(&self) -> bool {
+    fn is_over_limit(&self) -> bool {
         let Self(counts) = self;
-        counts.own.load(Ordering::Relaxed) > FEW
-            && counts.all.count.load(Ordering::Relaxed) > counts.all.max
+        counts.in_flight.load(Ordering::Relaxed) > GUARANTEED_REQUESTS
+            && counts.limiter.count.load(Ordering::Relaxed) > counts.limiter.max
     }
 }
 
 impl Drop for RequestPermit {
     fn drop(&mut self) {
-        let Self(Share(counts)) = self;
-        counts.own.fetch_sub(1, Ordering::Relaxed);
-        counts.all.count.fetch_sub(1, Ordering::Relaxed);
+        let Self(ConnectionLoad(counts)) = self;
+        counts.in_flight.fetch_sub(1, Ordering::Relaxed);
+        counts.limiter.count.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// Refuses requests while too many are in progress.
 #[derive(Clone)]
-pub(crate) struct Limited<S> {
+pub(crate) struct LimitedService<S> {
     service: S,
-    share: Share,
-    unread: Option<Arc<Unread>>,
+    usage: ConnectionLoad,
+    unread: Option<Arc<UnreadTracker>>,
 }
 
-impl<S> Limited<S> {
-    pub(crate) fn new(service: S, share: Share, unread: Option<Arc<Unread>>) -> Self {
-        Self { service, share, unread }
+impl<S> LimitedService<S> {
+    pub(crate) fn new(
+        service: S,
+        usage: ConnectionLoad,
+        unread: Option<Arc<UnreadTracker>>,
+    ) -> Self {
+        Self { service, usage, unread }
     }
 }
 
-impl<S, B> Service<Request<Incoming>> for Limited<S>
+impl<S, B> Service<Request<Incoming>> for LimitedService<S>
 where
     S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
     B: Default,
@@ -232,40 +241,40 @@ where
     }
 
     fn call(&mut self, request: Request<Incoming>) -> Self::Future {
-        if self.share.is_exceeded() {
-            let mut refusal = Response::new(B::default());
-            *refusal.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
-            return Either::Left(ready(Ok(refusal)));
+        if self.usage.is_over_limit() {
+            let mut response = Response::new(B::default());
+            *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+            return Either::Left(ready(Ok(response)));
         }
-        if let Some(why) = self.share.shortage(&request) {
-            return Either::Left(ready(Ok(exhausted(&request, why))));
+        if let Some(error) = self.usage.check_memory(&request) {
+            return Either::Left(ready(Ok(exhausted_response(&request, error))));
         }
         Either::Right(self.service.call(RequestBody::wrap(request, self.unread.clone())))
     }
 }
 
 /// Whether a request is a health check or a keep-alive. A websocket would outlive its seat.
-fn is_vital<T>(request: &Request<T>) -> bool {
-    VITAL_PATHS.iter().any(|path| request.uri().path().starts_with(path))
+fn is_essential<T>(request: &Request<T>) -> bool {
+    ESSENTIAL_PATHS.iter().any(|path| request.uri().path().starts_with(path))
         && !request.headers().contains_key(UPGRADE)
 }
 
 /// The refusal of a request for which there is no memory, in the request's protocol.
-fn exhausted<T, B: Default>(request: &Request<T>, why: Exhausted) -> Response<B> {
+fn exhausted_response<T, B: Default>(request: &Request<T>, error: Exhausted) -> Response<B> {
     const GRPC: &str = "application/grpc";
     const RESOURCE_EXHAUSTED: &str = "8";
-    let mut refusal = Response::new(B::default());
+    let mut response = Response::new(B::default());
     let content_type = request.headers().get(CONTENT_TYPE);
     if content_type.is_some_and(|value| value.as_bytes().starts_with(GRPC.as_bytes())) {
-        let text = HeaderValue::from_str(&why.to_string()).expect("the text is ASCII");
-        let headers = refusal.headers_mut();
+        let text = HeaderValue::from_str(&error.to_string()).expect("the text is ASCII");
+        let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(GRPC));
         headers.insert("grpc-status", HeaderValue::from_static(RESOURCE_EXHAUSTED));
         headers.insert("grpc-message", text);
     } else {
-        *refusal.status_mut() = StatusCode::TOO_MANY_REQUESTS;
+        *response.status_mut() = StatusCode::TOO_MANY_REQUESTS;
     }
-    refusal
+    response
 }
 
 #[cfg(test)]
@@ -273,38 +282,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_beyond_the_budget_are_refused_but_may_check_the_health() {
-        let requests =
-            Requests::new(usize::MAX).within(Some(Memory::new(512 << 20)), CONNECTION_BYTES);
-        let mut shares: Vec<_> = std::iter::from_fn(|| requests.admit()).collect();
-        assert_eq!((shares[0].bytes(), shares[1].bytes()), (0, CONNECTION_BYTES));
-        assert_eq!(shares.iter().filter(|share| share.is_surplus()).count(), SURPLUS_MAX);
-        let last = shares.pop().unwrap();
-        let refuses = |path: &str| last.shortage(&Request::get(path).body(()).unwrap()).is_some();
+    fn connections_over_budget_are_rejected_except_for_health_checks() {
+        let limiter = RequestLimiter::new(usize::MAX)
+            .with_memory_budget(Some(Memory::new(512 << 20)), CONNECTION_BYTES);
+        let mut usages: Vec<_> = std::iter::from_fn(|| limiter.admit()).collect();
+        assert_eq!((usages[0].bytes(), usages[1].bytes()), (0, CONNECTION_BYTES));
+        assert_eq!(usages.iter().filter(|usage| usage.is_overflow()).count(), OVERFLOW_MAX);
+        let last = usages.pop().unwrap();
+        let refuses =
+            |path: &str| last.check_memory(&Request::get(path).body(()).unwrap()).is_some();
         assert!(refuses("/etcdserverpb.KV/Put") && !refuses("/readyz"));
-        shares.clear();
-        assert!(!requests.admit().unwrap().is_surplus());
+        usages.clear();
+        assert!(!limiter.admit().unwrap().is_overflow());
     }
 
     #[test]
-    fn connections_with_many_requests_are_refused_first_when_memory_is_short() {
+    fn the_busiest_connections_are_rejected_first_under_memory_pressure() {
         let memory = Memory::new(512 << 20);
-        let requests = Requests::new(usize::MAX).within(Some(memory.clone()), 0);
-        let counts = [CHARGED_TOGETHER, FEW, FEW + 1];
-        let shares = counts.map(|_| requests.share());
+        let limiter = RequestLimiter::new(usize::MAX).with_memory_budget(Some(memory.clone()), 0);
+        let counts = [CHARGE_BATCH, GUARANTEED_REQUESTS, GUARANTEED_REQUESTS + 1];
+        let usages = counts.map(|_| limiter.usage_without_slot());
         let mut permits = Vec::new();
-        for (share, count) in shares.iter().zip(counts) {
-            permits.extend((0..count).map(|_| share.enter()));
+        for (usage, count) in usages.iter().zip(counts) {
+            permits.extend((0..count).map(|_| usage.start_request()));
         }
         let refused = |bytes| {
             let _charged = memory.charge(Purpose::Connection, bytes);
-            shares.each_ref().map(|share| share.shortage(&Request::new(())).is_some())
+            usages.each_ref().map(|usage| usage.check_memory(&Request::new(())).is_some())
         };
         let work = memory.shares().work;
         assert_eq!(refused(work / 3), [false, false, false]);
         assert_eq!(refused(work / 2), [false, false, true]);
         assert_eq!(refused(work), [false, true, true]);
         drop(permits);
-        assert_eq!(shares[2].bytes(), CONNECTION_BYTES);
+        assert_eq!(usages[2].bytes(), CONNECTION_BYTES);
     }
 }

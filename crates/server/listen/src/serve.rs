@@ -24,25 +24,27 @@ use tokio::time;
 use tower_service::Service;
 use urls::Urls;
 
-use crate::authority::{HEADERS_BYTES_MAX, Tolerant};
-use crate::closing::{evicted, in_order};
-use crate::early::{Starting, until_serving};
-use crate::escaping::Escaping;
-use crate::gathering::{Gathering, TURN_BYTES_MAX};
-use crate::guard::Handshaker;
+use crate::authority::{AuthorityFixer, HEADERS_BYTES_MAX};
+use crate::closing::{wait_for_eviction, with_graceful_shutdown};
+use crate::coalescing::{CoalescingSocket, POLL_READ_BYTES_MAX};
+use crate::escaping::TargetEscaper;
+use crate::handshake::Handshaker;
 use crate::head_timer::HeadTimer;
-use crate::requests::{Limited, REQUESTS_MAX, Requests};
-use crate::socket::{BindError, Encryption, IncomingTunnels, Listener, Ports, Socket, Stream};
-use crate::streams::Streams;
-use crate::time_slices::{SLICE, in_slices};
-use crate::unread::{Metered, RequestBody, Unread};
-use crate::workers::{Key, Workers};
+use crate::requests::{LimitedService, REQUESTS_MAX, RequestLimiter};
+use crate::socket::{
+    AnyListener, BindError, BoundAddress, ClientStream, IncomingTunnels, PortSharing, TlsMode,
+};
+use crate::startup::{StartupGate, until_serving};
+use crate::streams::StreamExecutor;
+use crate::time_slices::{TIME_SLICE, with_time_slices};
+use crate::unread::{MeteredReader, RequestBody, UnreadTracker};
+use crate::workers::{ConnectionThreads, ThreadAssignment};
 
 /// How long to wait when the system has no descriptor for a new connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
 /// How long a connection stays for which the budget has no room. This is enough for a health check.
-const SURPLUS_LIFE: Duration = Duration::from_secs(5);
+const OVERFLOW_LIFETIME: Duration = Duration::from_secs(5);
 
 /// Flow-control window of a client's stream, in bytes. A large request takes a few round trips, as
 /// with grpc-go, whose window begins with 64 KiB and grows.
@@ -74,7 +76,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 /// closes a connection that has more (`too_many_resets`). Its default is 20, but a member that was
 /// paused for a few seconds may find thousands. All requests that a turn reads are begun in the
 /// same turn, so the limit is the number of requests that fit into a turn.
-const CANCELLED_MAX: usize = 2 * TURN_BYTES_MAX / CANCELLED_BYTES_MIN;
+const CANCELLED_MAX: usize = 2 * POLL_READ_BYTES_MAX / CANCELLED_BYTES_MIN;
 
 /// The shortest cancelled request, in bytes: a HEADERS frame with one byte, and RST_STREAM.
 const CANCELLED_BYTES_MIN: usize = 23;
@@ -85,7 +87,7 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// How many file descriptors are reserved for other uses than accepted connections and their
 /// threads: files of the log and the engine, further files for each long read, and connections to
 /// peers.
-const DESCRIPTORS_KEPT: u64 = 400;
+const DESCRIPTORS_RESERVED: u64 = 400;
 
 /// When idle connections are tested with HTTP/2 pings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,7 +100,7 @@ pub struct Keepalive {
 
 /// The client of a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Client {
+pub struct ClientInfo {
     /// The client's address, or `None` if it has connected to a Unix socket.
     pub address: Option<SocketAddr>,
     /// The common name in the client's verified certificate, if the client has presented one.
@@ -114,7 +116,7 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Authenticates clients on listeners with TLS.
-    pub guard: Option<Handshaker>,
+    pub handshaker: Option<Handshaker>,
     /// The most concurrent HTTP/2 streams of a connection.
     pub streams_max: u32,
     /// When an idle HTTP/2 connection is tested.
@@ -130,7 +132,7 @@ impl Options {
     /// Options for connections between members without TLS. A lost connection is noticed within
     /// five seconds, as in etcd.
     pub const PEERS: Self = Self {
-        guard: None,
+        handshaker: None,
         streams_max: u32::MAX,
         keepalive: Keepalive { interval: Duration::from_secs(1), timeout: Duration::from_secs(4) },
         stream_window_bytes: PEER_STREAM_WINDOW_BYTES,
@@ -140,17 +142,17 @@ impl Options {
     /// Options for connections between members. They use TLS if there is an acceptor.
     #[must_use]
     pub fn peers(acceptor: Option<Acceptor>) -> Self {
-        let complaint = "rejected connection on peer endpoint";
-        let guard = acceptor.map(|acceptor| Handshaker { acceptor, complaint });
-        Self { guard, ..Self::PEERS }
+        let rejection_message = "rejected connection on peer endpoint";
+        let handshaker = acceptor.map(|acceptor| Handshaker { acceptor, rejection_message });
+        Self { handshaker, ..Self::PEERS }
     }
 
     /// Options for connections of clients. They use TLS if there is an acceptor.
     #[must_use]
     pub fn clients(streams_max: u32, keepalive: Keepalive, acceptor: Option<Acceptor>) -> Self {
-        let complaint = "rejected connection on client endpoint";
+        let rejection_message = "rejected connection on client endpoint";
         Self {
-            guard: acceptor.map(|acceptor| Handshaker { acceptor, complaint }),
+            handshaker: acceptor.map(|acceptor| Handshaker { acceptor, rejection_message }),
             streams_max,
             keepalive,
             stream_window_bytes: STREAM_WINDOW_BYTES,
@@ -160,38 +162,38 @@ impl Options {
 }
 
 /// Uses the same service for all clients.
-pub fn for_all_clients<S: Clone>(service: S) -> impl Fn(Client) -> S + Clone {
+pub fn for_all_clients<S: Clone>(service: S) -> impl Fn(ClientInfo) -> S + Clone {
     move |_| service.clone()
 }
 
 /// Addresses that are bound and do not listen yet. The kernel refuses connections at once, so
 /// clients do not wait for an answer.
 #[derive(Debug)]
-pub struct Bound {
-    sockets: Vec<Socket>,
+pub struct BoundSockets {
+    sockets: Vec<BoundAddress>,
 }
 
 /// Addresses that listen. Connections wait in the kernel until [`serve`](Self::serve) accepts them.
-pub struct Listening {
+pub struct Listeners {
     /// The listeners, each with which of its connections use TLS.
-    listeners: Vec<(Listener, Encryption)>,
+    listeners: Vec<(AnyListener, TlsMode)>,
     memory: Option<Memory>,
     spare_bytes: usize,
-    starting: Option<Starting>,
+    with_startup_gate: Option<StartupGate>,
 }
 
-impl Bound {
+impl BoundSockets {
     /// Binds the addresses of all URLs. URLs with and without TLS may have the same address. Each
     /// client then decides whether its connection uses TLS.
     ///
     /// # Errors
     ///
     /// When an address cannot be bound.
-    pub async fn bind(urls: &Urls, ports: Ports) -> Result<Self, BindError> {
-        let mut sockets: Vec<Socket> = Vec::new();
+    pub async fn bind(urls: &Urls, ports: PortSharing) -> Result<Self, BindError> {
+        let mut sockets: Vec<BoundAddress> = Vec::new();
         for url in urls.iter() {
-            if !sockets.iter_mut().any(|socket| socket.serves_too(url)) {
-                sockets.push(Socket::bind(url, ports).await?);
+            if !sockets.iter_mut().any(|socket| socket.try_add_url(url)) {
+                sockets.push(BoundAddress::bind(url, ports).await?);
             }
         }
         Ok(Self { sockets })
@@ -202,7 +204,7 @@ impl Bound {
     pub fn take_udp(&mut self) -> Vec<UdpSocket> {
         let sockets = std::mem::take(&mut self.sockets).into_iter();
         let (udp, others): (Vec<_>, Vec<_>) =
-            sockets.map(Socket::into_udp).partition(Result::is_ok);
+            sockets.map(BoundAddress::into_udp).partition(Result::is_ok);
         self.sockets = others.into_iter().filter_map(Result::err).collect();
         udp.into_iter().flatten().flatten().collect()
     }
@@ -212,18 +214,19 @@ impl Bound {
     /// # Errors
     ///
     /// When the system refuses to listen on one of them.
-    pub fn listen(self) -> Result<Listening, BindError> {
-        let listeners = self.sockets.into_iter().map(Socket::listen).collect::<Result<_, _>>()?;
-        Ok(Listening { listeners, memory: None, spare_bytes: 0, starting: None })
+    pub fn listen(self) -> Result<Listeners, BindError> {
+        let listeners =
+            self.sockets.into_iter().map(BoundAddress::listen).collect::<Result<_, _>>()?;
+        Ok(Listeners { listeners, memory: None, spare_bytes: 0, with_startup_gate: None })
     }
 }
 
-impl Listening {
+impl Listeners {
     /// Serves the HTTP connections inside a transport's own connections as well.
     #[must_use]
-    pub fn and(mut self, incoming: Option<IncomingTunnels>) -> Self {
-        let listener = |incoming| Listener::Tunnels(Mutex::new(incoming));
-        let tunnels = incoming.map(|incoming| (listener(incoming), Encryption::Never));
+    pub fn with_tunnels(mut self, incoming: Option<IncomingTunnels>) -> Self {
+        let listener = |incoming| AnyListener::Tunnels(Mutex::new(incoming));
+        let tunnels = incoming.map(|incoming| (listener(incoming), TlsMode::Never));
         self.listeners.extend(tunnels);
         self
     }
@@ -232,22 +235,22 @@ impl Listening {
     /// short, connections that hold some without making progress are closed. So are those with the
     /// most headers and unread requests, if these exceed their share.
     #[must_use]
-    pub fn within(mut self, memory: Memory) -> Self {
+    pub fn with_memory_budget(mut self, memory: Memory) -> Self {
         self.memory = Some(memory);
         self
     }
 
     /// Lets idle connections take so many bytes beyond the budget.
     #[must_use]
-    pub fn with_spare(mut self, bytes: usize) -> Self {
+    pub fn with_spare_memory(mut self, bytes: usize) -> Self {
         self.spare_bytes = bytes;
         self
     }
 
     /// Lets connections wait until the server has started. Their services are made only then.
     #[must_use]
-    pub fn starting(self, starting: Starting) -> Self {
-        Self { starting: Some(starting), ..self }
+    pub fn with_startup_gate(self, starting: StartupGate) -> Self {
+        Self { with_startup_gate: Some(starting), ..self }
     }
 
     /// The first address, with the port that the system chose if the URL has none.
@@ -261,10 +264,10 @@ impl Listening {
     /// # Panics
     ///
     /// When that is not an address for TCP.
-    pub async fn next_tcp(&self) -> TcpStream {
+    pub async fn accept_tcp(&self) -> TcpStream {
         loop {
             match self.listeners[0].0.accept().await {
-                Ok((Stream::Tcp(stream), _)) => return stream,
+                Ok((ClientStream::Tcp(stream), _)) => return stream,
                 Ok(_) => panic!("the first address is not one for TCP"),
                 Err(error) => pause_after(error).await,
             }
@@ -276,8 +279,8 @@ impl Listening {
     /// complete. If the returned future is dropped, all connections end at once.
     pub async fn serve<S, B>(
         self,
-        service: impl Fn(Client) -> S + Clone + Send + 'static,
-        workers: Workers,
+        service: impl Fn(ClientInfo) -> S + Clone + Send + 'static,
+        workers: ConnectionThreads,
         options: Options,
         stop: watch::Receiver<bool>,
         drain: Duration,
@@ -287,20 +290,20 @@ impl Listening {
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let service = move |client: Client, _: Option<Holder>| service(client);
+        let service = move |client: ClientInfo, _: Option<Holder>| service(client);
         self.serve_with_holders(service, workers, options, stop, drain).await;
     }
 
     /// Like [`serve`](Self::serve). `service` also gets the connection's part in the budget, if
-    /// [`within`](Self::within) has set one.
+    /// [`with_memory_budget`](Self::with_memory_budget) has set one.
     ///
     /// # Panics
     ///
     /// When a listener uses TLS, and the options have no guard.
     pub async fn serve_with_holders<S, B>(
         self,
-        service: impl Fn(Client, Option<Holder>) -> S + Clone + Send + 'static,
-        workers: Workers,
+        service: impl Fn(ClientInfo, Option<Holder>) -> S + Clone + Send + 'static,
+        workers: ConnectionThreads,
         options: Options,
         stop: watch::Receiver<bool>,
         drain: Duration,
@@ -310,52 +313,53 @@ impl Listening {
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let places =
-            connections_max(DESCRIPTORS_KEPT + log_descriptors() + workers.descriptors_max());
-        let places = Arc::new(Semaphore::new(places));
+        let permits =
+            connections_max(DESCRIPTORS_RESERVED + log_descriptors() + workers.descriptors_max());
+        let permits = Arc::new(Semaphore::new(permits));
         let reclaimer = self.memory.clone().map(Reclaimer::new);
         let mut reclaiming = JoinSet::new();
         if let Some(reclaimer) = reclaimer.clone() {
             reclaiming.spawn(async move { reclaimer.run().await });
         }
         let workers = Arc::new(workers);
-        let requests = Requests::new(options.requests_max).within(self.memory, self.spare_bytes);
+        let limiter = RequestLimiter::new(options.requests_max)
+            .with_memory_budget(self.memory, self.spare_bytes);
         let serving = self.listeners.into_iter().map(|(listener, encryption)| {
             let mut options = options.clone();
-            let is_plain = encryption == Encryption::Never;
-            options.guard = options.guard.filter(|_| !is_plain);
-            assert!(is_plain || options.guard.is_some(), "a listener with TLS has a guard");
-            let (workers, places) = (Arc::clone(&workers), Arc::clone(&places));
-            let (requests, reclaimer) = (requests.clone(), reclaimer.clone());
-            let starting = self.starting.clone();
-            let endpoint =
-                Endpoint { listener, encryption, workers, places, requests, reclaimer, starting };
-            endpoint.serve(service.clone(), options, stop.clone(), drain)
+            let is_plain = encryption == TlsMode::Never;
+            options.handshaker = options.handshaker.filter(|_| !is_plain);
+            assert!(is_plain || options.handshaker.is_some(), "a listener with TLS has a guard");
+            let (workers, permits) = (Arc::clone(&workers), Arc::clone(&permits));
+            let (limiter, reclaimer) = (limiter.clone(), reclaimer.clone());
+            let starting = self.with_startup_gate.clone();
+            let accept_loop =
+                AcceptLoop { listener, encryption, workers, permits, limiter, reclaimer, starting };
+            accept_loop.serve(service.clone(), options, stop.clone(), drain)
         });
         serving.collect::<JoinSet<()>>().join_all().await;
         // All listeners have ended, so this is the last reference.
         if let Some(workers) = Arc::into_inner(workers) {
-            workers.end().await;
+            workers.shutdown().await;
         }
     }
 }
 
 /// Accepts and serves the connections of one listener.
-struct Endpoint {
-    listener: Listener,
-    encryption: Encryption,
-    workers: Arc<Workers>,
+struct AcceptLoop {
+    listener: AnyListener,
+    encryption: TlsMode,
+    workers: Arc<ConnectionThreads>,
     /// One permit for each connection that may still be accepted.
-    places: Arc<Semaphore>,
-    requests: Requests,
+    permits: Arc<Semaphore>,
+    limiter: RequestLimiter,
     reclaimer: Option<Reclaimer>,
-    starting: Option<Starting>,
+    starting: Option<StartupGate>,
 }
 
-impl Endpoint {
+impl AcceptLoop {
     async fn serve<S, B>(
         self,
-        service: impl Fn(Client, Option<Holder>) -> S + Clone + Send + 'static,
+        service: impl Fn(ClientInfo, Option<Holder>) -> S + Clone + Send + 'static,
         options: Options,
         mut stop: watch::Receiver<bool>,
         drain: Duration,
@@ -371,47 +375,49 @@ impl Endpoint {
             // The set keeps every ended task until its result is taken.
             while connections.try_join_next().is_some() {}
             let accepted = tokio::select! {
-                accepted = self.next() => accepted,
+                accepted = self.accept() => accepted,
                 _ = stop.wait_for(|stop| *stop) => break,
             };
-            let Arrival { stream, from, worker, place } = match accepted {
+            let AcceptedConnection { stream, from, worker, permit } = match accepted {
                 Ok(arrival) => arrival,
                 Err(error) => {
                     pause_after(error).await;
                     continue;
                 }
             };
-            let Some(share) = self.requests.admit() else { continue };
-            let (runtime, is_surplus) = (worker.runtime.clone(), share.is_surplus());
+            let Some(usage) = self.limiter.admit() else { continue };
+            let (runtime, is_overflow) = (worker.runtime.clone(), usage.is_overflow());
             let holder = self.reclaimer.as_ref().map(Reclaimer::holder);
-            let unread = holder.clone().map(|one| Unread::new(one, options.stream_window_bytes));
-            let streams = Streams::new(share).counting(unread);
+            let unread =
+                holder.clone().map(|one| UnreadTracker::new(one, options.stream_window_bytes));
+            let streams = StreamExecutor::new(usage).with_unread(unread);
             let builder = builder(&options, streams.clone());
-            let _held = (worker, place, graceful.watcher());
-            let connection = Connection {
+            let _guards = (worker, permit, graceful.watcher());
+            let connection = ConnectionTask {
                 builder,
                 streams,
                 stop: stop.clone(),
                 holder,
                 starting: self.starting.clone(),
-                _held,
+                _guards,
             };
             // There are two kinds of tasks, so that those without TLS do not reserve memory for it.
-            let task = match options.guard.clone() {
+            let task = match options.handshaker.clone() {
                 None => {
-                    let client = Client { address: from, ..Client::default() };
+                    let client = ClientInfo { address: from, ..ClientInfo::default() };
                     connections
                         .spawn_on(connection.serve(stream, client, service.clone()), &runtime)
                 }
-                Some(guard) => {
-                    let admission = Admission { guard, encryption: self.encryption, from };
-                    let living = connection.admit(stream, admission, service.clone());
-                    connections.spawn_on(living, &runtime)
+                Some(handshaker) => {
+                    let tls_params = TlsParams { handshaker, encryption: self.encryption, from };
+                    let serving =
+                        connection.handshake_and_serve(stream, tls_params, service.clone());
+                    connections.spawn_on(serving, &runtime)
                 }
             };
-            if is_surplus {
+            if is_overflow {
                 connections.spawn(async move {
-                    time::sleep(SURPLUS_LIFE).await;
+                    time::sleep(OVERFLOW_LIFETIME).await;
                     task.abort();
                 });
             }
@@ -427,14 +433,14 @@ impl Endpoint {
     }
 
     /// Accepts the next connection and assigns it to a thread.
-    async fn next(&self) -> io::Result<Arrival> {
+    async fn accept(&self) -> io::Result<AcceptedConnection> {
         // The permit comes first. Without one, connections wait in the kernel and take no
         // descriptors.
-        let place = Arc::clone(&self.places).acquire_owned().await.map_err(io::Error::other)?;
+        let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(io::Error::other)?;
         let (stream, from) = self.listener.accept().await?;
-        let worker = self.workers.enter()?;
+        let worker = self.workers.assign()?;
         let stream = stream.move_to(&worker.runtime)?;
-        Ok(Arrival { stream, from, worker, place })
+        Ok(AcceptedConnection { stream, from, worker, permit })
     }
 }
 
@@ -444,60 +450,60 @@ async fn pause_after(error: io::Error) {
 }
 
 /// An accepted connection.
-struct Arrival {
-    stream: Stream,
+struct AcceptedConnection {
+    stream: ClientStream,
     from: Option<SocketAddr>,
-    worker: Key,
-    place: OwnedSemaphorePermit,
+    worker: ThreadAssignment,
+    permit: OwnedSemaphorePermit,
 }
 
 /// Everything that serving a connection needs, except its stream and its service.
-struct Connection {
-    builder: auto::Builder<Streams>,
-    streams: Streams,
+struct ConnectionTask {
+    builder: auto::Builder<StreamExecutor>,
+    streams: StreamExecutor,
     stop: watch::Receiver<bool>,
     holder: Option<Holder>,
-    starting: Option<Starting>,
+    starting: Option<StartupGate>,
     /// The connection's thread, its permit, and a value for which a stopping listener waits. All
     /// are released when the connection has ended.
-    _held: (Key, OwnedSemaphorePermit, Watcher),
+    _guards: (ThreadAssignment, OwnedSemaphorePermit, Watcher),
 }
 
 /// How a client is admitted that may use TLS.
-struct Admission {
-    guard: Handshaker,
-    encryption: Encryption,
+struct TlsParams {
+    handshaker: Handshaker,
+    encryption: TlsMode,
     from: Option<SocketAddr>,
 }
 
-impl Connection {
+impl ConnectionTask {
     /// Performs the TLS handshake, unless the client may do without and does, and serves the
     /// connection. A client that never completes its handshake does not delay the stop.
-    async fn admit<S, B>(
+    async fn handshake_and_serve<S, B>(
         self,
-        stream: Stream,
-        admission: Admission,
-        service: impl Fn(Client, Option<Holder>) -> S,
+        stream: ClientStream,
+        tls_params: TlsParams,
+        service: impl Fn(ClientInfo, Option<Holder>) -> S,
     ) where
         S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
         S: Clone + Send + 'static,
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let Admission { guard, encryption, from } = admission;
+        let TlsParams { handshaker, encryption, from } = tls_params;
         let mut stop = self.stop.clone();
-        if encryption == Encryption::Optional {
+        if encryption == TlsMode::Optional {
             let uses_tls = tokio::select! {
                 uses_tls = stream.begins_with_tls() => uses_tls,
                 _ = stop.wait_for(|stop| *stop) => return,
             };
             if !uses_tls {
-                let client = Client { address: from, ..Client::default() };
+                let client = ClientInfo { address: from, ..ClientInfo::default() };
                 return self.serve(stream, client, service).await;
             }
         }
-        if let Some((stream, certificate)) = guard.admit(stream, from, stop).await {
-            let client = Client { address: from, certificate, is_secure: true };
+        if let Some((stream, certificate)) = handshaker.accept(stream, from, stop).await {
+            let client = ClientInfo { address: from, certificate, is_secure: true };
             self.serve(stream, client, service).await;
         }
     }
@@ -506,47 +512,47 @@ impl Connection {
     async fn serve<S, B>(
         self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        client: Client,
-        service: impl Fn(Client, Option<Holder>) -> S,
+        client: ClientInfo,
+        service: impl Fn(ClientInfo, Option<Holder>) -> S,
     ) where
         S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
         S: Clone + Send + 'static,
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let Self { mut builder, streams, stop, holder, starting, _held } = self;
+        let Self { mut builder, streams, stop, holder, starting, _guards } = self;
         let Some(stream) = until_serving(starting, stream).await else { return };
         let service = service(client, holder.clone());
-        let outgoing = Gathering::new(stream).reporting_to(holder.clone());
+        let outgoing = CoalescingSocket::new(stream).reporting_to(holder.clone());
         builder.http1().timer(HeadTimer::new(outgoing.clone()));
         let unread = streams.unread();
-        let incoming = Tolerant::new(Escaping::new(Metered {
+        let incoming = AuthorityFixer::new(TargetEscaper::new(MeteredReader {
             socket: outgoing.clone(),
             unread: unread.clone(),
         }));
         let stream = TokioIo::new(tokio::io::join(incoming, outgoing.clone()));
-        let service = Limited::new(service, streams.share(), unread.clone());
+        let service = LimitedService::new(service, streams.usage(), unread.clone());
         let service = TowerToHyperService::new(service);
-        let report = || unread.as_deref().map_or(0, Unread::report);
+        let report = || unread.as_deref().map_or(0, UnreadTracker::report);
         let charge = |holder: &Holder| holder.memory().charge(Purpose::Connection, 0);
-        let (share, mut grant) =
-            (streams.share(), holder.as_ref().map_or_else(Grant::default, charge));
+        let (usage, mut grant) =
+            (streams.usage(), holder.as_ref().map_or_else(Grant::default, charge));
         let served = {
             let connection = pin!(builder.serve_connection_with_upgrades(stream, service));
-            let connection = in_order(connection, stop, holder.as_ref());
+            let connection = with_graceful_shutdown(connection, stop, holder.as_ref());
             let mut serving = pin!(outgoing.until_hangup(streams.serve(connection)));
             let charging = pin!(poll_fn(|context| {
                 let served = serving.as_mut().poll(context);
-                grant.resize(share.bytes() + report());
+                grant.resize(usage.bytes() + report());
                 served
             }));
             tokio::select! {
                 biased;
-                served = in_slices(charging, SLICE) => served,
-                () = evicted(holder.as_ref()) => None,
+                served = with_time_slices(charging, TIME_SLICE) => served,
+                () = wait_for_eviction(holder.as_ref()) => None,
             }
         };
-        grant.shrink_to(share.idle_bytes() + report());
+        grant.shrink_to(usage.idle_bytes() + report());
         if let Some(Err(error)) = served {
             tracing::debug!("error" = %error, "a connection ended");
         }
@@ -560,7 +566,7 @@ impl Connection {
 /// Configures HTTP for a connection. The libraries' defaults protect a public web server from
 /// hostile clients. Here they would end connections on which honest clients have thousands of calls
 /// in flight. The comment of each limit gives the reason for its value.
-fn builder(options: &Options, streams: Streams) -> auto::Builder<Streams> {
+fn builder(options: &Options, streams: StreamExecutor) -> auto::Builder<StreamExecutor> {
     let is_for_peers = options.stream_window_bytes >= PEER_STREAM_WINDOW_BYTES;
     let mut builder = auto::Builder::new(streams);
     builder
@@ -580,7 +586,7 @@ fn builder(options: &Options, streams: Streams) -> auto::Builder<Streams> {
         .max_pending_accept_reset_streams(CANCELLED_MAX)
         // `h2` counts these resets over the whole life of a connection, and honest clients cause
         // some. If a request is refused before all of it has arrived, its stream is reset, and its
-        // remaining frames count. `gathering::UNTAKEN_BYTES_MAX` bounds the memory for resets.
+        // remaining frames count. `coalescing::BLOCKED_READ_BYTES_MAX` bounds the memory for resets.
         .max_local_error_reset_streams(None)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .initial_stream_window_size(options.stream_window_bytes)
@@ -594,14 +600,15 @@ fn builder(options: &Options, streams: Streams) -> auto::Builder<Streams> {
 #[doc(hidden)]
 #[must_use]
 pub fn log_descriptors() -> u64 {
-    (connections_max(DESCRIPTORS_KEPT) as u64 / 16).min(16 << 10)
+    (connections_max(DESCRIPTORS_RESERVED) as u64 / 16).min(16 << 10)
 }
 
 /// The most connections of this process, if it keeps so many descriptors for other uses.
 #[must_use]
-pub fn connections_max(descriptors_kept: u64) -> usize {
+pub fn connections_max(descriptors_reserved: u64) -> usize {
     let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    let connections = descriptors.map_or(u64::MAX, |most| most.saturating_sub(descriptors_kept));
+    let connections =
+        descriptors.map_or(u64::MAX, |limit| limit.saturating_sub(descriptors_reserved));
     usize::try_from(connections).unwrap_or(usize::MAX).clamp(1, Semaphore::MAX_PERMITS)
 }
 

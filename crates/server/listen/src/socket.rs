@@ -34,9 +34,9 @@ const BACKLOG: u32 = 65_535;
 /// vanished after a minute. The first probe is sent after 30 seconds, as in etcd. While data waits
 /// for an acknowledgement, the kernel sends no probes, and closes the connection after about 15
 /// minutes. The same is true for etcd.
-const TEST_AFTER: Duration = Duration::from_secs(30);
-const TEST_INTERVAL: Duration = Duration::from_secs(5);
-const TESTS: u32 = 6;
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+const KEEPALIVE_PROBES: u32 = 6;
 
 /// The first byte of a TLS connection: the content type `handshake` (RFC 8446, §5.1). No HTTP
 /// request begins with it.
@@ -44,7 +44,7 @@ const TLS_HANDSHAKE: u8 = 22;
 
 /// Whether other processes may listen on the same ports at the same time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Ports {
+pub enum PortSharing {
     /// A port that another process uses is refused.
     #[default]
     Exclusive,
@@ -55,14 +55,14 @@ pub enum Ports {
 
 /// Which connections of an address use TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Encryption {
+pub(crate) enum TlsMode {
     Never,
     Always,
     /// Each client decides, because there are URLs with both kinds of schemes.
     Optional,
 }
 
-impl Encryption {
+impl TlsMode {
     fn of(url: &Url) -> Self {
         if url.is_secure() { Self::Always } else { Self::Never }
     }
@@ -70,11 +70,11 @@ impl Encryption {
 
 /// A bound address that does not listen yet.
 #[derive(Debug)]
-pub(crate) struct Socket {
+pub(crate) struct BoundAddress {
     /// Network and address, for error messages.
     address: String,
     kind: BoundSocket,
-    encryption: Encryption,
+    encryption: TlsMode,
 }
 
 #[derive(Debug)]
@@ -104,7 +104,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Tunnel for T {}
 pub type IncomingTunnels = Pin<Box<dyn futures_util::Stream<Item = Box<dyn Tunnel>> + Send>>;
 
 /// An address that accepts connections.
-pub(crate) enum Listener {
+pub(crate) enum AnyListener {
     Tcp(TcpListener),
     Unix {
         listener: UnixListener,
@@ -120,14 +120,14 @@ pub(crate) enum Listener {
 pub(crate) struct SocketFile(PathBuf);
 
 /// A connection.
-pub(crate) enum Stream {
+pub(crate) enum ClientStream {
     Tcp(TcpStream),
     Unix(UnixStream),
     Tunnel(Box<dyn Tunnel>),
 }
 
-impl Socket {
-    pub(crate) async fn bind(url: &Url, ports: Ports) -> Result<Self, BindError> {
+impl BoundAddress {
+    pub(crate) async fn bind(url: &Url, ports: PortSharing) -> Result<Self, BindError> {
         let bound = match url.scheme() {
             Scheme::Http | Scheme::Https => bind_tcp(url, ports).await.map(BoundSocket::Tcp),
             Scheme::Unix | Scheme::Unixs => {
@@ -138,17 +138,17 @@ impl Socket {
         };
         let address = address(url);
         match bound {
-            Ok(kind) => Ok(Self { address, kind, encryption: Encryption::of(url) }),
+            Ok(kind) => Ok(Self { address, kind, encryption: TlsMode::of(url) }),
             Err(error) => Err(BindError { address, error: go::system_words(&error) }),
         }
     }
 
     /// Also serves this URL, if it has the address of this socket. As in etcd, the addresses are
     /// compared as texts.
-    pub(crate) fn serves_too(&mut self, url: &Url) -> bool {
+    pub(crate) fn try_add_url(&mut self, url: &Url) -> bool {
         let is_same = self.address == address(url);
-        if is_same && self.encryption != Encryption::of(url) {
-            self.encryption = Encryption::Optional;
+        if is_same && self.encryption != TlsMode::of(url) {
+            self.encryption = TlsMode::Optional;
         }
         is_same
     }
@@ -162,12 +162,12 @@ impl Socket {
     }
 
     /// Starts to listen. Returns the listener, and which of its connections use TLS.
-    pub(crate) fn listen(self) -> Result<(Listener, Encryption), BindError> {
+    pub(crate) fn listen(self) -> Result<(AnyListener, TlsMode), BindError> {
         let listener = match self.kind {
-            BoundSocket::Tcp(socket) => socket.listen(BACKLOG).map(Listener::Tcp),
+            BoundSocket::Tcp(socket) => socket.listen(BACKLOG).map(AnyListener::Tcp),
             BoundSocket::Unix(socket, file) => {
                 let listener = socket.listen(BACKLOG);
-                listener.map(|listener| Listener::Unix { listener, _file: file })
+                listener.map(|listener| AnyListener::Unix { listener, _file: file })
             }
             BoundSocket::Udp(_) => {
                 Err(io::Error::other("the transport between members does not use UDP"))
@@ -193,26 +193,26 @@ fn address(url: &Url) -> String {
 
 /// The addresses on which a listener accepts connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reach {
+enum BindTarget {
     /// This address only.
     One(SocketAddr),
     /// This port, on every IPv4 and IPv6 address of the machine.
     Any { port: u16 },
 }
 
-impl Reach {
+impl BindTarget {
     /// Chooses among the addresses of a host, as Go does. IPv4 comes first, because clients try it
     /// first, or try only IPv4.
-    fn of(addresses: &[SocketAddr]) -> Option<Self> {
+    fn choose(addresses: &[SocketAddr]) -> Option<Self> {
         let first_ipv4 = addresses.iter().find(|address| address.is_ipv4());
         let address = *first_ipv4.or(addresses.first())?;
         let is_wildcard = address.ip().is_unspecified();
         Some(if is_wildcard { Self::Any { port: address.port() } } else { Self::One(address) })
     }
 
-    async fn of_url(url: &Url) -> io::Result<Self> {
+    async fn resolve(url: &Url) -> io::Result<Self> {
         let addresses: Vec<SocketAddr> = lookup_host((url.host(), url.port())).await?.collect();
-        Self::of(&addresses).ok_or_else(|| io::Error::other("the host has no address"))
+        Self::choose(&addresses).ok_or_else(|| io::Error::other("the host has no address"))
     }
 }
 
@@ -224,10 +224,10 @@ fn lacks_ipv6(error: &io::Error) -> bool {
     )
 }
 
-async fn bind_tcp(url: &Url, ports: Ports) -> io::Result<TcpSocket> {
-    let port = match Reach::of_url(url).await? {
-        Reach::One(address) => return bind_tcp_at(address, ports),
-        Reach::Any { port } => port,
+async fn bind_tcp(url: &Url, ports: PortSharing) -> io::Result<TcpSocket> {
+    let port = match BindTarget::resolve(url).await? {
+        BindTarget::One(address) => return bind_tcp_at(address, ports),
+        BindTarget::Any { port } => port,
     };
     match bind_tcp_at((Ipv6Addr::UNSPECIFIED, port).into(), ports) {
         Err(error) if lacks_ipv6(&error) => {
@@ -237,7 +237,7 @@ async fn bind_tcp(url: &Url, ports: Ports) -> io::Result<TcpSocket> {
     }
 }
 
-fn bind_tcp_at(address: SocketAddr, ports: Ports) -> io::Result<TcpSocket> {
+fn bind_tcp_at(address: SocketAddr, ports: PortSharing) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     if address.ip() == Ipv6Addr::UNSPECIFIED {
         // The system's default may be a socket for IPv6 only.
@@ -246,17 +246,17 @@ fn bind_tcp_at(address: SocketAddr, ports: Ports) -> io::Result<TcpSocket> {
     // Without this, connections of an earlier run of the member block the address for a minute. Go
     // always sets it too.
     socket.set_reuseaddr(true)?;
-    socket.set_reuseport(ports == Ports::Shared)?;
+    socket.set_reuseport(ports == PortSharing::Shared)?;
     socket.bind(address)?;
     Ok(socket)
 }
 
 /// Binds a socket for each address family. A socket for both would report the IPv4 addresses of
 /// peers as IPv6 addresses, which are not in their certificates.
-async fn bind_udp(url: &Url, ports: Ports) -> io::Result<Vec<UdpSocket>> {
-    let port = match Reach::of_url(url).await? {
-        Reach::One(address) => return Ok(vec![bind_udp_at(address, ports)?]),
-        Reach::Any { port } => port,
+async fn bind_udp(url: &Url, ports: PortSharing) -> io::Result<Vec<UdpSocket>> {
+    let port = match BindTarget::resolve(url).await? {
+        BindTarget::One(address) => return Ok(vec![bind_udp_at(address, ports)?]),
+        BindTarget::Any { port } => port,
     };
     let ipv4 = bind_udp_at((Ipv4Addr::UNSPECIFIED, port).into(), ports)?;
     // For port 0 the system has chosen a port, and both families must have the same one.
@@ -268,13 +268,13 @@ async fn bind_udp(url: &Url, ports: Ports) -> io::Result<Vec<UdpSocket>> {
     }
 }
 
-fn bind_udp_at(address: SocketAddr, ports: Ports) -> io::Result<UdpSocket> {
+fn bind_udp_at(address: SocketAddr, ports: PortSharing) -> io::Result<UdpSocket> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let socket = udp_socket(family)?;
     if address.is_ipv6() {
         sockopt::set_ipv6_v6only(&socket, true)?;
     }
-    sockopt::set_socket_reuseport(&socket, ports == Ports::Shared)?;
+    sockopt::set_socket_reuseport(&socket, ports == PortSharing::Shared)?;
     rustix::net::bind(&socket, &address)?;
     Ok(socket.into())
 }
@@ -312,9 +312,9 @@ impl Drop for SocketFile {
     }
 }
 
-impl Listener {
+impl AnyListener {
     /// The next connection, and the client's address if it came over TCP.
-    pub(crate) async fn accept(&self) -> io::Result<(Stream, Option<SocketAddr>)> {
+    pub(crate) async fn accept(&self) -> io::Result<(ClientStream, Option<SocketAddr>)> {
         match self {
             Self::Tcp(listener) => {
                 let (stream, from) = listener.accept().await?;
@@ -324,14 +324,14 @@ impl Listener {
                 }
                 // A socket for both families reports an IPv4 client with an IPv6 address.
                 let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-                Ok((Stream::Tcp(stream), Some(from)))
+                Ok((ClientStream::Tcp(stream), Some(from)))
             }
             Self::Unix { listener, .. } => {
                 let (stream, _) = listener.accept().await?;
-                Ok((Stream::Unix(stream), None))
+                Ok((ClientStream::Unix(stream), None))
             }
             Self::Tunnels(incoming) => match incoming.lock().await.next().await {
-                Some(tunnel) => Ok((Stream::Tunnel(tunnel), None)),
+                Some(tunnel) => Ok((ClientStream::Tunnel(tunnel), None)),
                 // The transport has ended, so the member is about to stop this listener.
                 None => pending().await,
             },
@@ -350,18 +350,18 @@ fn set_options(stream: &TcpStream) -> io::Result<()> {
     // Without this, answers would wait for acknowledgements of earlier ones.
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, TEST_AFTER)?;
-    sockopt::set_tcp_keepintvl(stream, TEST_INTERVAL)?;
-    sockopt::set_tcp_keepcnt(stream, TESTS)?;
+    sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)?;
     Ok(())
 }
 
-impl Stream {
+impl ClientStream {
     /// Waits for the client's first byte and leaves it in the socket. Returns whether it begins a
     /// TLS handshake.
     pub(crate) async fn begins_with_tls(&self) -> bool {
         let mut first = [0];
-        let seen = match self {
+        let peeked = match self {
             Self::Tcp(stream) => stream.peek(&mut first).await,
             Self::Unix(stream) => {
                 let peek = || Ok(recv(stream, &mut first, RecvFlags::PEEK)?.1);
@@ -371,12 +371,12 @@ impl Stream {
             Self::Tunnel(_) => return false,
         };
         // If there is no first byte, the next read has the same result.
-        seen.is_ok() && first == [TLS_HANDSHAKE]
+        peeked.is_ok() && first == [TLS_HANDSHAKE]
     }
 
     /// Registers the stream with another runtime, whose tasks can then use it.
     pub(crate) fn move_to(self, runtime: &Handle) -> io::Result<Self> {
-        let _within = runtime.enter();
+        let _context = runtime.enter();
         match self {
             Self::Tcp(stream) => TcpStream::from_std(stream.into_std()?).map(Self::Tcp),
             Self::Unix(stream) => UnixStream::from_std(stream.into_std()?).map(Self::Unix),
@@ -389,15 +389,15 @@ impl Stream {
 macro_rules! with_stream {
     ($this:expr, $stream:ident => $act:expr) => {
         match $this.get_mut() {
-            Stream::Tcp(stream) => {
+            ClientStream::Tcp(stream) => {
                 let $stream = Pin::new(stream);
                 $act
             }
-            Stream::Unix(stream) => {
+            ClientStream::Unix(stream) => {
                 let $stream = Pin::new(stream);
                 $act
             }
-            Stream::Tunnel(stream) => {
+            ClientStream::Tunnel(stream) => {
                 let $stream = Pin::new(stream);
                 $act
             }
@@ -405,7 +405,7 @@ macro_rules! with_stream {
     };
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for ClientStream {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -415,7 +415,7 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for ClientStream {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,

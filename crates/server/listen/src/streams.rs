@@ -16,48 +16,49 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::rt::Executor;
 use parking_lot::Mutex;
 
-use crate::requests::Share;
-use crate::unread::Unread;
+use crate::requests::ConnectionLoad;
+use crate::unread::UnreadTracker;
 
-type Stream = Pin<Box<dyn Future<Output = ()> + Send>>;
+type StreamFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The HTTP/2 streams of a connection that have begun and have not been polled yet.
 #[derive(Clone)]
-pub(crate) struct Streams {
-    begun: Arc<Mutex<Vec<Stream>>>,
-    share: Share,
-    unread: Option<Arc<Unread>>,
+pub(crate) struct StreamExecutor {
+    spawned: Arc<Mutex<Vec<StreamFuture>>>,
+    usage: ConnectionLoad,
+    unread: Option<Arc<UnreadTracker>>,
 }
 
-impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Streams {
+impl<F: Future<Output: Send> + Send + 'static> Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
         // `hyper` calls this right after the service has received the stream's request.
-        let place = (self.share.enter(), self.unread.as_ref().and_then(Unread::take_head));
+        let guards =
+            (self.usage.start_request(), self.unread.as_ref().and_then(UnreadTracker::take_head));
         // A panic in one request ends that request, not the others of the connection.
-        let stream = AssertUnwindSafe(stream).catch_unwind().map(move |_| drop(place));
-        self.begun.lock().push(Box::pin(stream));
+        let stream = AssertUnwindSafe(stream).catch_unwind().map(move |_| drop(guards));
+        self.spawned.lock().push(Box::pin(stream));
     }
 }
 
-impl Streams {
+impl StreamExecutor {
     /// A connection without requests, which are counted in this share.
-    pub(crate) fn new(share: Share) -> Self {
-        Self { begun: Arc::default(), share, unread: None }
+    pub(crate) fn new(usage: ConnectionLoad) -> Self {
+        Self { spawned: Arc::default(), usage, unread: None }
     }
 
     /// Also counts the headers of the requests.
-    pub(crate) fn counting(self, unread: Option<Unread>) -> Self {
+    pub(crate) fn with_unread(self, unread: Option<UnreadTracker>) -> Self {
         Self { unread: unread.map(Arc::new), ..self }
     }
 
     /// The unread bytes of the connection, if they are counted.
-    pub(crate) fn unread(&self) -> Option<Arc<Unread>> {
+    pub(crate) fn unread(&self) -> Option<Arc<UnreadTracker>> {
         self.unread.clone()
     }
 
     /// The number of requests in progress.
-    pub(crate) fn share(&self) -> Share {
-        self.share.clone()
+    pub(crate) fn usage(&self) -> ConnectionLoad {
+        self.usage.clone()
     }
 
     /// Drives a connection and its streams until the connection ends.
@@ -65,15 +66,16 @@ impl Streams {
         let mut connection = pin!(connection);
         // The set wakes its own task whenever it has polled all its futures. Without this idle
         // one, each step of a lone request would cost a further poll of the connection.
-        let mut under_way = FuturesUnordered::from_iter([Box::pin(future::pending()) as Stream]);
+        let mut in_flight =
+            FuturesUnordered::from_iter([Box::pin(future::pending()) as StreamFuture]);
         future::poll_fn(|context| {
             loop {
-                if let Poll::Ready(ended) = connection.as_mut().poll(context) {
-                    return Poll::Ready(ended);
+                if let Poll::Ready(output) = connection.as_mut().poll(context) {
+                    return Poll::Ready(output);
                 }
-                under_way.extend(mem::take(&mut *self.begun.lock()));
+                in_flight.extend(mem::take(&mut *self.spawned.lock()));
                 // If streams have ended, the connection is polled again to write their answers.
-                if !answered(&mut under_way, context) {
+                if !poll_streams(&mut in_flight, context) {
                     return Poll::Pending;
                 }
             }
@@ -83,12 +85,12 @@ impl Streams {
 }
 
 /// Polls all streams that were woken. Returns whether any has ended.
-fn answered(under_way: &mut FuturesUnordered<Stream>, context: &mut Context<'_>) -> bool {
-    let mut any = false;
-    while let Poll::Ready(Some(())) = under_way.poll_next_unpin(context) {
-        any = true;
+fn poll_streams(in_flight: &mut FuturesUnordered<StreamFuture>, context: &mut Context<'_>) -> bool {
+    let mut any_finished = false;
+    while let Poll::Ready(Some(())) = in_flight.poll_next_unpin(context) {
+        any_finished = true;
     }
-    any
+    any_finished
 }
 
 #[cfg(test)]

@@ -13,22 +13,25 @@ use tokio::task::yield_now;
 
 /// How long a connection works before the others get their turn. A pause costs one system call, so
 /// all pauses together take far less than a percent of the time.
-pub(crate) const SLICE: Duration = Duration::from_millis(1);
+pub(crate) const TIME_SLICE: Duration = Duration::from_millis(1);
 
 /// Runs the work. Each time it has used a slice of time, it pauses until the thread has
 /// looked at its sockets.
-pub(crate) async fn in_slices<F: Future>(mut work: Pin<&mut F>, slice: Duration) -> F::Output {
+pub(crate) async fn with_time_slices<F: Future>(
+    mut work: Pin<&mut F>,
+    slice: Duration,
+) -> F::Output {
     loop {
         let mut used = Duration::ZERO;
-        let turns = poll_fn(|context| {
-            let began = Instant::now();
+        let polls = poll_fn(|context| {
+            let started = Instant::now();
             if let Poll::Ready(done) = work.as_mut().poll(context) {
                 return Poll::Ready(Some(done));
             }
-            used += began.elapsed();
+            used += started.elapsed();
             if used >= slice { Poll::Ready(None) } else { Poll::Pending }
         });
-        if let Some(done) = turns.await {
+        if let Some(done) = polls.await {
             return done;
         }
         // Tokio resumes a task that yields after it has looked at the sockets. Another task must
@@ -51,18 +54,18 @@ mod tests {
         client.writable().await.expect("it is open");
         let other = tokio::spawn(async move { socket.readable().await });
         let flood = tokio::spawn(async move {
-            let mut turns = 0;
+            let mut polls = 0;
             let work = pin!(poll_fn(|context| {
-                if turns == 0 {
+                if polls == 0 {
                     client.try_write(b"a request").expect("there is room");
                 }
-                turns += 1;
+                polls += 1;
                 context.waker().wake_by_ref();
-                if other.is_finished() { Poll::Ready(turns) } else { Poll::Pending }
+                if other.is_finished() { Poll::Ready(polls) } else { Poll::Pending }
             }));
-            in_slices(work, Duration::ZERO).await
+            with_time_slices(work, Duration::ZERO).await
         });
-        let turns: u32 = flood.await.expect("it does not panic");
-        assert!(turns <= 3, "the other socket has waited for {turns} turns");
+        let polls: u32 = flood.await.expect("it does not panic");
+        assert!(polls <= 3, "the other socket has waited for {polls} turns");
     }
 }

@@ -1,6 +1,6 @@
 //! Counts what a connection has received and no request has read: headers, and the bytes of bodies.
 //!
-//! `hyper` does not tell how much it holds. So [`Metered`] counts what enters it, and
+//! `hyper` does not tell how much it holds. So [`MeteredReader`] counts what enters it, and
 //! [`RequestBody`] counts what leaves it. The difference includes bytes that `hyper` has discarded,
 //! because their request had ended. It is therefore limited to the flow-control windows of the
 //! bodies that may have unread bytes, and reset whenever all bodies wait for the client.
@@ -19,7 +19,7 @@ use hyper::{Request, Version};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, ReadBuf};
 
-use self::frames::{FRAME_BYTES, HEADER_BYTES, Received};
+use self::frames::{FRAME_OVERHEAD_BYTES, FrameTracker, HEADER_OVERHEAD_BYTES};
 
 mod frames;
 
@@ -33,31 +33,31 @@ const HTTP1_READ_BYTES_MAX: usize = (8 << 10) - 1;
 
 /// The unread bytes of one connection.
 #[derive(Debug)]
-pub(crate) struct Unread {
+pub(crate) struct UnreadTracker {
     holder: Holder,
     /// The flow-control window of a stream.
     window_bytes: usize,
-    received: Mutex<Received>,
+    received: Mutex<FrameTracker>,
     /// The payload and the number of the frames that bodies have returned since the last report.
     consumed: AtomicUsize,
     consumed_frames: AtomicUsize,
     /// Whether a request has begun since the last report.
-    has_begun: AtomicBool,
+    http1_request_started: AtomicBool,
     /// The bodies that have not ended and do not wait for the client.
-    lagging: AtomicUsize,
-    /// The headers of the latest request, until [`Unread::take_head`]. In HTTP/1 they stay.
-    latest_head: AtomicUsize,
+    lagging_bodies: AtomicUsize,
+    /// The headers of the latest request, until [`UnreadTracker::take_head`]. In HTTP/1 they stay.
+    latest_head_bytes: AtomicUsize,
     /// The headers of the HTTP/2 requests in progress.
-    heads: AtomicUsize,
+    head_bytes: AtomicUsize,
 }
 
 /// Counts the headers of an HTTP/2 request until this is dropped.
-pub(crate) struct CountedHead(Arc<Unread>, usize);
+pub(crate) struct HeadersGuard(Arc<UnreadTracker>, usize);
 
 /// Counts the bytes that are read from a socket.
-pub(crate) struct Metered<S> {
+pub(crate) struct MeteredReader<S> {
     pub(crate) socket: S,
-    pub(crate) unread: Option<Arc<Unread>>,
+    pub(crate) unread: Option<Arc<UnreadTracker>>,
 }
 
 /// The body of a request. Its bytes count for the connection until they are read.
@@ -65,20 +65,20 @@ pub(crate) struct Metered<S> {
 pub struct RequestBody {
     body: Incoming,
     /// `None` after the end of the body.
-    unread: Option<Arc<Unread>>,
+    unread: Option<Arc<UnreadTracker>>,
     /// Made when the body first has to wait, which most never do.
-    relay: Option<Arc<Relay>>,
+    body_waker: Option<Arc<BodyWaker>>,
 }
 
 /// Notices that bytes arrive for a body, even if its reader does not come back for them.
 #[derive(Debug)]
-struct Relay {
-    unread: Arc<Unread>,
+struct BodyWaker {
+    unread: Arc<UnreadTracker>,
     /// The reader, while the body waits for the client.
     reader: Mutex<Option<Waker>>,
 }
 
-impl Unread {
+impl UnreadTracker {
     pub(crate) fn new(holder: Holder, window_bytes: u32) -> Self {
         Self {
             holder,
@@ -86,20 +86,20 @@ impl Unread {
             received: Mutex::default(),
             consumed: AtomicUsize::new(0),
             consumed_frames: AtomicUsize::new(0),
-            has_begun: AtomicBool::new(false),
-            lagging: AtomicUsize::new(0),
-            latest_head: AtomicUsize::new(0),
-            heads: AtomicUsize::new(0),
+            http1_request_started: AtomicBool::new(false),
+            lagging_bodies: AtomicUsize::new(0),
+            latest_head_bytes: AtomicUsize::new(0),
+            head_bytes: AtomicUsize::new(0),
         }
     }
 
     /// Takes over the headers of the request that has just begun, if they count.
-    pub(crate) fn take_head(self: &Arc<Self>) -> Option<CountedHead> {
-        let bytes = self.latest_head.load(Relaxed);
+    pub(crate) fn take_head(self: &Arc<Self>) -> Option<HeadersGuard> {
+        let bytes = self.latest_head_bytes.load(Relaxed);
         (bytes > 0).then(|| {
-            self.latest_head.store(0, Relaxed);
-            self.heads.fetch_add(bytes, Relaxed);
-            CountedHead(Arc::clone(self), bytes)
+            self.latest_head_bytes.store(0, Relaxed);
+            self.head_bytes.fetch_add(bytes, Relaxed);
+            HeadersGuard(Arc::clone(self), bytes)
         })
     }
 
@@ -108,52 +108,53 @@ impl Unread {
         let mut received = self.received.lock();
         let consumed = self.consumed.swap(0, Relaxed);
         let frames = self.consumed_frames.swap(0, Relaxed);
-        let has_begun = self.has_begun.swap(false, Relaxed);
+        let http1_request_started = self.http1_request_started.swap(false, Relaxed);
         // Requests that wait for a grant have taken memory for their bytes.
         let (queued, queued_bytes) = self.holder.queued();
         if received.is_http2() {
-            let lagging = self.lagging.load(Relaxed);
-            let windows = lagging.saturating_sub(queued).saturating_mul(self.window_bytes);
+            let lagging_bodies = self.lagging_bodies.load(Relaxed);
+            let windows = lagging_bodies.saturating_sub(queued).saturating_mul(self.window_bytes);
             let bytes_max = windows.saturating_add(queued_bytes);
             received.bytes = received.bytes.saturating_sub(consumed).min(bytes_max);
-            let overhead = received.overhead.saturating_sub(frames * FRAME_BYTES);
-            received.overhead = if lagging > queued { overhead } else { 0 };
-        } else if has_begun || frames > 0 {
+            let overhead = received.overhead.saturating_sub(frames * FRAME_OVERHEAD_BYTES);
+            received.overhead = if lagging_bodies > queued { overhead } else { 0 };
+        } else if http1_request_started || frames > 0 {
             received.bytes = 0;
         }
         let bytes = received.bytes.saturating_sub(queued_bytes)
             + received.overhead
             + received.unfinished_headers()
-            + self.latest_head.load(Relaxed)
-            + self.heads.load(Relaxed);
+            + self.latest_head_bytes.load(Relaxed)
+            + self.head_bytes.load(Relaxed);
         let bytes = bytes - bytes % COVERED_BYTES;
         self.holder.set_unread(bytes);
         bytes
     }
 
-    fn begin<B>(&self, request: &Request<B>) {
+    fn start_request<B>(&self, request: &Request<B>) {
         let (uri, headers) = (request.uri(), request.headers().iter());
-        let bytes = headers.map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len());
+        let bytes =
+            headers.map(|(name, value)| HEADER_OVERHEAD_BYTES + name.as_str().len() + value.len());
         let bytes = bytes.sum::<usize>()
             + uri.authority().map_or(0, |authority| authority.as_str().len())
             + uri.path_and_query().map_or(0, |path| path.as_str().len())
             + request.method().as_str().len();
         if bytes > COVERED_BYTES {
             // The buffer of an HTTP/1 connection keeps the size of its longest head.
-            self.latest_head.fetch_max(bytes, Relaxed);
+            self.latest_head_bytes.fetch_max(bytes, Relaxed);
         }
-        self.has_begun.store(request.version() < Version::HTTP_2, Relaxed);
-        self.lagging.fetch_add(1, Relaxed);
+        self.http1_request_started.store(request.version() < Version::HTTP_2, Relaxed);
+        self.lagging_bodies.fetch_add(1, Relaxed);
     }
 }
 
-impl Drop for CountedHead {
+impl Drop for HeadersGuard {
     fn drop(&mut self) {
-        self.0.heads.fetch_sub(self.1, Relaxed);
+        self.0.head_bytes.fetch_sub(self.1, Relaxed);
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for MeteredReader<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -164,35 +165,38 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         let Some(unread) = &this.unread else { return socket.poll_read(context, buffer) };
         let mut received = unread.received.lock();
         if received.is_http1 {
-            let room = buffer.remaining().min(HTTP1_READ_BYTES_MAX);
-            let mut short = ReadBuf::new(buffer.initialize_unfilled_to(room));
-            ready!(socket.poll_read(context, &mut short))?;
-            let bytes = short.filled().len();
+            let capacity = buffer.remaining().min(HTTP1_READ_BYTES_MAX);
+            let mut limited = ReadBuf::new(buffer.initialize_unfilled_to(capacity));
+            ready!(socket.poll_read(context, &mut limited))?;
+            let bytes = limited.filled().len();
             buffer.advance(bytes);
         } else {
             ready!(socket.poll_read(context, buffer))?;
         }
-        received.follow(&buffer.filled()[before..]);
+        received.advance(&buffer.filled()[before..]);
         Poll::Ready(Ok(()))
     }
 }
 
 impl RequestBody {
     /// Counts a request that begins, if its connection has a budget.
-    pub(crate) fn wrap(request: Request<Incoming>, unread: Option<Arc<Unread>>) -> Request<Self> {
+    pub(crate) fn wrap(
+        request: Request<Incoming>,
+        unread: Option<Arc<UnreadTracker>>,
+    ) -> Request<Self> {
         if let Some(unread) = &unread {
-            unread.begin(&request);
+            unread.start_request(&request);
         }
-        request.map(|body| Self { body, unread, relay: None })
+        request.map(|body| Self { body, unread, body_waker: None })
     }
 
     /// Stops counting the body. A stream can keep its body long after the client has ended it.
     fn end(&mut self) {
-        if let Some(relay) = self.relay.take() {
-            relay.end_wait();
+        if let Some(body_waker) = self.body_waker.take() {
+            body_waker.end_wait();
         }
         if let Some(unread) = self.unread.take() {
-            unread.lagging.fetch_sub(1, Relaxed);
+            unread.lagging_bodies.fetch_sub(1, Relaxed);
         }
     }
 }
@@ -206,20 +210,20 @@ impl Body for RequestBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let this = self.get_mut();
-        let Self { body, unread, relay } = &mut *this;
+        let Self { body, unread, body_waker } = &mut *this;
         let mut polled = Pin::new(&mut *body).poll_frame(context);
         let Some(unread) = unread.as_ref() else { return polled };
         if polled.is_pending() {
-            let relay = relay.get_or_insert_with(|| {
-                Arc::new(Relay { unread: Arc::clone(unread), reader: Mutex::default() })
+            let body_waker = body_waker.get_or_insert_with(|| {
+                Arc::new(BodyWaker { unread: Arc::clone(unread), reader: Mutex::default() })
             });
-            relay.wait(context.waker());
-            let waker = Waker::from(Arc::clone(relay));
+            body_waker.wait(context.waker());
+            let waker = Waker::from(Arc::clone(body_waker));
             polled = Pin::new(body).poll_frame(&mut Context::from_waker(&waker));
         }
         let frame = ready!(polled);
-        if let Some(relay) = relay {
-            relay.end_wait();
+        if let Some(body_waker) = body_waker {
+            body_waker.end_wait();
         }
         if let Some(Ok(frame)) = &frame
             && let Some(data) = frame.data_ref()
@@ -248,11 +252,11 @@ impl Drop for RequestBody {
     }
 }
 
-impl Relay {
+impl BodyWaker {
     fn wait(&self, waker: &Waker) {
         let mut reader = self.reader.lock();
         if reader.replace(waker.clone()).is_none() {
-            self.unread.lagging.fetch_sub(1, Relaxed);
+            self.unread.lagging_bodies.fetch_sub(1, Relaxed);
         }
     }
 
@@ -260,12 +264,12 @@ impl Relay {
     fn end_wait(&self) -> Option<Waker> {
         let mut reader = self.reader.lock();
         let waker = reader.take()?;
-        self.unread.lagging.fetch_add(1, Relaxed);
+        self.unread.lagging_bodies.fetch_add(1, Relaxed);
         Some(waker)
     }
 }
 
-impl Wake for Relay {
+impl Wake for BodyWaker {
     fn wake(self: Arc<Self>) {
         if let Some(reader) = self.end_wait() {
             reader.wake();
@@ -282,15 +286,15 @@ mod tests {
 
     const WINDOW_BYTES: u32 = 256 << 10;
 
-    fn unread() -> Arc<Unread> {
-        Arc::new(Unread::new(Reclaimer::new(Memory::new(512 << 20)).holder(), WINDOW_BYTES))
+    fn unread() -> Arc<UnreadTracker> {
+        Arc::new(UnreadTracker::new(Reclaimer::new(Memory::new(512 << 20)).holder(), WINDOW_BYTES))
     }
 
     #[test]
-    fn the_bytes_of_refused_requests_do_not_add_up_beside_a_body_that_lags() {
+    fn discarded_bytes_are_capped_by_the_windows_of_lagging_bodies() {
         let unread = unread();
-        unread.received.lock().follow(PREFACE);
-        unread.begin(&Request::new(()));
+        unread.received.lock().advance(PREFACE);
+        unread.start_request(&Request::new(()));
         unread.received.lock().bytes = 100 << 20;
         assert_eq!(unread.report(), WINDOW_BYTES as usize);
     }
@@ -298,8 +302,8 @@ mod tests {
     #[test]
     fn data_counts_while_a_body_lags_and_has_no_other_grant() {
         let unread = unread();
-        unread.received.lock().follow(PREFACE);
-        unread.begin(&Request::new(()));
+        unread.received.lock().advance(PREFACE);
+        unread.start_request(&Request::new(()));
         unread.received.lock().bytes = 8 * COVERED_BYTES;
         unread.consumed.store(COVERED_BYTES, Relaxed);
         assert_eq!(unread.report(), 7 * COVERED_BYTES);
@@ -307,21 +311,22 @@ mod tests {
         assert_eq!(unread.report(), 0);
         drop(queued);
         assert_eq!(unread.report(), 7 * COVERED_BYTES);
-        let relay = Arc::new(Relay { unread: Arc::clone(&unread), reader: Mutex::default() });
-        relay.wait(Waker::noop());
+        let body_waker =
+            Arc::new(BodyWaker { unread: Arc::clone(&unread), reader: Mutex::default() });
+        body_waker.wait(Waker::noop());
         assert_eq!(unread.report(), 0, "the bytes were discarded");
-        relay.wake();
-        assert_eq!(unread.lagging.load(Relaxed), 1);
+        body_waker.wake();
+        assert_eq!(unread.lagging_bodies.load(Relaxed), 1);
     }
 
     #[test]
-    fn long_headers_count_until_their_request_ends() {
+    fn large_headers_count_until_their_request_ends() {
         let unread = unread();
         let request =
             |bytes| Request::get("/").header("token", "x".repeat(bytes)).body(()).unwrap();
-        unread.begin(&request(1_000));
+        unread.start_request(&request(1_000));
         assert!(unread.take_head().is_none());
-        unread.begin(&request(1 << 20));
+        unread.start_request(&request(1 << 20));
         let head = unread.take_head();
         assert_eq!(unread.report(), 1 << 20);
         drop(head);

@@ -31,69 +31,73 @@ use tokio::time;
 const TICK: Duration = Duration::from_secs(1);
 
 /// How many file descriptors a runtime uses: for events, signals and wake-ups.
-const DESCRIPTORS_EACH: u64 = 4;
+const DESCRIPTORS_PER_RUNTIME: u64 = 4;
 
 /// Threads that serve connections.
 #[derive(Debug)]
-pub struct Workers {
-    workers: Mutex<Vec<Worker>>,
+pub struct ConnectionThreads {
+    workers: Mutex<Vec<ConnectionThread>>,
     workers_max: NonZeroUsize,
 }
 
 #[derive(Debug)]
-struct Worker {
+struct ConnectionThread {
     runtime: Handle,
     /// Each connection on this thread holds a clone, so that they can be counted.
-    key: Arc<()>,
+    ref_count: Arc<()>,
     /// `None` for the runtime of a test.
-    thread: Option<Thread>,
+    thread: Option<ThreadHandles>,
 }
 
 /// A thread that has been started.
 #[derive(Debug)]
-struct Thread {
+struct ThreadHandles {
     /// When this is dropped, the thread ends with all its tasks.
-    open: oneshot::Sender<Infallible>,
+    stop: oneshot::Sender<Infallible>,
     /// The thread drops the other end as its last action.
-    ended: oneshot::Receiver<Infallible>,
+    exited: oneshot::Receiver<Infallible>,
 }
 
 /// Assigns a connection to a thread until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Key {
+pub(crate) struct ThreadAssignment {
     pub(crate) runtime: Handle,
-    _key: Arc<()>,
+    _ref_count: Arc<()>,
 }
 
-impl Workers {
+impl ConnectionThreads {
     /// One thread for each processor. A thread starts when there are connections for it.
     #[must_use]
-    pub fn threads() -> Self {
+    pub fn per_core() -> Self {
         let workers_max = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
         Self { workers: Mutex::default(), workers_max }
     }
 
     /// Starts one thread with this name. Also returns its runtime, on which the caller can start
     /// further tasks. The thread ends when the returned value is dropped.
-    pub fn thread(name: &str) -> io::Result<(Self, Handle)> {
-        let worker = Worker::open(name.to_owned())?;
+    pub fn single(name: &str) -> io::Result<(Self, Handle)> {
+        let worker = ConnectionThread::spawn(name.to_owned())?;
         let runtime = worker.runtime.clone();
         Ok((Self { workers: Mutex::new(vec![worker]), workers_max: NonZeroUsize::MIN }, runtime))
     }
 
     /// Uses the current runtime instead of threads.
     #[cfg(test)]
-    pub fn here() -> Self {
-        let worker = Worker { runtime: Handle::current(), key: Arc::default(), thread: None };
+    pub fn on_current_runtime() -> Self {
+        let worker = ConnectionThread {
+            runtime: Handle::current(),
+            ref_count: Arc::default(),
+            thread: None,
+        };
         Self { workers: Mutex::new(vec![worker]), workers_max: NonZeroUsize::MIN }
     }
 
     /// Assigns a connection to the thread that has the fewest.
-    pub(crate) fn enter(&self) -> io::Result<Key> {
+    pub(crate) fn assign(&self) -> io::Result<ThreadAssignment> {
         let mut workers = self.workers.lock();
-        let any_is_empty = workers.iter().any(|worker| worker.connections() == 0);
-        if !any_is_empty && workers.len() < self.workers_max.get() {
-            match Worker::open(format!("clients-{}", workers.len())) {
+        let any_is_idle = workers.iter().any(|worker| worker.connections() == 0);
+        if !any_is_idle && workers.len() < self.workers_max.get() {
+            match ConnectionThread::spawn(format!("clients-{}", workers.len())) {
                 Ok(worker) => workers.push(worker),
                 Err(error) if workers.is_empty() => return Err(error),
                 Err(error) => {
@@ -102,65 +106,70 @@ impl Workers {
                 }
             }
         }
-        let emptiest = workers.iter().min_by_key(|worker| worker.connections());
-        Ok(emptiest.expect("a thread was started if there was none").enter())
+        let least_loaded = workers.iter().min_by_key(|worker| worker.connections());
+        Ok(least_loaded.expect("a thread was started if there was none").assign())
     }
 
     /// Stops the threads with all their tasks, and waits until they have ended.
-    pub async fn end(self) {
+    pub async fn shutdown(self) {
         let workers = self.workers.into_inner();
-        for Thread { open, ended } in workers.into_iter().filter_map(|worker| worker.thread) {
-            drop(open);
+        for ThreadHandles { stop, exited } in workers.into_iter().filter_map(|worker| worker.thread)
+        {
+            drop(stop);
             // This waits until the thread drops the sender. Nothing is ever sent.
-            drop(ended.await);
+            drop(exited.await);
         }
     }
 
     /// The most file descriptors that the threads use.
     pub(crate) fn descriptors_max(&self) -> u64 {
-        self.workers_max.get() as u64 * DESCRIPTORS_EACH
+        self.workers_max.get() as u64 * DESCRIPTORS_PER_RUNTIME
     }
 }
 
-impl Worker {
+impl ConnectionThread {
     /// How many connections this thread has.
     fn connections(&self) -> usize {
-        Arc::strong_count(&self.key) - 1
+        Arc::strong_count(&self.ref_count) - 1
     }
 
     /// Starts a thread. It creates its runtime itself, because an unused runtime must not be
     /// dropped in an asynchronous task, where this is called.
-    fn open(name: String) -> io::Result<Self> {
-        let (open, closed) = oneshot::channel();
-        let (ending, ended) = oneshot::channel();
-        let (made, is_made) = sync_channel(1);
+    fn spawn(name: String) -> io::Result<Self> {
+        let (stop, stopped) = oneshot::channel();
+        let (exit_signal, exited) = oneshot::channel();
+        let (runtime_sender, runtime_receiver) = sync_channel(1);
         let run = move || {
             match Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => {
-                    // The receiver exists, because `open` waits for the runtime.
-                    drop(made.send(Ok(runtime.handle().clone())));
-                    runtime.block_on(until(closed));
+                    // The receiver exists, because `stop` waits for the runtime.
+                    drop(runtime_sender.send(Ok(runtime.handle().clone())));
+                    runtime.block_on(run_until_stopped(stopped));
                 }
-                Err(error) => drop(made.send(Err(error))),
+                Err(error) => drop(runtime_sender.send(Err(error))),
             }
-            drop(ending);
+            drop(exit_signal);
         };
         thread::Builder::new().name(name).spawn(run)?;
-        let runtime = is_made.recv().map_err(io::Error::other)??;
-        Ok(Self { runtime, key: Arc::default(), thread: Some(Thread { open, ended }) })
+        let runtime = runtime_receiver.recv().map_err(io::Error::other)??;
+        Ok(Self {
+            runtime,
+            ref_count: Arc::default(),
+            thread: Some(ThreadHandles { stop, exited }),
+        })
     }
 
-    fn enter(&self) -> Key {
-        Key { runtime: self.runtime.clone(), _key: Arc::clone(&self.key) }
+    fn assign(&self) -> ThreadAssignment {
+        ThreadAssignment { runtime: self.runtime.clone(), _ref_count: Arc::clone(&self.ref_count) }
     }
 }
 
 /// Runs the thread's tasks until it is closed.
-async fn until(mut closed: oneshot::Receiver<Infallible>) {
+async fn run_until_stopped(mut stopped: oneshot::Receiver<Infallible>) {
     let mut ticks = time::interval(TICK);
     loop {
         tokio::select! {
-            _ = &mut closed => return,
+            _ = &mut stopped => return,
             _ = ticks.tick() => {}
         }
     }

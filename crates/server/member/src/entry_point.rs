@@ -11,10 +11,10 @@ use std::time::Duration;
 use std::{env, thread};
 
 use config::build_info::{GO_VERSION, architecture, git_sha};
-use config::secrets::without_secrets;
+use config::secrets::redact_arguments;
 use config::{
-    BadConfig, Config, Error, Invocation, LogConfig, LogLevel, Misuse, Remark, SHADOWED, Settings,
-    help, parse, usage,
+    BadConfig, Config, Error, FlagParseError, Invocation, LogConfig, LogLevel, RawSettings,
+    SHADOWED, StartupNotice, help, parse, usage,
 };
 use datadir::raise_descriptors_max;
 use lifecycle::ExitAction;
@@ -65,12 +65,12 @@ pub fn run_of(
         Ok(Invocation::Help) => return print_stdout(&help(assembly.commands)),
         Ok(Invocation::Version) => return print_stdout(&version_text(assembly.release)),
         Ok(Invocation::Run(settings)) => settings,
-        Err(Misuse::Syntax(text)) => {
+        Err(FlagParseError::Syntax(text)) => {
             eprint!("{text}\n{}", usage(assembly.commands));
             return ExitCode::from(EXIT_SYNTAX);
         }
-        Err(Misuse::Refused(text)) => return reject_flags(&text),
-        Err(Misuse::Shadowed(name)) => {
+        Err(FlagParseError::Invalid(text)) => return reject_flags(&text),
+        Err(FlagParseError::Shadowed(name)) => {
             return fail_early(LogLevel::Fatal, SHADOWED, ("environment-variable", &name));
         }
     };
@@ -103,7 +103,7 @@ pub fn run_of(
     let log = Arc::new(log);
     // A program that embeds members may have installed a log. That log is used then.
     drop(tracing::dispatcher::set_global_default(Dispatch::from(Arc::clone(&log))));
-    info!("args" = ?without_secrets(&arguments), "Running: ");
+    info!("args" = ?redact_arguments(&arguments), "Running: ");
     log_remarks(&settings, &checked.config);
     serve(checked, routes, notify.as_deref())
         .map_or_else(|exit| exit_or_restart(exit, &log), |()| ExitCode::SUCCESS)
@@ -225,35 +225,35 @@ fn fail_early(level: LogLevel, message: &str, field: (&str, &str)) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn log_remarks(settings: &Settings, config: &Config) {
-    for remark in &settings.remarks {
+fn log_remarks(settings: &RawSettings, config: &Config) {
+    for remark in &settings.notices {
         match remark {
-            Remark::File(path) => info!(
+            StartupNotice::File(path) => info!(
                 "path" = path,
                 "loaded server configuration, other configuration command line flags and \
                  environment variables will be ignored if provided"
             ),
-            Remark::Former { setting, replacement } => warn!(
+            StartupNotice::LegacyFlag { setting, replacement } => warn!(
                 "setting" = setting,
                 "replacement" = replacement,
                 "this setting has another name in etcd 3.7"
             ),
-            Remark::Idle { setting, why } => {
+            StartupNotice::NoEffect { setting, reason: why } => {
                 warn!("setting" = setting, "reason" = why, "this setting has no effect");
             }
-            Remark::IgnoredFlag(name) => {
+            StartupNotice::IgnoredFlag(name) => {
                 warn!("flag" = name, "command-line flag is ignored");
             }
-            Remark::SpecialVariable { name, value } => {
+            StartupNotice::SpecialVariable { name, value } => {
                 warn!("key" = name, "value" = value, "cannot set special environment variable");
             }
-            Remark::UnknownKey(key) => {
+            StartupNotice::UnknownKey(key) => {
                 warn!("key" = key, "unrecognized key in the configuration file is ignored");
             }
-            Remark::UnknownVariable(variable) => {
+            StartupNotice::UnknownVariable(variable) => {
                 warn!("environment-variable" = variable, "unrecognized environment variable");
             }
-            Remark::UsedVariable { name, value } => info!(
+            StartupNotice::UsedVariable { name, value } => info!(
                 "variable-name" = name,
                 "variable-value" = value,
                 "recognized and used environment variable"

@@ -192,7 +192,7 @@ impl<'a> LogLine<'a> {
     fn to_json(&self) -> String {
         format!(
             "{{\"level\":\"{}\",\"ts\":\"{}\",\"caller\":{},\"msg\":{}{}}}\n",
-            self.level.word(),
+            self.level.as_str(),
             self.time,
             json_string(self.caller),
             json_string(&self.message),
@@ -201,7 +201,7 @@ impl<'a> LogLine<'a> {
     }
 
     fn to_console(&self) -> String {
-        let (level, message) = (self.level.word(), &self.message);
+        let (level, message) = (self.level.as_str(), &self.message);
         let mut text = format!("{}\t{level}\t{}\t{message}", self.time, self.caller);
         if let Some(fields) = self.fields.strip_prefix(',') {
             text.push_str("\t{");

@@ -227,11 +227,11 @@ async fn probe(
 
         let expected = match expected {
             ProbeScope::Id(id) => ExpectedCluster::Id(*id),
-            ProbeScope::WithOneOf(ids) => ExpectedCluster::WithOneOf(ids.clone()),
+            ProbeScope::WithOneOf(ids) => ExpectedCluster::WithAnyMember(ids.clone()),
         };
         let prober = Prober::new(dialer.tls, timeout, dialer.local_address).expecting(expected);
         return match prober.probe(urls).await {
-            Ok(probed) => ProbeOutcome::Runs(probed.program, probed.cluster_version),
+            Ok(probed) => ProbeOutcome::Runs(probed.server, probed.cluster_version),
             Err(ProbeError::Unavailable(status))
                 if status == status_text(ConversionStatus::Waiting) =>
             {

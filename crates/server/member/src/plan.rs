@@ -145,9 +145,9 @@ impl MemberPlan {
         let audit =
             AuditWriter::start(&config.cluster.audit).map_err(|why| Error::Log(why.to_string()))?;
         let security = MemberTls::open(&config, &*chosen.transport)?;
-        let data = DataDir::at(&config.site(), &chosen.stores);
+        let data = DataDir::at(&config.data_location(), &chosen.stores);
         let mut resources = MemberResources::default();
-        resources.memory = config.cluster.memory();
+        resources.memory = config.cluster.memory_budget();
         resources.upkeep_slowdown = config.cluster.upkeep_slowdown;
         resources.removal_claims = chosen.journal.is_none().then(Arc::default);
         if !has_custom_catchup_entries(&config) && chosen.stores.log.is_durable() {

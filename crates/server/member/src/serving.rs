@@ -17,7 +17,7 @@ use config::{Config, Error};
 use host::Handle;
 use lifecycle::WaitReason;
 use links::ConnectionSource;
-use listen::{Bound, Client, Listening, Options, Ports, Workers};
+use listen::{BoundSockets, ClientInfo, ConnectionThreads, Listeners, Options, PortSharing};
 use port::ServedRequests;
 use services::{Connection, ConnectionBudget};
 use tls::Acceptor;
@@ -39,10 +39,10 @@ pub(crate) type RoutesFactory = Box<dyn FnOnce(&Handle) -> Router + Send>;
 pub(crate) struct BoundListeners {
     logins: Logins,
     diagnostics: MemberDiagnostics,
-    clients: Listening,
+    clients: Listeners,
     /// `--listen-client-http-urls`
-    http: Option<Listening>,
-    metrics: Option<Listening>,
+    http: Option<Listeners>,
+    metrics: Option<Listeners>,
 }
 
 /// The servers of a member. They accept connections before it serves, to say what it waits for.
@@ -65,18 +65,18 @@ pub(crate) struct ServerTask {
 
 impl BoundListeners {
     /// Binds all URLs. Also returns the peer URLs, which do not listen yet.
-    pub(crate) async fn bind(config: &Config) -> Result<(Self, Bound), Error> {
+    pub(crate) async fn bind(config: &Config) -> Result<(Self, BoundSockets), Error> {
         let logins = member_api::load_logins(config)?;
         let diagnostics = MemberDiagnostics::start(&config.diagnostics)?;
         let listen = async |urls: Option<&Urls>| -> Result<_, Error> {
             let Some(urls) = urls else { return Ok(None) };
-            Ok(Some(Bound::bind(urls, port_sharing(config)).await?.listen()?))
+            Ok(Some(BoundSockets::bind(urls, port_sharing(config)).await?.listen()?))
         };
         let (peer_urls, client_urls) = (&config.listen_peer_urls, &config.listen_client_urls);
         info!("listen-peer-urls" = ?peer_urls.to_strings(), "configuring peer listeners");
-        let peers = Bound::bind(peer_urls, port_sharing(config)).await?;
+        let peers = BoundSockets::bind(peer_urls, port_sharing(config)).await?;
         info!("listen-client-urls" = ?client_urls.to_strings(), "configuring client listeners");
-        let clients = Bound::bind(client_urls, port_sharing(config)).await?.listen()?;
+        let clients = BoundSockets::bind(client_urls, port_sharing(config)).await?.listen()?;
         let http = listen(config.http.listen_urls.as_ref()).await?;
         let metrics = listen(config.listen_metrics_urls.as_ref()).await?;
         Ok((Self { logins, diagnostics, clients, http, metrics }, peers))
@@ -86,14 +86,16 @@ impl BoundListeners {
     pub(crate) fn serve(self, plan: &MemberPlan, routes: Option<RoutesFactory>) -> MemberServers {
         let Self { logins, diagnostics, clients, http, metrics } = self;
         let status = StartupStatus::new(plan.config.advertise_peer_urls.to_strings());
-        let serve =
-            |listening: Listening| serve_clients(listening.starting(status.for_clients()), plan);
+        let serve = |listening: Listeners| {
+            serve_clients(listening.with_startup_gate(status.for_clients()), plan)
+        };
         MemberServers {
             api_inputs: parking_lot::Mutex::new(Some((logins, routes))),
             diagnostics,
             clients: [clients].into_iter().chain(http).map(serve).collect(),
-            metrics: metrics
-                .map(|metrics| serve_metrics(metrics.starting(status.for_metrics()), plan)),
+            metrics: metrics.map(|metrics| {
+                serve_metrics(metrics.with_startup_gate(status.for_metrics()), plan)
+            }),
             peers: None,
             status: Some(status),
         }
@@ -110,7 +112,7 @@ impl MemberServers {
     pub(crate) fn serve_peers(
         &mut self,
         (handle, autopilot_tasks): (&Handle, &AutopilotTasks),
-        (peers, mut peer_services, workers): (Bound, PeerServices, Workers),
+        (peers, mut peer_services, workers): (BoundSockets, PeerServices, ConnectionThreads),
         plan: &MemberPlan,
     ) -> Result<Api, Error> {
         let (logins, routes) = self.api_inputs.get_mut().take().expect("the API is made once");
@@ -127,10 +129,10 @@ impl MemberServers {
             port.with_router(routes.map_or_else(Router::new, |make_routes| make_routes(handle)));
         let kinds: &[ServedRequests] = match self.clients.len() {
             1 => &[ServedRequests::All],
-            _ => &[ServedRequests::Calls, ServedRequests::Pages],
+            _ => &[ServedRequests::Grpc, ServedRequests::Http],
         };
         for ((_, service), kind) in self.clients.iter().zip(kinds) {
-            service.get_or_init(|| port.offering(*kind));
+            service.get_or_init(|| port.serving_only(*kind));
         }
         peer_services.routes =
             peer_services.routes.merge(api.peers()).merge(presence::routes(&autopilot_tasks.pilot));
@@ -175,13 +177,15 @@ impl MemberServers {
 }
 
 /// Whether other processes may bind the member's ports.
-pub(crate) fn port_sharing(config: &Config) -> Ports {
-    if config.socket_reuse_port { Ports::Shared } else { Ports::Exclusive }
+pub(crate) fn port_sharing(config: &Config) -> PortSharing {
+    if config.socket_reuse_port { PortSharing::Shared } else { PortSharing::Exclusive }
 }
 
 /// Starts the thread for peers, and takes the sockets that belong to the transport.
-pub(crate) fn start_peer_thread(peers: &mut Bound) -> Result<(Workers, PeerIo), Error> {
-    let (workers, runtime) = Workers::thread("peers").map_err(|error| {
+pub(crate) fn start_peer_thread(
+    peers: &mut BoundSockets,
+) -> Result<(ConnectionThreads, PeerIo), Error> {
+    let (workers, runtime) = ConnectionThreads::single("peers").map_err(|error| {
         Error::System(format!("the thread for peers cannot be started: {error}"))
     })?;
     Ok((workers, PeerIo { runtime, sockets: peers.take_udp() }))
@@ -189,15 +193,15 @@ pub(crate) fn start_peer_thread(peers: &mut Bound) -> Result<(Workers, PeerIo), 
 
 /// Serves the peer URLs.
 pub(crate) fn serve_peers(
-    peers: Bound,
+    peers: BoundSockets,
     peer_services: PeerServices,
-    workers: Workers,
+    workers: ConnectionThreads,
     plan: &MemberPlan,
 ) -> Result<ServerTask, Error> {
     let stop = watch::Sender::new(false);
     let PeerServices { routes: served, tunnels, enrollment_routes: enrollment } = peer_services;
     let (routes, options) = peer_routes(served, enrollment, plan.security.peers.clone());
-    let serving = peers.listen()?.and(tunnels).serve(
+    let serving = peers.listen()?.with_tunnels(tunnels).serve(
         routes,
         workers,
         options,
@@ -210,39 +214,48 @@ pub(crate) fn serve_peers(
 
 /// Serves clients with the service that is set before the member lets them in.
 fn serve_clients(
-    listening: Listening,
+    listening: Listeners,
     plan: &MemberPlan,
 ) -> (ServerTask, Arc<OnceLock<ClientPort>>) {
     let (config, stop) = (&plan.config, watch::Sender::new(false));
     let service = Arc::new(OnceLock::<ClientPort>::new());
     let routes = Arc::clone(&service);
     let options = client_options(config, plan.security.clients.clone());
-    let service_for = move |Client { address, certificate, is_secure }, holder: Option<Holder>| {
+    let service_for = move |ClientInfo { address, certificate, is_secure },
+                            holder: Option<Holder>| {
         let mut connection = Connection::default();
         connection.address = address;
         connection.certificate = certificate;
         connection.is_secure = is_secure;
         connection.budget = holder.map(ConnectionBudget::within).unwrap_or_default();
-        routes.get().expect("connections wait until it is set").on(connection)
+        routes.get().expect("connections wait until it is set").for_connection(connection)
     };
     let (stopping, drain) = (stop.subscribe(), config.request_timeout());
     let memory = plan.resources.memory.clone();
     // The default limit leaves at least a third of itself unused. Idle connections may take most of
     // that, so that a small container serves thousands of clients.
     let spare = config.cluster.memory_limit.map_or(memory.limit() / 4, |_| 0);
-    let listening = listening.within(memory).with_spare(spare.try_into().unwrap_or(usize::MAX));
-    let serving =
-        listening.serve_with_holders(service_for, Workers::threads(), options, stopping, drain);
+    let listening = listening
+        .with_memory_budget(memory)
+        .with_spare_memory(spare.try_into().unwrap_or(usize::MAX));
+    let serving = listening.serve_with_holders(
+        service_for,
+        ConnectionThreads::per_core(),
+        options,
+        stopping,
+        drain,
+    );
     (ServerTask::spawn(stop, serving), service)
 }
 
 /// Serves the metrics URLs with the pages that are set when the member runs.
-fn serve_metrics(listening: Listening, plan: &MemberPlan) -> (ServerTask, Arc<OnceLock<Router>>) {
+fn serve_metrics(listening: Listeners, plan: &MemberPlan) -> (ServerTask, Arc<OnceLock<Router>>) {
     let (service, stop) = (Arc::new(OnceLock::<Router>::new()), watch::Sender::new(false));
     let (router, stopping) = (Arc::clone(&service), stop.subscribe());
     let router = move |_| router.get().expect("connections wait until it is set").clone();
     let options = client_options(&plan.config, plan.security.metrics.clone());
-    let serving = listening.serve(router, Workers::threads(), options, stopping, Duration::ZERO);
+    let serving =
+        listening.serve(router, ConnectionThreads::per_core(), options, stopping, Duration::ZERO);
     (ServerTask::spawn(stop, serving), service)
 }
 
@@ -275,12 +288,12 @@ pub(crate) fn peer_routes(
     served: Router,
     enrollment: Option<Router>,
     acceptor: Option<Acceptor>,
-) -> (impl Fn(Client) -> Router + Clone, Options) {
+) -> (impl Fn(ClientInfo) -> Router + Clone, Options) {
     let acceptor = acceptor.map(|acceptor| match enrollment {
         Some(_) => acceptor.with_guests(enrolment::ENROLMENT_ALPN),
         None => acceptor,
     });
-    let routes = move |client: Client| {
+    let routes = move |client: ClientInfo| {
         let source = match (client.certificate, client.address, &enrollment) {
             (Some(_), ..) => ConnectionSource::Certified,
             (None, _, Some(enrollment)) => return enrollment.clone(),

@@ -24,7 +24,7 @@ use lifecycle::{
     Effect, Ending, Event, ExitAction, FailureCause, Lifecycle, RepairNote, StartRefusal,
     StopReason,
 };
-use listen::Bound;
+use listen::BoundSockets;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tracing::warn;
@@ -58,7 +58,7 @@ struct StartupDriver<'a> {
 /// Starts a member, and returns when it may serve clients. The machine waits for its end then.
 pub(crate) async fn run(
     plan: &Arc<MemberPlan>,
-    peer_listeners: Bound,
+    peer_listeners: BoundSockets,
     servers: &mut MemberServers,
 ) -> Result<(RunningMember, Lifecycle), MemberExit> {
     let mut driver = StartupDriver {

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use metrics::{Buckets, Counter, Gauge, Histogram, PerThread};
 
 /// The CPU time of a put with one member and 1,000 clients, from `benches/README.md`.
-const PUT: Duration = Duration::from_micros(55);
+const PUT_CPU_TIME: Duration = Duration::from_micros(55);
 
 /// The puts of each thread in one measurement.
-const PUTS: usize = 50_000;
+const PUTS_PER_THREAD: usize = 50_000;
 
 struct Metrics {
     /// Started calls, received bytes, sent bytes and ended calls.
@@ -25,14 +25,14 @@ struct Metrics {
 
 impl Metrics {
     /// What `api::ApiMetrics` and `host::Metrics` do for each put. The log and the engine count once
-    /// for a whole group of puts. `began` is also needed without metrics, for timeouts.
-    fn count_put(&self, began: Instant) {
-        (0..4).for_each(|count| self.calls.own()[count].add(1));
-        self.version.own().add(1);
-        let pending = self.pending.own();
+    /// for a whole group of puts. `start` is also needed without metrics, for timeouts.
+    fn count_put(&self, start: Instant) {
+        (0..4).for_each(|count| self.calls.local()[count].add(1));
+        self.version.local().add(1);
+        let pending = self.pending.local();
         pending.add(1);
         pending.add(-1);
-        self.requests.took(began.elapsed());
+        self.requests.took(start.elapsed());
     }
 }
 
@@ -44,24 +44,26 @@ fn main() {
         requests: Histogram::new(Buckets::seconds(Duration::from_millis(1), 14)),
     };
     for threads in [1, thread::available_parallelism().map_or(1, usize::from)] {
-        let counting = mean_ns(threads, &|began| black_box(&metrics).count_put(began));
+        let counting = mean_ns(threads, &|start| black_box(&metrics).count_put(start));
         let cost_ns = counting - mean_ns(threads, &|_| {});
-        let percent = 100.0 * cost_ns / PUT.as_nanos() as f64;
-        println!("threads: {threads}, {cost_ns:.0} ns for a put, {percent:.2} % of {PUT:?}");
+        let percent = 100.0 * cost_ns / PUT_CPU_TIME.as_nanos() as f64;
+        println!(
+            "threads: {threads}, {cost_ns:.0} ns for a put, {percent:.2} % of {PUT_CPU_TIME:?}"
+        );
     }
 }
 
 /// The mean duration of `work`, without the runs in which the thread lost its processor.
 fn mean_ns(threads: usize, work: &(dyn Fn(Instant) + Sync)) -> f64 {
     let put = |_| {
-        let began = Instant::now();
-        work(began);
-        let took = began.elapsed();
-        while began.elapsed() < PUT {}
-        (took < PUT).then_some(took)
+        let start = Instant::now();
+        work(start);
+        let elapsed = start.elapsed();
+        while start.elapsed() < PUT_CPU_TIME {}
+        (elapsed < PUT_CPU_TIME).then_some(elapsed)
     };
     let times: Vec<Duration> = thread::scope(|scope| {
-        let run = || (0..PUTS).filter_map(put).collect::<Vec<_>>();
+        let run = || (0..PUTS_PER_THREAD).filter_map(put).collect::<Vec<_>>();
         let running: Vec<_> = (0..threads).map(|_| scope.spawn(run)).collect();
         running.into_iter().flat_map(|thread| thread.join().expect("it does not panic")).collect()
     });

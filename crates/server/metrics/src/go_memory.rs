@@ -1,10 +1,10 @@
 //! The families about Go's memory and garbage collector, for a program that has no collector.
 
 use crate::page::Page;
-use crate::process::{heap_bytes, status};
+use crate::process::{heap_bytes, read_status};
 
 /// Families about collections, and about structures that only Go's runtime has.
-const ZERO: [&str; 7] = [
+const ZERO_FAMILIES: [&str; 7] = [
     "go_memstats_gc_sys_bytes",
     "go_memstats_last_gc_time_seconds",
     "go_memstats_mcache_inuse_bytes",
@@ -16,10 +16,10 @@ const ZERO: [&str; 7] = [
 
 /// Adds all these families, except those that only the allocator knows.
 pub(crate) fn add(page: &mut Page) {
-    for family in ZERO {
+    for family in ZERO_FAMILIES {
         page.add(family, &[], 0.0);
     }
-    page.empty_summary("go_gc_duration_seconds", &["0", "0.25", "0.5", "0.75", "1"]);
+    page.add_empty_summary("go_gc_duration_seconds", &["0", "0.25", "0.5", "0.75", "1"]);
     // In Go, these values turn the collector and the limit off.
     page.add("go_gc_gogc_percent", &[], -1.0);
     page.add("go_gc_gomemlimit_bytes", &[], i64::MAX as f64);
@@ -30,9 +30,10 @@ pub(crate) fn add(page: &mut Page) {
 
 /// The sizes that the system reports.
 fn sizes() -> Option<[(&'static str, u64); 8]> {
-    let (in_use, stack, page_tables) = (heap_bytes()?, status("VmStk:")?, status("VmPTE:")?);
+    let (in_use, stack, page_tables) =
+        (heap_bytes()?, read_status("VmStk:")?, read_status("VmPTE:")?);
     // Go keeps the addresses of memory that it releases, so its heap has its largest size so far.
-    let released = status("VmHWM:")?.saturating_sub(status("VmRSS:")?);
+    let released = read_status("VmHWM:")?.saturating_sub(read_status("VmRSS:")?);
     Some([
         ("go_memstats_heap_idle_bytes", released),
         ("go_memstats_heap_inuse_bytes", in_use),

@@ -24,19 +24,19 @@ impl Buckets {
     /// Buckets for durations, which are shown in seconds. Each bound is twice the one before.
     #[must_use]
     pub fn seconds(first: Duration, count: usize) -> Self {
-        Self::doubling(nanoseconds(first), count, SECOND)
+        Self::exponential(nanoseconds(first), count, SECOND)
     }
 
     /// Buckets for durations, which are shown in milliseconds. Each bound is twice the one before.
     #[must_use]
     pub fn milliseconds(first: Duration, count: usize) -> Self {
-        Self::doubling(nanoseconds(first), count, MILLISECOND)
+        Self::exponential(nanoseconds(first), count, MILLISECOND)
     }
 
     /// Buckets for whole numbers. The first bound is 1, and each other is twice the one before.
     #[must_use]
     pub fn numbers(count: usize) -> Self {
-        Self::doubling(1, count, 1)
+        Self::exponential(1, count, 1)
     }
 
     /// Buckets with these bounds for durations, which are shown in seconds.
@@ -45,7 +45,7 @@ impl Buckets {
         Self { bounds: bounds.iter().copied().map(nanoseconds).collect(), unit: SECOND }
     }
 
-    fn doubling(first: u64, count: usize, unit: u64) -> Self {
+    fn exponential(first: u64, count: usize, unit: u64) -> Self {
         Self { bounds: (0..count).map(|power| first << power).collect(), unit }
     }
 }
@@ -54,11 +54,11 @@ impl Buckets {
 #[derive(Debug)]
 pub struct Histogram {
     buckets: Buckets,
-    values: Box<PerThread<Values>>,
+    shards: Box<PerThread<HistogramShard>>,
 }
 
 #[derive(Debug, Default)]
-struct Values {
+struct HistogramShard {
     /// The values up to each bound that are above the one before. Larger values follow them.
     counts: [Counter; BOUNDS_MAX + 1],
     sum: Counter,
@@ -73,7 +73,7 @@ impl Histogram {
     #[must_use]
     pub fn new(buckets: Buckets) -> Self {
         assert!(buckets.bounds.len() <= BOUNDS_MAX, "too many bounds: {buckets:?}");
-        Self { buckets, values: Box::default() }
+        Self { buckets, shards: Box::default() }
     }
 
     /// Counts a duration.
@@ -94,22 +94,22 @@ impl Histogram {
     /// How many values were counted.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.values.sum(|values| values.counts.iter().map(Counter::get).sum())
+        self.shards.sum(|values| values.counts.iter().map(Counter::get).sum())
     }
 
     fn add(&self, value: u64, times: u64) {
         let bucket = self.buckets.bounds.partition_point(|bound| *bound < value);
-        let values = self.values.own();
+        let values = self.shards.local();
         values.counts[bucket].add(times);
         values.sum.add(value.saturating_mul(times));
     }
 
     /// Each bound with the number of values up to it, and infinity at the end.
     pub(crate) fn cumulative(&self) -> impl Iterator<Item = (f64, u64)> {
-        let bounds = self.buckets.bounds.iter().map(|bound| self.shown(*bound));
+        let bounds = self.buckets.bounds.iter().map(|bound| self.to_exported_unit(*bound));
         let bounds = bounds.chain([f64::INFINITY]);
         let counts = (0..=BOUNDS_MAX).scan(0, |sum, bucket| {
-            *sum += self.values.sum(|values| values.counts[bucket].get());
+            *sum += self.shards.sum(|values| values.counts[bucket].get());
             Some(*sum)
         });
         bounds.zip(counts)
@@ -117,10 +117,10 @@ impl Histogram {
 
     /// The sum of all values.
     pub(crate) fn sum(&self) -> f64 {
-        self.shown(self.values.sum(|values| values.sum.get()))
+        self.to_exported_unit(self.shards.sum(|values| values.sum.get()))
     }
 
-    fn shown(&self, value: u64) -> f64 {
+    fn to_exported_unit(&self, value: u64) -> f64 {
         value as f64 / self.buckets.unit as f64
     }
 }
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bound_belongs_to_its_bucket() {
+    fn bucket_bounds_are_inclusive() {
         let histogram = Histogram::new(Buckets::seconds(Duration::from_millis(1), 3));
         for micros in [1, 1_000, 1_001, 2_000, 4_000, 4_001] {
             histogram.took(Duration::from_micros(micros));

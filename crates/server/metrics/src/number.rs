@@ -8,8 +8,8 @@ pub struct Counter(AtomicU64);
 
 impl Counter {
     /// Adds to the number.
-    pub fn add(&self, more: u64) {
-        self.0.fetch_add(more, Ordering::Relaxed);
+    pub fn add(&self, amount: u64) {
+        self.0.fetch_add(amount, Ordering::Relaxed);
     }
 
     /// The number.
@@ -86,21 +86,21 @@ impl<N: Number> Number for &N {
 }
 
 /// Numbers from here on have an exponent.
-const EXPONENT_MIN: i32 = 6;
+const PLAIN_EXPONENT_END: i32 = 6;
 
 /// Numbers with a lower exponent have one, too.
-const PLAIN_MIN: i32 = -4;
+const PLAIN_EXPONENT_MIN: i32 = -4;
 
 /// The number as Go's format `g` writes it: the label `le` of a histogram contains such texts, and
 /// queries may compare them.
-pub(crate) fn text(number: f64) -> String {
+pub(crate) fn format_float(number: f64) -> String {
     if number.is_infinite() {
         return if number > 0.0 { "+Inf".to_owned() } else { "-Inf".to_owned() };
     }
     let scientific = format!("{number:e}");
     let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
-    if (PLAIN_MIN..EXPONENT_MIN).contains(&exponent) {
+    if (PLAIN_EXPONENT_MIN..PLAIN_EXPONENT_END).contains(&exponent) {
         return number.to_string();
     }
     let sign = if exponent < 0 { '-' } else { '+' };
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_look_like_those_of_go() {
+    fn numbers_are_formatted_as_in_go() {
         for (number, expected) in [
             (0.0, "0"),
             (1.0, "1"),
@@ -127,7 +127,7 @@ mod tests {
             (f64::INFINITY, "+Inf"),
             (f64::NAN, "NaN"),
         ] {
-            assert_eq!(text(number), expected);
+            assert_eq!(format_float(number), expected);
         }
     }
 }

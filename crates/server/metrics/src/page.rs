@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use crate::histogram::Histogram;
-use crate::number::{Number, text};
+use crate::number::{Number, format_float};
 
 /// All families that a page can show, one a line: the name, the type and the help text. All three
 /// are etcd's, because dashboards and alert rules depend on them. Only the families `etcdd_*` are
@@ -14,11 +14,11 @@ const FAMILIES: &str = include_str!("families.txt");
 /// Collects figures, and writes them in Prometheus' text format.
 #[derive(Debug)]
 pub struct Page {
-    families: BTreeMap<&'static str, Family>,
+    families: BTreeMap<&'static str, MetricFamily>,
 }
 
 #[derive(Debug)]
-struct Family {
+struct MetricFamily {
     kind: &'static str,
     help: &'static str,
     /// The lines with the figures.
@@ -30,7 +30,7 @@ impl Default for Page {
         let families = FAMILIES.lines().map(|line| {
             let mut words = line.splitn(3, ' ');
             let mut word = || words.next().expect("each line has a name, a type and a text");
-            (word(), Family { kind: word(), help: word(), samples: String::new() })
+            (word(), MetricFamily { kind: word(), help: word(), samples: String::new() })
         });
         Self { families: families.collect() }
     }
@@ -42,8 +42,8 @@ impl Page {
     /// # Panics
     ///
     /// When there is no family of this name.
-    pub fn add(&mut self, name: &str, labels: &[(&str, &str)], figure: impl Number) {
-        self.family(name).sample(name, "", &sorted(labels), figure.number());
+    pub fn add(&mut self, name: &str, labels: &[(&str, &str)], value: impl Number) {
+        self.family(name).write_sample(name, "", &sorted(labels), value.number());
     }
 
     /// Adds a histogram.
@@ -53,32 +53,32 @@ impl Page {
     /// When there is no family of this name.
     pub fn histogram(&mut self, name: &str, labels: &[(&str, &str)], histogram: &Histogram) {
         let (family, labels) = (self.family(name), sorted(labels));
-        let mut all = 0;
+        let mut total = 0;
         for (bound, count) in histogram.cumulative() {
-            let bound = text(bound);
+            let bound = format_float(bound);
             let labels: Vec<_> = labels.iter().copied().chain([("le", &*bound)]).collect();
-            family.sample(name, "_bucket", &labels, count.number());
-            all = count;
+            family.write_sample(name, "_bucket", &labels, count.number());
+            total = count;
         }
-        family.sample(name, "_sum", &labels, histogram.sum());
-        family.sample(name, "_count", &labels, all.number());
+        family.write_sample(name, "_sum", &labels, histogram.sum());
+        family.write_sample(name, "_count", &labels, total.number());
     }
 
     /// Adds a summary without observations.
-    pub(crate) fn empty_summary(&mut self, name: &str, quantiles: &[&str]) {
+    pub(crate) fn add_empty_summary(&mut self, name: &str, quantiles: &[&str]) {
         let family = self.family(name);
         for quantile in quantiles {
-            family.sample(name, "", &[("quantile", quantile)], 0.0);
+            family.write_sample(name, "", &[("quantile", quantile)], 0.0);
         }
-        family.sample(name, "_sum", &[], 0.0);
-        family.sample(name, "_count", &[], 0.0);
+        family.write_sample(name, "_sum", &[], 0.0);
+        family.write_sample(name, "_count", &[], 0.0);
     }
 
     /// The text. Families without figures are left out.
     #[must_use]
     pub fn finish(self) -> String {
         let mut page = String::new();
-        for (name, Family { kind, help, samples }) in self.families {
+        for (name, MetricFamily { kind, help, samples }) in self.families {
             if !samples.is_empty() {
                 let written = write!(page, "# HELP {name} {help}\n# TYPE {name} {kind}\n{samples}");
                 written.expect("writing to a string does not fail");
@@ -87,7 +87,7 @@ impl Page {
         page
     }
 
-    fn family(&mut self, name: &str) -> &mut Family {
+    fn family(&mut self, name: &str) -> &mut MetricFamily {
         self.families.get_mut(name).unwrap_or_else(|| panic!("{name} is not in families.txt"))
     }
 }
@@ -99,19 +99,25 @@ fn sorted<'a>(labels: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
     labels
 }
 
-impl Family {
-    fn sample(&mut self, name: &str, suffix: &str, labels: &[(&str, &str)], figure: f64) {
+impl MetricFamily {
+    fn write_sample(
+        &mut self,
+        name: &str,
+        suffix: &str,
+        labels: &[(&str, &str)],
+        sample_value: f64,
+    ) {
         self.samples.push_str(name);
         self.samples.push_str(suffix);
         for (number, (label, value)) in labels.iter().enumerate() {
-            let before = if number == 0 { '{' } else { ',' };
+            let separator = if number == 0 { '{' } else { ',' };
             let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            write!(self.samples, "{before}{label}=\"{value}\"")
+            write!(self.samples, "{separator}{label}=\"{value}\"")
                 .expect("writing to a string does not fail");
         }
         let end = if labels.is_empty() { " " } else { "} " };
         self.samples.push_str(end);
-        self.samples.push_str(&text(figure));
+        self.samples.push_str(&format_float(sample_value));
         self.samples.push('\n');
     }
 }
@@ -124,7 +130,7 @@ mod tests {
     use crate::{Buckets, Counter};
 
     #[test]
-    fn a_page_has_its_families_in_order() {
+    fn families_are_written_in_name_order() {
         let mut page = Page::default();
         page.add("etcd_server_is_leader", &[], true);
         let applied = Counter::default();

@@ -6,10 +6,10 @@ use crate::go_memory;
 use crate::page::Page;
 
 /// Clock ticks in a second. Linux reports times to programs in this unit on all its platforms.
-const TICKS: f64 = 100.0;
+const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The open file descriptors of this process.
-struct Descriptors {
+struct DescriptorUsage {
     open: u64,
     max: u64,
 }
@@ -17,7 +17,7 @@ struct Descriptors {
 /// Adds the figures about this process. Systems without `/proc` do not report them, and their
 /// families are left out.
 pub fn add_process(page: &mut Page) {
-    if let Some(descriptors) = Descriptors::read() {
+    if let Some(descriptors) = DescriptorUsage::read() {
         for name in ["process_open_fds", "os_fd_used"] {
             page.add(name, &[], descriptors.open);
         }
@@ -37,17 +37,17 @@ pub fn add_process(page: &mut Page) {
 /// The most files that this process can open, if the system reports it.
 #[must_use]
 pub fn descriptors_max() -> Option<u64> {
-    limit("Max open files")
+    soft_limit("Max open files")
 }
 
 /// The resident memory that belongs to no file, if the system reports it. Apart from the stacks of
 /// a few threads, this is the heap.
 #[must_use]
 pub fn heap_bytes() -> Option<u64> {
-    status("RssAnon:")
+    read_status("RssAnon:")
 }
 
-impl Descriptors {
+impl DescriptorUsage {
     fn read() -> Option<Self> {
         let open = fs::read_dir("/proc/self/fd").ok()?.count();
         // Reading the directory opens it, which is one of the descriptors.
@@ -57,7 +57,7 @@ impl Descriptors {
 }
 
 /// A limit of this process; `None` if there is none.
-fn limit(name: &str) -> Option<u64> {
+fn soft_limit(name: &str) -> Option<u64> {
     let limits = fs::read_to_string("/proc/self/limits").ok()?;
     let line = limits.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse().ok()
@@ -65,39 +65,43 @@ fn limit(name: &str) -> Option<u64> {
 
 /// Adds when the process has started, and how long it has used processors.
 fn add_times(page: &mut Page) {
-    let Ok(status) = fs::read_to_string("/proc/self/stat") else { return };
+    let Ok(stat) = fs::read_to_string("/proc/self/stat") else { return };
     // The second field is the program's name in parentheses, which may contain spaces.
-    let Some((_, fields)) = status.rsplit_once(") ") else { return };
+    let Some((_, fields)) = stat.rsplit_once(") ") else { return };
     let fields: Vec<&str> = fields.split(' ').collect();
     // The manual proc(5) counts the fields from 1, and the third one is the first of these.
     let field = |number: usize| fields.get(number - 3).and_then(|field| field.parse::<u64>().ok());
     if let (Some(user), Some(system)) = (field(14), field(15)) {
-        page.add("process_cpu_seconds_total", &[], (user + system) as f64 / TICKS);
+        page.add("process_cpu_seconds_total", &[], (user + system) as f64 / TICKS_PER_SECOND);
     }
-    if let (Some(started), Some(booted)) = (field(22), booted()) {
-        page.add("process_start_time_seconds", &[], booted as f64 + started as f64 / TICKS);
+    if let (Some(started), Some(boot_time)) = (field(22), boot_time()) {
+        page.add(
+            "process_start_time_seconds",
+            &[],
+            boot_time as f64 + started as f64 / TICKS_PER_SECOND,
+        );
     }
 }
 
 /// Adds the memory and the threads of the process.
 fn add_memory(page: &mut Page) {
     for (family, number) in [
-        ("process_resident_memory_bytes", status("VmRSS:")),
-        ("process_virtual_memory_bytes", status("VmSize:")),
-        ("go_threads", status("Threads:")),
+        ("process_resident_memory_bytes", read_status("VmRSS:")),
+        ("process_virtual_memory_bytes", read_status("VmSize:")),
+        ("go_threads", read_status("Threads:")),
     ] {
         if let Some(number) = number {
             page.add(family, &[], number);
         }
     }
-    let memory_max = limit("Max address space").unwrap_or(u64::MAX);
+    let memory_max = soft_limit("Max address space").unwrap_or(u64::MAX);
     page.add("process_virtual_memory_max_bytes", &[], memory_max);
 }
 
 /// A row of the process's status. Sizes are in bytes.
-pub(crate) fn status(row: &str) -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let value = status.lines().find_map(|line| line.strip_prefix(row))?.trim();
+pub(crate) fn read_status(field_name: &str) -> Option<u64> {
+    let contents = fs::read_to_string("/proc/self/status").ok()?;
+    let value = contents.lines().find_map(|line| line.strip_prefix(field_name))?.trim();
     match value.strip_suffix(" kB") {
         Some(kib) => kib.parse::<u64>().ok().map(|kib| kib << 10),
         None => value.parse().ok(),
@@ -105,9 +109,9 @@ pub(crate) fn status(row: &str) -> Option<u64> {
 }
 
 /// When the machine has started, in seconds since 1970.
-fn booted() -> Option<u64> {
-    let status = fs::read_to_string("/proc/stat").ok()?;
-    status.lines().find_map(|line| line.strip_prefix("btime "))?.parse().ok()
+fn boot_time() -> Option<u64> {
+    let stat = fs::read_to_string("/proc/stat").ok()?;
+    stat.lines().find_map(|line| line.strip_prefix("btime "))?.parse().ok()
 }
 
 /// Adds the bytes that the process's network namespace has received and sent.
@@ -133,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn linux_reports_all_figures() {
+    fn linux_reports_all_process_metrics() {
         let mut page = Page::default();
         add_process(&mut page);
         let page = page.finish();

@@ -21,7 +21,7 @@ fn main() {
 }
 
 fn mean_ns(allocator: &impl GlobalAlloc) -> f64 {
-    let began = Instant::now();
+    let start = Instant::now();
     for _ in 0..ALLOCATIONS {
         let layout = black_box(Layout::new::<[u8; 256]>());
         // SAFETY: The layout is not empty.
@@ -30,5 +30,5 @@ fn mean_ns(allocator: &impl GlobalAlloc) -> f64 {
         // SAFETY: This allocator has returned the memory for this layout.
         unsafe { allocator.dealloc(memory, layout) };
     }
-    began.elapsed().as_nanos() as f64 / f64::from(ALLOCATIONS)
+    start.elapsed().as_nanos() as f64 / f64::from(ALLOCATIONS)
 }

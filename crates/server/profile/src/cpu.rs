@@ -23,17 +23,17 @@ use crate::stack::{STACKS_MAX, Stack};
 const PERIOD_US: u16 = 10_000;
 
 /// The samples of 100 busy processors in one [`CpuRecording::INTERVAL`]. Further ones are lost.
-const WAITING_MAX: usize = 1_000;
+const PENDING_MAX: usize = 1_000;
 
 static IS_RECORDING: AtomicBool = AtomicBool::new(false);
 
 /// The samples that are not collected yet. The signal handler only uses existing capacity.
-static WAITING: Mutex<Vec<Stack>> = Mutex::new(Vec::new());
+static PENDING_SAMPLES: Mutex<Vec<Stack>> = Mutex::new(Vec::new());
 
 /// A CPU profile that is being recorded. Sampling ends when it is dropped.
 #[derive(Debug)]
 pub struct CpuRecording {
-    began: Instant,
+    started_at: Instant,
     counts: BTreeMap<Stack, i64>,
 }
 
@@ -50,8 +50,8 @@ impl CpuRecording {
         if IS_RECORDING.swap(true, Ordering::Acquire) {
             return Err(io::Error::other("cpu profiling already in use"));
         }
-        let recording = Self { began: Instant::now(), counts: BTreeMap::new() };
-        take_waiting(WAITING_MAX);
+        let recording = Self { started_at: Instant::now(), counts: BTreeMap::new() };
+        take_pending(PENDING_MAX);
         signal::install(libc::SIGPROF, on_signal)?;
         set_timer(PERIOD_US)?;
         Ok(recording)
@@ -59,9 +59,9 @@ impl CpuRecording {
 
     /// Takes over the samples since the last call.
     pub fn collect(&mut self) {
-        for stack in take_waiting(WAITING_MAX) {
-            let has_room = self.counts.len() < STACKS_MAX || self.counts.contains_key(&stack);
-            *self.counts.entry(if has_room { stack } else { Stack::EMPTY }).or_default() += 1;
+        for stack in take_pending(PENDING_MAX) {
+            let has_capacity = self.counts.len() < STACKS_MAX || self.counts.contains_key(&stack);
+            *self.counts.entry(if has_capacity { stack } else { Stack::EMPTY }).or_default() += 1;
         }
     }
 
@@ -75,7 +75,7 @@ impl CpuRecording {
             columns: &[("samples", "count"), ("cpu", "nanoseconds")],
             default_column: 1,
             period,
-            duration: self.began.elapsed(),
+            duration: self.started_at.elapsed(),
             is_hidden: |_| false,
             samples: counts.map(|(stack, count)| (*stack, vec![*count, count * period])).collect(),
             threads: Vec::new(),
@@ -88,15 +88,15 @@ impl Drop for CpuRecording {
         // This fails only if starting the timer has failed, too. The handler stays installed,
         // because a pending signal would end the process without it.
         _ = set_timer(0);
-        take_waiting(0);
+        take_pending(0);
         IS_RECORDING.store(false, Ordering::Release);
     }
 }
 
 /// Takes the waiting samples, and leaves room for `capacity` new ones.
-fn take_waiting(capacity: usize) -> Vec<Stack> {
+fn take_pending(capacity: usize) -> Vec<Stack> {
     let empty = Vec::with_capacity(capacity);
-    mem::replace(&mut WAITING.lock().unwrap_or_else(PoisonError::into_inner), empty)
+    mem::replace(&mut PENDING_SAMPLES.lock().unwrap_or_else(PoisonError::into_inner), empty)
 }
 
 /// A period of 0 stops the timer.
@@ -109,10 +109,10 @@ fn set_timer(period_us: u16) -> nix::Result<()> {
 
 extern "C" fn on_signal(_: c_int, _: *mut libc::siginfo_t, context: *mut c_void) {
     signal::with_stack(context, |stack| {
-        if let Ok(mut waiting) = WAITING.try_lock()
-            && waiting.len() < waiting.capacity()
+        if let Ok(mut pending) = PENDING_SAMPLES.try_lock()
+            && pending.len() < pending.capacity()
         {
-            waiting.push(stack);
+            pending.push(stack);
         }
     });
 }
@@ -124,8 +124,8 @@ mod tests {
     #[test]
     fn one_recording_at_a_time_finds_the_busy_function() {
         let mut recording = CpuRecording::start().expect("it is the first one");
-        let refused = CpuRecording::start().expect_err("it is the second one");
-        assert_eq!(refused.to_string(), "cpu profiling already in use");
+        let error = CpuRecording::start().expect_err("it is the second one");
+        assert_eq!(error.to_string(), "cpu profiling already in use");
         let deadline = Instant::now() + Duration::from_secs(60);
         let with_stack = |(stack, count): (&Stack, &i64)| count * i64::from(*stack != Stack::EMPTY);
         while recording.counts.iter().map(with_stack).sum::<i64>() < 30 {

@@ -10,7 +10,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use prost::Message;
 
-use crate::stack::{SourceLocation, Stack, forget_places, places};
+use crate::stack::{SourceLocation, Stack, clear_symbol_cache, resolve_address};
 
 /// Stacks with measured values. Writing it reads the program's file, which can take seconds.
 #[derive(Debug)]
@@ -32,52 +32,53 @@ impl Profile {
     /// The file that `go tool pprof` reads.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let (samples, places) = self.resolve();
-        let mut strings = Numbered::default();
+        let (samples, sources) = self.symbolize();
+        let mut strings = Interner::default();
         // The format counts strings from 0, and the first one must be empty.
-        let mut string = |text: &str| strings.number(text.to_owned()) - 1;
+        let mut string = |text: &str| strings.intern(text.to_owned()) - 1;
         string("");
         let columns = self.columns.iter();
-        let columns: Vec<Column> =
-            columns.map(|(name, unit)| Column { name: string(name), unit: string(unit) }).collect();
-        let program = std::env::args_os().next().unwrap_or_default();
-        let program = string(&program.to_string_lossy());
+        let columns: Vec<PprofValueType> = columns
+            .map(|(name, unit)| PprofValueType { name: string(name), unit: string(unit) })
+            .collect();
+        let binary = std::env::args_os().next().unwrap_or_default();
+        let binary = string(&binary.to_string_lossy());
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let mut file = File {
+        let mut file = PprofProfile {
             samples,
-            mappings: vec![Mapping { id: 1, file: program, has_functions: true }],
-            began_ns: now.saturating_sub(self.duration).as_nanos() as u64,
+            mappings: vec![PprofMapping { id: 1, file: binary, has_functions: true }],
+            start_ns: now.saturating_sub(self.duration).as_nanos() as u64,
             duration_ns: self.duration.as_nanos() as u64,
             period_column: Some(columns[self.default_column]),
             period: self.period,
             default_column: columns[self.default_column].name,
             columns,
-            ..File::default()
+            ..PprofProfile::default()
         };
-        for (id, place) in (1..).zip(&places) {
-            let name = string(&place.function);
-            file.functions.push(Function { id, name, file: string(&place.file) });
-            let lines = vec![Line { function: id, line: place.line }];
-            file.locations.push(Location { id, mapping: 1, lines });
+        for (id, source) in (1..).zip(&sources) {
+            let name = string(&source.function);
+            file.functions.push(PprofFunction { id, name, file: string(&source.file) });
+            let lines = vec![PprofLine { function: id, line: source.line }];
+            file.locations.push(PprofLocation { id, mapping: 1, lines });
         }
         file.strings = strings.values;
-        let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
-        let written = packed.write_all(&file.encode_to_vec());
-        written.and_then(|()| packed.finish()).expect("writing to a vector does not fail")
+        let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+        let written = gzip.write_all(&file.encode_to_vec());
+        written.and_then(|()| gzip.finish()).expect("writing to a vector does not fail")
     }
 
     /// A paragraph for each stack, the largest first.
     #[must_use]
     pub fn text(&self) -> String {
-        let (mut samples, places) = self.resolve();
+        let (mut samples, sources) = self.symbolize();
         samples.sort_by_key(|sample| Reverse(sample.values[self.default_column]));
         let mut text = String::new();
-        for Sample { locations, values } in samples {
+        for PprofSample { locations, values } in samples {
             for ((name, _), value) in self.columns.iter().zip(values) {
                 text += &format!("{name}={value} ");
             }
-            for number in locations {
-                let SourceLocation { function, file, line } = &places[number as usize - 1];
+            for id in locations {
+                let SourceLocation { function, file, line } = &sources[id as usize - 1];
                 text += &format!("\n#\t{function}\t{file}:{line}");
             }
             text += "\n\n";
@@ -86,41 +87,47 @@ impl Profile {
     }
 
     /// The samples, and the places whose numbers they contain.
-    fn resolve(&self) -> (Vec<Sample>, Vec<SourceLocation>) {
-        let mut all = Numbered::<SourceLocation>::default();
-        let mut known = HashMap::<usize, Vec<u64>>::new();
+    fn symbolize(&self) -> (Vec<PprofSample>, Vec<SourceLocation>) {
+        let mut interner = Interner::<SourceLocation>::default();
+        let mut cache = HashMap::<usize, Vec<u64>>::new();
         let mut samples = Vec::new();
         for (position, (stack, values)) in self.samples.iter().enumerate() {
             let mut locations = Vec::new();
             for address in stack.addresses() {
-                let find = || places(address).into_iter().map(|place| all.number(place)).collect();
-                locations.extend_from_slice(known.entry(address).or_insert_with(find));
+                let find = || {
+                    resolve_address(address)
+                        .into_iter()
+                        .map(|source| interner.intern(source))
+                        .collect()
+                };
+                locations.extend_from_slice(cache.entry(address).or_insert_with(find));
             }
             if let Some(thread) = self.threads.get(position) {
                 let function = format!("thread {}", thread.escape_debug());
-                locations
-                    .push(all.number(SourceLocation { function, ..SourceLocation::default() }));
+                locations.push(
+                    interner.intern(SourceLocation { function, ..SourceLocation::default() }),
+                );
             }
             let is_hidden =
-                |number: &u64| (self.is_hidden)(&all.values[*number as usize - 1].function);
+                |id: &u64| (self.is_hidden)(&interner.values[*id as usize - 1].function);
             let locations = locations.into_iter().skip_while(is_hidden).collect();
-            samples.push(Sample { locations, values: values.clone() });
+            samples.push(PprofSample { locations, values: values.clone() });
         }
-        forget_places();
-        (samples, all.values)
+        clear_symbol_cache();
+        (samples, interner.values)
     }
 }
 
 /// Different values, numbered from 1.
 #[derive(Default)]
-struct Numbered<T> {
+struct Interner<T> {
     values: Vec<T>,
-    numbers: HashMap<T, u64>,
+    ids: HashMap<T, u64>,
 }
 
-impl<T: Clone + Eq + Hash> Numbered<T> {
-    fn number(&mut self, value: T) -> u64 {
-        *self.numbers.entry(value).or_insert_with_key(|value| {
+impl<T: Clone + Eq + Hash> Interner<T> {
+    fn intern(&mut self, value: T) -> u64 {
+        *self.ids.entry(value).or_insert_with_key(|value| {
             self.values.push(value.clone());
             self.values.len() as u64
         })
@@ -130,25 +137,25 @@ impl<T: Clone + Eq + Hash> Numbered<T> {
 /// The fields of `perftools.profiles.Profile` that are used. Names, units and files are positions
 /// in `strings`.
 #[derive(Message)]
-struct File {
+struct PprofProfile {
     #[prost(message, repeated, tag = "1")]
-    columns: Vec<Column>,
+    columns: Vec<PprofValueType>,
     #[prost(message, repeated, tag = "2")]
-    samples: Vec<Sample>,
+    samples: Vec<PprofSample>,
     #[prost(message, repeated, tag = "3")]
-    mappings: Vec<Mapping>,
+    mappings: Vec<PprofMapping>,
     #[prost(message, repeated, tag = "4")]
-    locations: Vec<Location>,
+    locations: Vec<PprofLocation>,
     #[prost(message, repeated, tag = "5")]
-    functions: Vec<Function>,
+    functions: Vec<PprofFunction>,
     #[prost(string, repeated, tag = "6")]
     strings: Vec<String>,
     #[prost(uint64, tag = "9")]
-    began_ns: u64,
+    start_ns: u64,
     #[prost(uint64, tag = "10")]
     duration_ns: u64,
     #[prost(message, optional, tag = "11")]
-    period_column: Option<Column>,
+    period_column: Option<PprofValueType>,
     #[prost(int64, tag = "12")]
     period: i64,
     #[prost(uint64, tag = "14")]
@@ -156,7 +163,7 @@ struct File {
 }
 
 #[derive(Clone, Copy, Message)]
-struct Column {
+struct PprofValueType {
     #[prost(uint64, tag = "1")]
     name: u64,
     #[prost(uint64, tag = "2")]
@@ -164,7 +171,7 @@ struct Column {
 }
 
 #[derive(Message)]
-struct Sample {
+struct PprofSample {
     #[prost(uint64, repeated, tag = "1")]
     locations: Vec<u64>,
     #[prost(int64, repeated, tag = "2")]
@@ -172,7 +179,7 @@ struct Sample {
 }
 
 #[derive(Message)]
-struct Mapping {
+struct PprofMapping {
     #[prost(uint64, tag = "1")]
     id: u64,
     #[prost(uint64, tag = "5")]
@@ -182,17 +189,17 @@ struct Mapping {
 }
 
 #[derive(Message)]
-struct Location {
+struct PprofLocation {
     #[prost(uint64, tag = "1")]
     id: u64,
     #[prost(uint64, tag = "2")]
     mapping: u64,
     #[prost(message, repeated, tag = "4")]
-    lines: Vec<Line>,
+    lines: Vec<PprofLine>,
 }
 
 #[derive(Message)]
-struct Line {
+struct PprofLine {
     #[prost(uint64, tag = "1")]
     function: u64,
     #[prost(uint32, tag = "2")]
@@ -200,7 +207,7 @@ struct Line {
 }
 
 #[derive(Message)]
-struct Function {
+struct PprofFunction {
     #[prost(uint64, tag = "1")]
     id: u64,
     #[prost(uint64, tag = "2")]

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use crate::format::Profile;
 use crate::stack::{STACKS_MAX, Stack, unsampled};
-use crate::totals::Change;
+use crate::totals::HeapOperation;
 
 /// The average number of allocated bytes between two samples, as in Go.
 const PERIOD_BYTES: u32 = 512 << 10;
@@ -23,21 +23,21 @@ const PERIOD_BYTES: u32 = 512 << 10;
 /// A prime, so that aligned addresses use all slots. A heap of 1 GiB occupies 3 % of them.
 const SLOTS: usize = 65_521;
 
-static IS_ON: AtomicBool = AtomicBool::new(false);
+static IS_SAMPLING: AtomicBool = AtomicBool::new(false);
 
 /// How many distances between samples were drawn. It is the seed for the next one.
 static DRAWS: AtomicU64 = AtomicU64::new(0);
 
 /// The number of live samples by the remainder of their addresses. Freeing memory takes no lock if
 /// its slot is 0.
-static OCCUPIED: [AtomicU32; SLOTS] = [const { AtomicU32::new(0) }; SLOTS];
+static LIVE_SAMPLE_COUNTS: [AtomicU32; SLOTS] = [const { AtomicU32::new(0) }; SLOTS];
 
-static SAMPLES: Mutex<Samples> =
-    Mutex::new(Samples { sites: BTreeMap::new(), live: BTreeMap::new() });
+static SAMPLES: Mutex<HeapSamples> =
+    Mutex::new(HeapSamples { sites: BTreeMap::new(), live: BTreeMap::new() });
 
 thread_local! {
     /// The bytes that this thread allocates before its next sample.
-    static DISTANCE: Cell<Option<usize>> = const { Cell::new(None) };
+    static BYTES_UNTIL_SAMPLE: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
 /// Wraps the global allocator of a program, so that the program has heap profiles and totals.
@@ -50,38 +50,38 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for ProfiledAllocator<A> {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: The caller keeps the same contract.
-        note_allocated(unsafe { self.0.alloc(layout) }, layout.size())
+        record_alloc(unsafe { self.0.alloc(layout) }, layout.size())
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: The caller keeps the same contract.
-        note_allocated(unsafe { self.0.alloc_zeroed(layout) }, layout.size())
+        record_alloc(unsafe { self.0.alloc_zeroed(layout) }, layout.size())
     }
 
     #[inline]
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        note_freed(memory, layout.size());
+        record_free(memory, layout.size());
         // SAFETY: The caller keeps the same contract, and `A` has allocated the memory.
         unsafe { self.0.dealloc(memory, layout) }
     }
 
     #[inline]
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        note_freed(memory, layout.size());
+        record_free(memory, layout.size());
         // SAFETY: The caller keeps the same contract, and `A` has allocated the memory.
         let resized = unsafe { self.0.realloc(memory, layout, bytes) };
         if resized.is_null() {
             // The caller keeps the memory.
-            note_allocated(memory, layout.size());
+            record_alloc(memory, layout.size());
         }
-        note_allocated(resized, bytes)
+        record_alloc(resized, bytes)
     }
 }
 
 /// Samples allocations from now until the process ends.
 pub fn sample_heap() {
-    IS_ON.store(true, Relaxed);
+    IS_SAMPLING.store(true, Relaxed);
 }
 
 /// Which allocations a heap profile shows by default. It always contains both.
@@ -95,7 +95,7 @@ pub enum Allocations {
 
 /// The heap profile; `None` before [`sample_heap`], and without a [`ProfiledAllocator`].
 #[must_use]
-pub fn heap_profile(shown: Allocations) -> Option<Profile> {
+pub fn heap_profile(default_view: Allocations) -> Option<Profile> {
     if DRAWS.load(Relaxed) == 0 {
         return None;
     }
@@ -106,11 +106,11 @@ pub fn heap_profile(shown: Allocations) -> Option<Profile> {
             ("inuse_objects", "count"),
             ("inuse_space", "bytes"),
         ],
-        default_column: if shown == Allocations::All { 1 } else { 3 },
+        default_column: if default_view == Allocations::All { 1 } else { 3 },
         period: PERIOD_BYTES.into(),
         duration: Duration::ZERO,
-        is_hidden: allocates_for_caller,
-        samples: unsampled(|| samples().rows())?,
+        is_hidden: is_allocator_frame,
+        samples: unsampled(|| lock_samples().rows())?,
         threads: Vec::new(),
     })
 }
@@ -118,57 +118,57 @@ pub fn heap_profile(shown: Allocations) -> Option<Profile> {
 /// The size of the stacks that the heap profile keeps.
 #[must_use]
 pub fn heap_profile_bytes() -> usize {
-    unsampled(|| samples().sites.len()).unwrap_or(0) * size_of::<Stack>()
+    unsampled(|| lock_samples().sites.len()).unwrap_or(0) * size_of::<Stack>()
 }
 
 /// Whether a function belongs to the allocator, or to the containers of the standard library.
-fn allocates_for_caller(function: &str) -> bool {
+fn is_allocator_frame(function: &str) -> bool {
     let function = function.trim_start_matches('<');
     ["profile::", "alloc::", "core::"].iter().any(|module| function.starts_with(module))
         || function.contains("__rust_")
         || function.contains(" as alloc::")
 }
 
-struct Samples {
+struct HeapSamples {
     /// Each stack with its number, and all that it has allocated.
-    sites: BTreeMap<Stack, (usize, Estimate)>,
+    sites: BTreeMap<Stack, (usize, AllocationEstimate)>,
     /// The address of each live sample, with the number of its stack and its size.
     live: BTreeMap<usize, (usize, usize)>,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Estimate {
+struct AllocationEstimate {
     objects: f64,
     bytes: f64,
 }
 
-impl Estimate {
+impl AllocationEstimate {
     fn add_sample(&mut self, bytes: usize) {
-        let chance = -(-(bytes as f64) / f64::from(PERIOD_BYTES)).exp_m1();
-        self.objects += 1.0 / chance;
-        self.bytes += bytes as f64 / chance;
+        let probability = -(-(bytes as f64) / f64::from(PERIOD_BYTES)).exp_m1();
+        self.objects += 1.0 / probability;
+        self.bytes += bytes as f64 / probability;
     }
 }
 
-impl Samples {
+impl HeapSamples {
     fn add(&mut self, stack: &Stack, address: usize, bytes: usize) {
         let next = self.sites.len();
-        let has_room = next < STACKS_MAX || self.sites.contains_key(stack);
-        let site = self.sites.entry(if has_room { *stack } else { Stack::EMPTY });
-        let (number, all) = site.or_insert((next, Estimate::default()));
+        let has_capacity = next < STACKS_MAX || self.sites.contains_key(stack);
+        let site = self.sites.entry(if has_capacity { *stack } else { Stack::EMPTY });
+        let (site_id, all) = site.or_insert((next, AllocationEstimate::default()));
         all.add_sample(bytes);
-        if self.live.insert(address, (*number, bytes)).is_none() {
-            OCCUPIED[address % SLOTS].fetch_add(1, Relaxed);
+        if self.live.insert(address, (*site_id, bytes)).is_none() {
+            LIVE_SAMPLE_COUNTS[address % SLOTS].fetch_add(1, Relaxed);
         }
     }
 
     fn rows(&self) -> Vec<(Stack, Vec<i64>)> {
-        let mut live = vec![Estimate::default(); self.sites.len()];
-        for (number, bytes) in self.live.values() {
-            live[*number].add_sample(*bytes);
+        let mut live = vec![AllocationEstimate::default(); self.sites.len()];
+        for (site_id, bytes) in self.live.values() {
+            live[*site_id].add_sample(*bytes);
         }
-        let rows = self.sites.iter().map(|(stack, (number, all))| {
-            let values = [all.objects, all.bytes, live[*number].objects, live[*number].bytes];
+        let rows = self.sites.iter().map(|(stack, (site_id, all))| {
+            let values = [all.objects, all.bytes, live[*site_id].objects, live[*site_id].bytes];
             (*stack, values.map(|value| value.round() as i64).into())
         });
         rows.collect()
@@ -176,15 +176,15 @@ impl Samples {
 }
 
 /// Must be called inside [`unsampled`], because the maps allocate while the lock is held.
-fn samples() -> MutexGuard<'static, Samples> {
+fn lock_samples() -> MutexGuard<'static, HeapSamples> {
     SAMPLES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[inline]
-fn note_allocated(memory: *mut u8, bytes: usize) -> *mut u8 {
+fn record_alloc(memory: *mut u8, bytes: usize) -> *mut u8 {
     if !memory.is_null() {
-        Change::Allocated.count(bytes);
-        if IS_ON.load(Relaxed) {
+        HeapOperation::Allocated.count(bytes);
+        if IS_SAMPLING.load(Relaxed) {
             sample_if_due(memory.addr(), bytes);
         }
     }
@@ -193,9 +193,9 @@ fn note_allocated(memory: *mut u8, bytes: usize) -> *mut u8 {
 
 /// Must be called before the memory is freed. Afterwards, another thread can get the same address.
 #[inline]
-fn note_freed(memory: *mut u8, bytes: usize) {
-    Change::Freed.count(bytes);
-    if IS_ON.load(Relaxed) {
+fn record_free(memory: *mut u8, bytes: usize) {
+    HeapOperation::Freed.count(bytes);
+    if IS_SAMPLING.load(Relaxed) {
         remove_if_sampled(memory.addr());
     }
 }
@@ -203,12 +203,12 @@ fn note_freed(memory: *mut u8, bytes: usize) {
 #[cold]
 #[inline(never)]
 fn sample_if_due(address: usize, bytes: usize) {
-    let rest = DISTANCE.get().unwrap_or_else(draw_distance).checked_sub(bytes);
-    DISTANCE.set(rest);
+    let rest = BYTES_UNTIL_SAMPLE.get().unwrap_or_else(draw_sample_interval).checked_sub(bytes);
+    BYTES_UNTIL_SAMPLE.set(rest);
     if rest.is_none() {
         unsampled(|| {
-            let stack = Stack::above((&raw const rest).addr());
-            samples().add(&stack, address, bytes);
+            let stack = Stack::capture_above((&raw const rest).addr());
+            lock_samples().add(&stack, address, bytes);
         });
     }
 }
@@ -216,15 +216,17 @@ fn sample_if_due(address: usize, bytes: usize) {
 #[cold]
 #[inline(never)]
 fn remove_if_sampled(address: usize) {
-    let slot = &OCCUPIED[address % SLOTS];
-    if slot.load(Relaxed) > 0 && unsampled(|| samples().live.remove(&address)).flatten().is_some() {
+    let slot = &LIVE_SAMPLE_COUNTS[address % SLOTS];
+    if slot.load(Relaxed) > 0
+        && unsampled(|| lock_samples().live.remove(&address)).flatten().is_some()
+    {
         slot.fetch_sub(1, Relaxed);
     }
 }
 
 /// Distances are distributed exponentially. A fixed one could always miss the same allocation of a
 /// loop.
-fn draw_distance() -> usize {
+fn draw_sample_interval() -> usize {
     // The factor spreads consecutive seeds over all bits.
     let seed = DRAWS.fetch_add(1, Relaxed).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let uniform = 1.0 - fastrand::Rng::with_seed(seed).f64();
@@ -236,7 +238,7 @@ mod tests {
     use std::alloc::System;
 
     use super::*;
-    use crate::stack::places;
+    use crate::stack::resolve_address;
 
     #[global_allocator]
     static ALLOCATOR: ProfiledAllocator<System> = ProfiledAllocator(System);
@@ -253,7 +255,10 @@ mod tests {
     fn hoarded() -> [i64; 2] {
         let mut rows = heap_profile(Allocations::Live).expect("sampling is on").samples;
         rows.retain(|(stack, _)| {
-            stack.addresses().flat_map(places).any(|place| place.function.ends_with("::hoard"))
+            stack
+                .addresses()
+                .flat_map(resolve_address)
+                .any(|place| place.function.ends_with("::hoard"))
         });
         [1, 3].map(|column| rows.iter().map(|(_, values)| values[column]).sum::<i64>() >> 20)
     }

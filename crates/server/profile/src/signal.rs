@@ -16,7 +16,7 @@ type OnSignal = extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void);
 
 pub(crate) fn install(signal: c_int, on_signal: OnSignal) -> nix::Result<()> {
     // The unwinder initializes itself on its first use, which a signal handler must not do.
-    unsampled(|| Stack::above(0));
+    unsampled(|| Stack::capture_above(0));
     // SAFETY: The struct consists of numbers and optional pointers, for which zero is valid.
     let mut action: libc::sigaction = unsafe { mem::zeroed() };
     action.sa_sigaction = on_signal as usize;
@@ -26,19 +26,19 @@ pub(crate) fn install(signal: c_int, on_signal: OnSignal) -> nix::Result<()> {
     Errno::result(unsafe { libc::sigaction(signal, &action, ptr::null_mut()) }).map(drop)
 }
 
-/// Passes the interrupted stack to `keep`, and restores `errno`.
-pub(crate) fn with_stack(context: *mut c_void, keep: impl FnOnce(Stack)) {
+/// Passes the interrupted stack to `record`, and restores `errno`.
+pub(crate) fn with_stack(context: *mut c_void, record: impl FnOnce(Stack)) {
     // A thread that panics uses the unwinder itself.
     if thread::panicking() {
         return;
     }
     let errno = Errno::last_raw();
-    keep(unsampled(|| Stack::interrupted(context.addr())).unwrap_or(Stack::EMPTY));
+    record(unsampled(|| Stack::capture_interrupted(context.addr())).unwrap_or(Stack::EMPTY));
     Errno::set_raw(errno);
 }
 
 /// The kernel's id of the calling thread. Only Linux has one.
-pub(crate) fn own_thread() -> c_int {
+pub(crate) fn current_thread_id() -> c_int {
     // SAFETY: The call has no arguments and cannot fail.
     #[cfg(target_os = "linux")]
     return unsafe { libc::syscall(libc::SYS_gettid) } as c_int;

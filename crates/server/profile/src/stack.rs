@@ -43,7 +43,7 @@ impl Stack {
 
     /// The callers of the frame that contains the address `marker`. Does not allocate. Must be
     /// called inside [`unsampled`].
-    pub(crate) fn above(marker: usize) -> Self {
+    pub(crate) fn capture_above(marker: usize) -> Self {
         let (mut stack, mut depth) = (Self::EMPTY, 0);
         let visit = |frame: &backtrace::Frame| {
             if frame.sp().addr() > marker {
@@ -59,8 +59,8 @@ impl Stack {
     }
 
     /// The same for a signal handler, whose context the kernel stores on the stack.
-    pub(crate) fn interrupted(context: usize) -> Self {
-        let mut stack = Self::above(context);
+    pub(crate) fn capture_interrupted(context: usize) -> Self {
+        let mut stack = Self::capture_above(context);
         // `places` looks at the instruction before a return address, but this is not one.
         stack.0[0] += 1;
         stack
@@ -80,46 +80,47 @@ pub(crate) struct SourceLocation {
 }
 
 /// The places of a return address: those in inlined functions first. Reads the program's file.
-pub(crate) fn places(address: usize) -> Vec<SourceLocation> {
-    let mut places = Vec::new();
+pub(crate) fn resolve_address(address: usize) -> Vec<SourceLocation> {
+    let mut locations = Vec::new();
     unsampled(|| {
         backtrace::resolve(ptr::without_provenance_mut(address), |symbol| {
             let Some(name) = symbol.name().map(|name| format!("{name:#}")) else { return };
             let file = symbol.filename().map(|file| file.display().to_string()).unwrap_or_default();
-            let function = with_module(&name, &file).unwrap_or(name);
-            places.push(SourceLocation { function, file, line: symbol.lineno().unwrap_or(0) });
+            let function = qualify_name(&name, &file).unwrap_or(name);
+            locations.push(SourceLocation { function, file, line: symbol.lineno().unwrap_or(0) });
         });
     });
-    if places.is_empty() {
-        places.push(SourceLocation { function: UNKNOWN.to_owned(), ..SourceLocation::default() });
+    if locations.is_empty() {
+        locations
+            .push(SourceLocation { function: UNKNOWN.to_owned(), ..SourceLocation::default() });
     }
-    places
+    locations
 }
 
 /// The addresses that are in a function, each with its name. Reads the program's file.
 #[must_use]
 pub fn functions(addresses: &[usize]) -> Vec<(usize, String)> {
     let named = addresses.iter().filter_map(|address| {
-        // `places` looks at the byte before its address.
-        let function = places(address.checked_add(1)?).pop()?.function;
+        // `resolve_address` looks at the byte before its address.
+        let function = resolve_address(address.checked_add(1)?).pop()?.function;
         (function != UNKNOWN).then_some((*address, function))
     });
     let named = named.collect();
-    forget_places();
+    clear_symbol_cache();
     named
 }
 
-/// Frees the debug information that [`places`] has read.
-pub(crate) fn forget_places() {
+/// Frees the debug information that [`resolve_address`] has read.
+pub(crate) fn clear_symbol_cache() {
     unsampled(backtrace::clear_symbol_cache);
 }
 
 /// Debug information with only line tables has bare names, such as `poll`. This derives the crate
 /// and the module from the file. `None` if the name has them, or the file is not in a Rust crate.
-fn with_module(name: &str, file: &str) -> Option<String> {
+fn qualify_name(name: &str, file: &str) -> Option<String> {
     let name = name.split('<').next().filter(|name| !name.is_empty() && !name.contains("::"))?;
-    let (folder, module) = file.strip_suffix(".rs")?.rsplit_once("/src/")?;
-    let words = folder.rsplit('/').next()?.split('-');
+    let (directory, module) = file.strip_suffix(".rs")?.rsplit_once("/src/")?;
+    let words = directory.rsplit('/').next()?.split('-');
     let without_version: Vec<&str> = words.take_while(|word| !word.contains('.')).collect();
     let modules = module.split('/').filter(|module| !matches!(*module, "lib" | "main" | "mod"));
     let path: Vec<&str> = modules.chain([name]).collect();
@@ -128,7 +129,7 @@ fn with_module(name: &str, file: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::with_module;
+    use super::qualify_name;
 
     #[test]
     fn bare_names_get_the_module_of_their_file() {
@@ -139,7 +140,7 @@ mod tests {
             ("<A as B>::c", "/a/src/lib.rs", None),
             ("mi_free", "/mimalloc/src/free.c", None),
         ] {
-            assert_eq!(with_module(name, file).as_deref(), expected);
+            assert_eq!(qualify_name(name, file).as_deref(), expected);
         }
     }
 }

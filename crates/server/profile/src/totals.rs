@@ -17,12 +17,12 @@ const OBJECT_BITS: u32 = BATCH_BYTES.ilog2() + 1;
 /// Makes a batch look full. It is set while no destructor would add the batch to the totals.
 const UNBATCHED: u64 = 1 << 63;
 
-/// For each [`Change`], the objects and their bytes.
+/// For each [`HeapOperation`], the objects and their bytes.
 static TOTALS: [[AtomicU64; 2]; 2] = [const { [const { AtomicU64::new(0) }; 2] }; 2];
 
 thread_local! {
     static BATCHES: [Cell<u64>; 2] = const { [const { Cell::new(UNBATCHED) }; 2] };
-    static THREAD_END: ThreadEnd = const { ThreadEnd };
+    static FLUSH_ON_EXIT: FlushOnExit = const { FlushOnExit };
 }
 
 /// What a program has allocated and freed since its start. Resizing counts as both.
@@ -43,9 +43,11 @@ pub struct HeapTotals {
 /// The totals; `None` without a [`ProfiledAllocator`](crate::ProfiledAllocator).
 #[must_use]
 pub fn heap_totals() -> Option<HeapTotals> {
-    let read = |change: Change| TOTALS[change as usize].each_ref().map(|total| total.load(Relaxed));
-    let [frees, freed_bytes] = read(Change::Freed);
-    let [allocations, allocated_bytes] = read(Change::Allocated);
+    let read = |operation: HeapOperation| {
+        TOTALS[operation as usize].each_ref().map(|total| total.load(Relaxed))
+    };
+    let [frees, freed_bytes] = read(HeapOperation::Freed);
+    let [allocations, allocated_bytes] = read(HeapOperation::Allocated);
     (allocations > 0).then_some(HeapTotals {
         allocations,
         allocated_bytes,
@@ -57,29 +59,29 @@ pub fn heap_totals() -> Option<HeapTotals> {
 
 /// What happens to an object.
 #[derive(Clone, Copy)]
-pub(crate) enum Change {
+pub(crate) enum HeapOperation {
     Allocated,
     Freed,
 }
 
-impl Change {
+impl HeapOperation {
     #[inline]
     pub(crate) fn count(self, bytes: usize) {
         BATCHES.with(|batches| {
             let batch = &batches[self as usize];
             batch.set(batch.get().wrapping_add((bytes as u64) << OBJECT_BITS | 1));
             if batch.get() >= BATCH_BYTES << OBJECT_BITS {
-                self.add_batch();
+                self.flush_batch();
             }
         });
     }
 
     #[cold]
     #[inline(never)]
-    fn add_batch(self) {
+    fn flush_batch(self) {
         // The first access registers the destructor, without using the global allocator. Accesses
         // fail as soon as the destructor runs.
-        let next = THREAD_END.try_with(|_| 0).unwrap_or(UNBATCHED);
+        let next = FLUSH_ON_EXIT.try_with(|_| 0).unwrap_or(UNBATCHED);
         let batch = BATCHES.with(|batches| batches[self as usize].replace(next)) & !UNBATCHED;
         let [objects, bytes] = &TOTALS[self as usize];
         objects.fetch_add(batch % (1 << OBJECT_BITS), Relaxed);
@@ -87,11 +89,11 @@ impl Change {
     }
 }
 
-struct ThreadEnd;
+struct FlushOnExit;
 
-impl Drop for ThreadEnd {
+impl Drop for FlushOnExit {
     fn drop(&mut self) {
-        Change::Allocated.add_batch();
-        Change::Freed.add_batch();
+        HeapOperation::Allocated.flush_batch();
+        HeapOperation::Freed.flush_batch();
     }
 }

@@ -9,7 +9,7 @@ use profile::{ProfiledAllocator, heap_totals};
 static ALLOCATOR: ProfiledAllocator<System> = ProfiledAllocator(System);
 
 #[test]
-fn short_threads_lose_no_allocation() {
+fn allocations_of_short_lived_threads_are_counted() {
     // In millions of bytes and ten thousands of objects, which hides the batches of live threads.
     let live = || {
         let totals = heap_totals().expect("the allocator counts");

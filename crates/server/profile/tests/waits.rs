@@ -10,11 +10,11 @@ use parking_lot::Mutex;
 use profile::{WaitRecording, Waits};
 
 /// Records profiles until one contains a text.
-fn profile_with(shown: Waits, expected: &str) -> String {
+fn profile_with(filter: Waits, expected: &str) -> String {
     eventually(PATIENCE, expected, || {
         let mut recording = WaitRecording::start().expect("the signal is valid");
         recording.collect().expect("Linux lists threads");
-        let text = recording.finish(shown).text();
+        let text = recording.finish(filter).text();
         if text.contains(expected) { Ok(text) } else { Err(text) }
     })
 }

@@ -8,9 +8,9 @@ use tracing::field::display;
 use tracing::info;
 
 /// Writes a line at the end of each call.
-pub(crate) struct CallLines;
+pub(crate) struct CallLogger;
 
-impl Tracer for CallLines {
+impl Tracer for CallLogger {
     fn begin(
         &self,
         method: &'static str,

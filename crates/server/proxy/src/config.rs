@@ -33,7 +33,7 @@ pub struct Config {
     /// `--advertise-client-url`. With it, the list of members shows proxies instead of members.
     pub advertised: Option<String>,
     /// Where the advertised address is stored in the cluster.
-    pub registration: Option<Registration>,
+    pub registration: Option<ProxyRegistration>,
     /// `--experimental-serializable-ordering`: whether a range is never older than a former answer.
     pub orders_reads: bool,
     /// `--experimental-enable-grpc-logging`: whether each call is logged.
@@ -68,14 +68,14 @@ impl Config {
 /// The keys by which proxies find each other.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Registration {
+pub struct ProxyRegistration {
     /// `--resolver-prefix`. The key of a proxy is this prefix, a slash and its address.
     pub prefix: String,
     /// `--resolver-ttl`: how long the key outlasts a proxy that has crashed, in seconds.
     pub ttl_s: i64,
 }
 
-impl Registration {
+impl ProxyRegistration {
     /// A registration with these values.
     #[must_use]
     pub fn new(prefix: String, ttl_s: i64) -> Self {

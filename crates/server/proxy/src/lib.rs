@@ -35,10 +35,10 @@ mod call_log;
 mod config;
 mod leasing;
 mod members;
+mod monitoring;
 mod ordering;
-mod pages;
 mod serve;
 mod upstream;
 
-pub use self::config::{Config, Error, Registration};
+pub use self::config::{Config, Error, ProxyRegistration};
 pub use self::serve::start;

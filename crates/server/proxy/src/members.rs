@@ -11,32 +11,36 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::config::Registration;
+use crate::config::ProxyRegistration;
 
 /// The time between two attempts to register. etcd's value.
-const PAUSE: Duration = Duration::from_secs(1);
+const REGISTER_RETRY: Duration = Duration::from_secs(1);
 
 /// How long a proxy that stops tries to remove its key. After that, the key expires.
-const LEAVING: Duration = Duration::from_secs(1);
+const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// This proxy, and the keys of all proxies.
-pub(crate) struct Proxies {
+pub(crate) struct ProxyDiscovery {
     /// A client of the namespace, without a user.
     client: Client,
     address: String,
     host_name: String,
-    registration: Option<Registration>,
+    registration: Option<ProxyRegistration>,
 }
 
-impl Proxies {
-    pub(crate) fn new(client: Client, address: String, registration: Option<Registration>) -> Self {
+impl ProxyDiscovery {
+    pub(crate) fn new(
+        client: Client,
+        address: String,
+        registration: Option<ProxyRegistration>,
+    ) -> Self {
         let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         Self { client, address, host_name, registration }
     }
 
     /// The same services, whose list of members has the proxies.
-    pub(crate) fn listed_in(self: Arc<Self>, mut services: Services) -> Services {
-        services.cluster = Arc::new(ProxyList { upstream: services.cluster, proxies: self });
+    pub(crate) fn override_member_list(self: Arc<Self>, mut services: Services) -> Services {
+        services.cluster = Arc::new(MemberListLayer { upstream: services.cluster, proxies: self });
         services
     }
 
@@ -45,21 +49,21 @@ impl Proxies {
         let Some(registration) = &self.registration else { return };
         let mut session = None;
         tokio::select! {
-            () = self.register_repeatedly(registration, &mut session) => {}
+            () = self.register_loop(registration, &mut session) => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
         if let Some(session) = session
-            && !matches!(timeout(LEAVING, session.close()).await, Ok(Ok(())))
+            && !matches!(timeout(DEREGISTER_TIMEOUT, session.close()).await, Ok(Ok(())))
         {
             warn!("addr" = self.address, "failed to deregister; the key expires with its lease");
         }
     }
 
-    async fn register_repeatedly(&self, registration: &Registration, held: &mut Option<Session>) {
+    async fn register_loop(&self, registration: &ProxyRegistration, current: &mut Option<Session>) {
         loop {
             match self.register(registration).await {
                 Ok(session) => {
-                    let session = held.insert(session);
+                    let session = current.insert(session);
                     let ttl_s = registration.ttl_s;
                     info!(
                         "addr" = self.address,
@@ -67,20 +71,20 @@ impl Proxies {
                         "registered session with lease"
                     );
                     session.lost().await;
-                    *held = None;
+                    *current = None;
                     warn!("session expired; possible network partition or server restart");
                     warn!("creating a new session to rejoin");
                 }
                 Err(error) => warn!("error" = %error, "failed to create a session"),
             }
-            sleep(PAUSE).await;
+            sleep(REGISTER_RETRY).await;
         }
     }
 
-    async fn register(&self, registration: &Registration) -> Result<Session, client::Error> {
+    async fn register(&self, registration: &ProxyRegistration) -> Result<Session, client::Error> {
         let session = self.client.session(registration.ttl_s).await?;
         let key = format!("{}/{}", registration.prefix, self.address);
-        let put = Put::new(key, record(&self.address, &self.host_name));
+        let put = Put::new(key, encode_record(&self.address, &self.host_name));
         self.client.put(put.lease(session.lease())).await?;
         Ok(session)
     }
@@ -88,11 +92,13 @@ impl Proxies {
     /// The registered proxies. As in etcd, this one alone if none is known.
     async fn list(&self) -> Vec<pb::Member> {
         let mut members = Vec::new();
-        if let Some(Registration { prefix, .. }) = &self.registration {
+        if let Some(ProxyRegistration { prefix, .. }) = &self.registration {
             // Clients also ask for the list while the cluster has no leader.
             let get = Get::new(Keys::prefix(format!("{prefix}/"))).serializable();
             match self.client.get(get).await {
-                Ok(found) => members.extend(found.kvs.iter().filter_map(|kv| parse(&kv.value))),
+                Ok(found) => {
+                    members.extend(found.kvs.iter().filter_map(|kv| parse_record(&kv.value)))
+                }
                 Err(error) => {
                     warn!("prefix" = prefix, "error" = %error, "failed to resolve prefix")
                 }
@@ -106,13 +112,13 @@ impl Proxies {
 }
 
 /// The value of a proxy's key, which etcd's resolver for gRPC reads.
-fn record(address: &str, host_name: &str) -> String {
+fn encode_record(address: &str, host_name: &str) -> String {
     let metadata = Value::from(json!({ "name": host_name }).to_string());
     format!(r#"{{"Op":0,"Addr":{},"Metadata":{metadata}}}"#, Value::from(address))
 }
 
 /// The proxy in such a value; `None` if another program has written the key.
-fn parse(record: &[u8]) -> Option<pb::Member> {
+fn parse_record(record: &[u8]) -> Option<pb::Member> {
     let record: Value = serde_json::from_slice(record).ok()?;
     let metadata: Value = serde_json::from_str(record["Metadata"].as_str()?).ok()?;
     Some(member(record["Addr"].as_str()?, metadata["name"].as_str()?))
@@ -123,13 +129,13 @@ fn member(address: &str, name: &str) -> pb::Member {
     pb::Member { name: name.to_owned(), client_urls, ..pb::Member::default() }
 }
 
-struct ProxyList {
+struct MemberListLayer {
     upstream: Arc<dyn Cluster>,
-    proxies: Arc<Proxies>,
+    proxies: Arc<ProxyDiscovery>,
 }
 
 #[async_trait]
-impl Cluster for ProxyList {
+impl Cluster for MemberListLayer {
     services::forward! {
         upstream;
         member_add(pb::MemberAddRequest) -> pb::MemberAddResponse;
@@ -149,13 +155,16 @@ impl Cluster for ProxyList {
 
 #[cfg(test)]
 mod tests {
-    use super::{member, parse, record};
+    use super::{encode_record, member, parse_record};
 
     #[test]
     fn a_proxy_is_registered_in_the_format_of_etcd() {
-        let text = record("a:1", "b");
+        let text = encode_record("a:1", "b");
         assert_eq!(text, r#"{"Op":0,"Addr":"a:1","Metadata":"{\"name\":\"b\"}"}"#);
-        assert_eq!(parse(text.as_bytes()), Some(member("a:1", "b")));
-        assert_eq!((parse(b"text"), parse(b"[1]"), parse(b"{}")), (None, None, None));
+        assert_eq!(parse_record(text.as_bytes()), Some(member("a:1", "b")));
+        assert_eq!(
+            (parse_record(b"text"), parse_record(b"[1]"), parse_record(b"{}")),
+            (None, None, None)
+        );
     }
 }

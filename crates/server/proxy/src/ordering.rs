@@ -12,7 +12,7 @@ use services::{Caller, Kv, Messages, Services, Status, async_trait};
 ///
 /// A serializable range whose answer is too old is repeated as a linearizable one. Ranges in
 /// streams and in transactions are always linearizable, because they cannot be repeated.
-pub(crate) fn ordered(mut services: Services) -> Services {
+pub(crate) fn with_monotonic_reads(mut services: Services) -> Services {
     services.kv = Arc::new(OrderedKv { upstream: services.kv, newest: Arc::default() });
     services
 }
@@ -27,7 +27,7 @@ struct OrderedKv {
 struct NewestRevision(AtomicI64);
 
 impl NewestRevision {
-    fn raise(&self, header: Option<pb::ResponseHeader>) {
+    fn advance(&self, header: Option<pb::ResponseHeader>) {
         self.0.fetch_max(header.unwrap_or_default().revision, Ordering::AcqRel);
     }
 }
@@ -42,14 +42,17 @@ impl Kv for OrderedKv {
         let floor = self.newest.0.load(Ordering::Acquire);
         // The first range is linearizable, so that the order also holds across a restart.
         if request.serializable && floor > 0 {
-            let answer = self.upstream.range(caller, request.clone()).await?;
-            if answer.header.is_some_and(|header| header.revision >= floor) {
-                self.newest.raise(answer.header);
-                return Ok(answer);
+            let serializable_response = self.upstream.range(caller, request.clone()).await?;
+            if serializable_response.header.is_some_and(|header| header.revision >= floor) {
+                self.newest.advance(serializable_response.header);
+                return Ok(serializable_response);
             }
         }
         request.serializable = false;
-        self.upstream.range(caller, request).await.inspect(|one| self.newest.raise(one.header))
+        self.upstream
+            .range(caller, request)
+            .await
+            .inspect(|response| self.newest.advance(response.header))
     }
 
     async fn range_stream(
@@ -60,10 +63,10 @@ impl Kv for OrderedKv {
         request.serializable = false;
         let newest = Arc::clone(&self.newest);
         let chunks = self.upstream.range_stream(caller, request).await?;
-        let raise = move |chunk: &pb::RangeStreamResponse| {
-            newest.raise(chunk.range_response.as_ref().and_then(|range| range.header));
+        let advance = move |chunk: &pb::RangeStreamResponse| {
+            newest.advance(chunk.range_response.as_ref().and_then(|range| range.header));
         };
-        Ok(chunks.inspect_ok(raise).boxed())
+        Ok(chunks.inspect_ok(advance).boxed())
     }
 
     async fn put(
@@ -71,7 +74,10 @@ impl Kv for OrderedKv {
         caller: &Caller,
         request: pb::PutRequest,
     ) -> Result<pb::PutResponse, Status> {
-        self.upstream.put(caller, request).await.inspect(|one| self.newest.raise(one.header))
+        self.upstream
+            .put(caller, request)
+            .await
+            .inspect(|response| self.newest.advance(response.header))
     }
 
     async fn delete_range(
@@ -79,8 +85,8 @@ impl Kv for OrderedKv {
         caller: &Caller,
         request: pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, Status> {
-        let answer = self.upstream.delete_range(caller, request).await;
-        answer.inspect(|one| self.newest.raise(one.header))
+        let result = self.upstream.delete_range(caller, request).await;
+        result.inspect(|response| self.newest.advance(response.header))
     }
 
     async fn txn(
@@ -94,7 +100,10 @@ impl Kv for OrderedKv {
                 range.serializable = false;
             }
         }
-        self.upstream.txn(caller, request).await.inspect(|one| self.newest.raise(one.header))
+        self.upstream
+            .txn(caller, request)
+            .await
+            .inspect(|response| self.newest.advance(response.header))
     }
 
     async fn compact(
@@ -102,6 +111,9 @@ impl Kv for OrderedKv {
         caller: &Caller,
         request: pb::CompactionRequest,
     ) -> Result<pb::CompactionResponse, Status> {
-        self.upstream.compact(caller, request).await.inspect(|one| self.newest.raise(one.header))
+        self.upstream
+            .compact(caller, request)
+            .await
+            .inspect(|response| self.newest.advance(response.header))
     }
 }

@@ -14,7 +14,7 @@ use crate::config::Error;
 
 /// How long a call tries further members. That is enough for an election, and a client with etcd's
 /// usual timeout of five seconds still receives the reason.
-pub(crate) const RETRYING: Duration = Duration::from_secs(3);
+pub(crate) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Creates the client of the cluster. It connects when it is first used.
 pub(crate) fn client(mut options: Options) -> Result<Client, Error> {
@@ -24,7 +24,7 @@ pub(crate) fn client(mut options: Options) -> Result<Client, Error> {
 }
 
 /// Fails if an endpoint leads to the proxy's listener at `own`.
-pub(crate) async fn refuse_loops(options: &Options, own: SocketAddr) -> Result<(), Error> {
+pub(crate) async fn reject_loops(options: &Options, own: SocketAddr) -> Result<(), Error> {
     for endpoint in &options.endpoints {
         // The client reports invalid endpoints. Only those with a host and a port are compared.
         let target = Target::parse(endpoint, options.tls.is_some()).ok();
@@ -42,7 +42,7 @@ pub(crate) async fn refuse_loops(options: &Options, own: SocketAddr) -> Result<(
 }
 
 /// Creates the connector with which pages of members are requested.
-pub(crate) fn page_connector(options: &Options) -> Result<Connector, Error> {
+pub(crate) fn metrics_connector(options: &Options) -> Result<Connector, Error> {
     let connector = Connector::anonymous(&options.tls.clone().unwrap_or_default(), &[b"http/1.1"])
         .with_proxy_of_environment();
     if options.tls.is_some() {
@@ -53,18 +53,18 @@ pub(crate) fn page_connector(options: &Options) -> Result<Connector, Error> {
 }
 
 /// Makes the client URLs of the voters the client's endpoints, after each interval. Never returns.
-pub(crate) async fn follow_members(client: &Client, interval: Option<Duration>) {
+pub(crate) async fn sync_endpoints_loop(client: &Client, interval: Option<Duration>) {
     let Some(interval) = interval else { return pending().await };
     let mut current = client.endpoints().to_vec();
     loop {
         sleep(interval).await;
-        if let Err(error) = sync(client, &mut current).await {
+        if let Err(error) = sync_endpoints(client, &mut current).await {
             info!("error" = %error, "Auto sync endpoints failed.");
         }
     }
 }
 
-async fn sync(client: &Client, current: &mut Vec<String>) -> Result<(), client::Error> {
+async fn sync_endpoints(client: &Client, current: &mut Vec<String>) -> Result<(), client::Error> {
     let members = client.members(Consistency::Linearizable).await?.members;
     let voters = members.into_iter().filter(|member| !member.is_learner);
     let endpoints: Vec<String> = voters.flat_map(|member| member.client_urls).collect();

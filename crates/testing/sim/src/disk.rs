@@ -7,7 +7,7 @@ use backend::{Backend, MemBackend, MemDisk};
 use lifecycle::{DataDirContents, RepairNote};
 use raftlog::{Identity, Opened};
 use raftlog_wal::Wal;
-use raftlog_wal::files::{Call, Files, HiddenFailures, SimulatedDisk};
+use raftlog_wal::files::{DiskCallKind, Files, HiddenFailures, SimulatedDisk};
 
 use crate::checks::Violation;
 use crate::engine::{Engine, Rot};
@@ -208,7 +208,7 @@ impl Disk {
     /// Cuts the power of the log's disk. It ignores all further calls, except for a section of the
     /// next write. So a member that dies cannot save anything while it is dropped.
     pub(crate) fn cut_power(&self) {
-        self.log.files.power_fails();
+        self.log.files.power_off_now();
     }
 
     /// The power fails. A random selection of the unsynced data survives.
@@ -242,7 +242,7 @@ impl Disk {
     /// Whether there is damage, or a pending fault that will cause some, even if no read has found
     /// it.
     pub(crate) fn is_damaged(&self) -> bool {
-        let log = self.log.files.is_damaged() || self.log.files.misdirects();
+        let log = self.log.files.is_damaged() || self.log.files.is_misdirect_pending();
         self.has_damaged_log || log || self.rot.is_there()
     }
 
@@ -271,7 +271,7 @@ impl Disk {
     }
 
     /// Makes the next call of this kind fail.
-    pub(crate) fn fail_next(&mut self, call: Call) {
+    pub(crate) fn fail_next(&mut self, call: DiskCallKind) {
         self.log.files.fail_next(call);
     }
 
@@ -345,7 +345,7 @@ impl Disk {
 
     fn rot(&mut self, path: &Path, at: u64) -> bool {
         let bits = u8::try_from(self.random.within(1..=255)).expect("the number is below 256");
-        self.log.files.rot(path, at, bits).is_ok()
+        self.log.files.flip_bits(path, at, bits).is_ok()
     }
 
     /// The violation that a disk has failed although no fault was injected.
@@ -355,8 +355,13 @@ impl Disk {
 
     /// Adds the faults that the simulated disk itself has counted to the tally.
     pub(crate) fn tell(&self, tally: &mut Tally) {
-        let HiddenFailures { cuts_undone, lengths_lost, names_lost, names_reordered, .. } =
-            self.log.files.hidden_failures();
+        let HiddenFailures {
+            truncations_undone: cuts_undone,
+            lengths_lost,
+            names_lost,
+            names_reordered,
+            ..
+        } = self.log.files.hidden_failures();
         let HiddenFailures { pages_dropped, writes_lost, writes_short, writes_torn, .. } =
             self.log.files.hidden_failures();
         for (what, times) in [

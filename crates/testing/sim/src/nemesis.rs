@@ -11,7 +11,7 @@ mod membership;
 use std::time::Duration;
 
 use node::{Event, Intake};
-use raftlog_wal::files::Call;
+use raftlog_wal::files::DiskCallKind;
 use units::NodeId;
 
 use crate::checks::Violation;
@@ -142,15 +142,15 @@ impl World {
                 let calls = self.nemesis.within(0..=6);
                 self.disk(id).power_off_after(calls);
             }
-            FaultKind::ReadError => self.disk(id).fail_next(Call::Read),
+            FaultKind::ReadError => self.disk(id).fail_next(DiskCallKind::Read),
             FaultKind::StalledSync => {
                 // Each stalled sync is counted when it happens.
                 self.member(id).stalls = self.nemesis.within(1..=4);
                 return false;
             }
-            FaultKind::SyncError => self.disk(id).fail_next(Call::Sync),
+            FaultKind::SyncError => self.disk(id).fail_next(DiskCallKind::Sync),
             FaultKind::WriteError => {
-                let call = *self.nemesis.pick(&[Call::Write, Call::Name]);
+                let call = *self.nemesis.pick(&[DiskCallKind::Write, DiskCallKind::Namespace]);
                 self.disk(id).fail_next(call);
             }
             _ => unreachable!("{kind} is no fault of a disk"),

@@ -1,7 +1,7 @@
 //! The choice of the consensus implementation.
 
 use consensus::{Config, Consensus, Start};
-use consensus_journal::Journaled;
+use consensus_journal::JournalConsensus;
 use consensus_raftrs::Raftrs;
 use raft::Raft;
 use units::{ClusterId, Time};
@@ -47,7 +47,7 @@ impl ConsensusPart {
             Self::Raft => false,
             Self::Raftrs => true,
             Self::Either => config.seed.is_multiple_of(2),
-            Self::Journal => return Box::new(Journaled::new(now, config, start, CLUSTER)),
+            Self::Journal => return Box::new(JournalConsensus::new(now, config, start, CLUSTER)),
         };
         if by_raftrs {
             Box::new(Raftrs::new(now, config, start))

@@ -21,7 +21,7 @@ use consensus::ReadPolicy;
 use node::Event;
 use pipeline::Inline;
 use proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, TxnRequest};
-use raftlog_wal::files::Call;
+use raftlog_wal::files::DiskCallKind;
 use state::{Command, MemberChange};
 use units::{NodeId, Revision};
 use upkeep::Checks;
@@ -308,7 +308,7 @@ impl Story {
     /// Makes the next sync of the member's log fail.
     fn sync_fails(&mut self, id: u64) {
         let member = self.0.members.get_mut(&NodeId(id)).expect("the member exists");
-        member.disk.fail_next(Call::Sync);
+        member.disk.fail_next(DiskCallKind::Sync);
     }
 
     /// Stalls the member's next sync.

@@ -8,7 +8,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use units::NodeId;
 
-use crate::standing::{PeerProgram, Standing};
+use crate::mixed_cluster::{PeerProgram, Standing};
 
 /// Sends frames, requests and snapshots to other members. All threads that send share it.
 pub trait Transport: Send + Sync {
@@ -108,8 +108,8 @@ pub trait Sink: Send + Sync {
     fn frame(&self, from: NodeId, lane: Lane, frame: Bytes);
 
     /// Receives a request from a peer. The answer may be given later and from another thread. If
-    /// `answer` is dropped, the peer is told that there is no answer.
-    fn call(&self, from: NodeId, request: Bytes, answer: Box<dyn Answer>);
+    /// `responder` is dropped, the peer is told that there is no answer.
+    fn call(&self, from: NodeId, request: Bytes, responder: Box<dyn Responder>);
 
     /// Receives the result of a request that this member sent.
     fn called(&self, ticket: CallTicket, result: Result<Bytes, CallError>);
@@ -175,9 +175,9 @@ pub trait Source: Send {
 }
 
 /// Answers one request of a peer.
-pub trait Answer: Send {
+pub trait Responder: Send {
     /// Sends the answer.
-    fn give(self: Box<Self>, answer: Bytes);
+    fn give(self: Box<Self>, response: Bytes);
 }
 
 /// The kind of traffic that a frame belongs to. A lane never waits for another lane.

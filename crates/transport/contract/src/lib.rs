@@ -37,11 +37,16 @@ extern crate std;
 mod contract;
 #[cfg(feature = "memory")]
 pub mod memory;
-mod standing;
+mod mixed_cluster;
 #[cfg(feature = "suite")]
 pub mod suite;
 
 pub use contract::{
-    Answer, CallError, CallTicket, Lane, Peer, Sink, Source, Traffic, Transport, UnreadableSnapshot,
+    CallError, CallTicket, Lane, Peer, Responder, Sink, Source, Traffic, Transport,
+    UnreadableSnapshot,
 };
-pub use standing::{ETCD_SNAPSHOT, PeerProgram, Standing};
+pub use mixed_cluster::{ETCD_SNAPSHOT, PeerProgram, Standing};
+
+// A released name, which programs may still use.
+#[cfg_attr(not(semver_check), doc(hidden))]
+pub use self::Responder as Answer;

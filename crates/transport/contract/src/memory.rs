@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 use units::{ClusterId, NodeId};
 
 use crate::{
-    Answer, CallError, CallTicket, Lane, Peer, Sink, Source, Transport, UnreadableSnapshot,
+    CallError, CallTicket, Lane, Peer, Responder, Sink, Source, Transport, UnreadableSnapshot,
 };
 
 /// The most frames that wait in one lane of one member. Small, so that tests reach the limit.
@@ -29,50 +29,50 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A network. Clones share its members and faults.
 #[derive(Clone, Default)]
 pub struct Network {
-    state: Arc<AssertUnwindSafe<Mutex<State>>>,
+    state: Arc<AssertUnwindSafe<Mutex<NetworkState>>>,
 }
 
 /// The transport of one member. Dropping it removes the member from the network.
 pub struct Memory {
     network: Network,
     id: NodeId,
-    joined: Joining,
+    join_id: JoinId,
 }
 
 /// Counts joins, so that the [`Memory`] of a member that has left does not act for a member that
 /// joined later with the same id.
-type Joining = u64;
+type JoinId = u64;
 
 #[derive(Default)]
-struct State {
-    members: BTreeMap<NodeId, Member>,
-    joinings: Joining,
-    cut: BTreeSet<(NodeId, NodeId)>,
-    to_lose: BTreeMap<(NodeId, NodeId), usize>,
-    snapshots: BTreeSet<(NodeId, NodeId)>,
+struct NetworkState {
+    members: BTreeMap<NodeId, NetworkMember>,
+    last_join_id: JoinId,
+    cut_routes: BTreeSet<(NodeId, NodeId)>,
+    frames_to_drop: BTreeMap<(NodeId, NodeId), usize>,
+    snapshots_in_flight: BTreeSet<(NodeId, NodeId)>,
     call_timeout: Option<Duration>,
 }
 
-struct Member {
+struct NetworkMember {
     cluster: ClusterId,
-    joined: Joining,
-    since: Instant,
+    join_id: JoinId,
+    joined_at: Instant,
     lanes: [SyncSender<(NodeId, Bytes)>; Lane::ALL.len()],
     sink: Arc<dyn Sink>,
     /// The peers of the last [`Transport::set_peers`].
-    known: BTreeSet<NodeId>,
+    listed: BTreeSet<NodeId>,
     /// Members outside this list that have sent something. This member can answer them, because a
     /// new member may learn of them only later.
-    strangers: BTreeSet<NodeId>,
+    unlisted: BTreeSet<NodeId>,
     removed: BTreeSet<NodeId>,
 }
 
 /// Whether one member can reach another.
-enum Route {
+enum RouteState {
     /// Frames arrive.
-    Open,
+    Reachable,
     /// Frames are lost, and the sender is told.
-    Closed,
+    Unreachable,
     /// The receiver refuses the sender as a removed member.
     Removed,
 }
@@ -88,22 +88,22 @@ impl Network {
             sender
         });
         let mut state = self.lock();
-        state.joinings += 1;
-        let joined = state.joinings;
-        let member = Member {
+        state.last_join_id += 1;
+        let join_id = state.last_join_id;
+        let member = NetworkMember {
             cluster,
-            joined,
-            since: Instant::now(),
+            join_id,
+            joined_at: Instant::now(),
             lanes,
             sink,
-            known: BTreeSet::new(),
-            strangers: BTreeSet::new(),
+            listed: BTreeSet::new(),
+            unlisted: BTreeSet::new(),
             removed: BTreeSet::new(),
         };
-        let former = state.members.insert(id, member);
-        assert!(former.is_none(), "member {id} has joined this network already");
+        let previous = state.members.insert(id, member);
+        assert!(previous.is_none(), "member {id} has joined this network already");
         drop(state);
-        Memory { network: self.clone(), id, joined }
+        Memory { network: self.clone(), id, join_id }
     }
 
     /// Sets how long later requests wait for their answers. The default is one second.
@@ -127,22 +127,22 @@ impl Network {
 
     /// Cuts the route from one member to another, in this direction only.
     pub fn cut(&self, from: NodeId, to: NodeId) {
-        self.lock().cut.insert((from, to));
+        self.lock().cut_routes.insert((from, to));
     }
 
     /// Restores all routes and stops losing frames.
     pub fn mend(&self) {
         let mut state = self.lock();
-        state.cut.clear();
-        state.to_lose.clear();
+        state.cut_routes.clear();
+        state.frames_to_drop.clear();
     }
 
     /// Loses the next `frames` frames from one member to another. The sender is not told.
     pub fn lose(&self, from: NodeId, to: NodeId, frames: usize) {
-        self.lock().to_lose.insert((from, to), frames);
+        self.lock().frames_to_drop.insert((from, to), frames);
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, NetworkState> {
         self.state.lock()
     }
 }
@@ -151,38 +151,38 @@ impl Memory {
     fn sink(&self) -> Option<Arc<dyn Sink>> {
         let state = self.network.lock();
         let member = state.members.get(&self.id)?;
-        (member.joined == self.joined).then(|| Arc::clone(&member.sink))
+        (member.join_id == self.join_id).then(|| Arc::clone(&member.sink))
     }
 }
 
-impl State {
-    fn route(&self, from: NodeId, to: NodeId) -> Route {
+impl NetworkState {
+    fn route(&self, from: NodeId, to: NodeId) -> RouteState {
         let (Some(sender), Some(receiver)) = (self.members.get(&from), self.members.get(&to))
         else {
-            return Route::Closed;
+            return RouteState::Unreachable;
         };
-        if !(sender.known.contains(&to) || sender.strangers.contains(&to))
+        if !(sender.listed.contains(&to) || sender.unlisted.contains(&to))
             || sender.cluster != receiver.cluster
-            || self.cut.contains(&(from, to))
+            || self.cut_routes.contains(&(from, to))
         {
-            return Route::Closed;
+            return RouteState::Unreachable;
         }
-        if receiver.removed.contains(&from) { Route::Removed } else { Route::Open }
+        if receiver.removed.contains(&from) { RouteState::Removed } else { RouteState::Reachable }
     }
 
     /// Lets the receiver answer the sender, even if the sender is not among its peers.
-    fn introduce(&mut self, from: NodeId, to: NodeId) {
+    fn register_sender(&mut self, from: NodeId, to: NodeId) {
         if let Some(receiver) = self.members.get_mut(&to)
-            && !receiver.known.contains(&from)
+            && !receiver.listed.contains(&from)
         {
-            receiver.strangers.insert(from);
+            receiver.unlisted.insert(from);
         }
     }
 
-    fn is_to_lose(&mut self, from: NodeId, to: NodeId) -> bool {
-        match self.to_lose.get_mut(&(from, to)) {
-            Some(left) if *left > 0 => {
-                *left -= 1;
+    fn should_drop_frame(&mut self, from: NodeId, to: NodeId) -> bool {
+        match self.frames_to_drop.get_mut(&(from, to)) {
+            Some(remaining) if *remaining > 0 => {
+                *remaining -= 1;
                 true
             }
             _ => false,
@@ -204,17 +204,17 @@ impl Transport for Memory {
         let sent = match route {
             // A lost frame counts as sent, because the sender in a real network does not notice the
             // loss.
-            Route::Open if state.is_to_lose(self.id, to) => true,
-            Route::Open => {
-                state.introduce(self.id, to);
+            RouteState::Reachable if state.should_drop_frame(self.id, to) => true,
+            RouteState::Reachable => {
+                state.register_sender(self.id, to);
                 let lanes = &state.members[&to].lanes;
                 lanes[lane as usize].try_send((self.id, frame)).is_ok()
             }
-            Route::Closed | Route::Removed => false,
+            RouteState::Unreachable | RouteState::Removed => false,
         };
         // The lock is released before the sink is called, because the sink may send another frame.
         drop(state);
-        if matches!(route, Route::Removed) {
+        if matches!(route, RouteState::Removed) {
             sink.removed(to);
         }
         if !sent {
@@ -223,26 +223,26 @@ impl Transport for Memory {
     }
 
     fn call(&self, to: NodeId, ticket: CallTicket, request: Bytes) {
-        let Some(asker) = self.sink() else { return };
+        let Some(caller) = self.sink() else { return };
         let mut state = self.network.lock();
-        if !matches!(state.route(self.id, to), Route::Open) {
+        if !matches!(state.route(self.id, to), RouteState::Reachable) {
             drop(state);
-            asker.called(ticket, Err(CallError::Unreachable));
+            caller.called(ticket, Err(CallError::Unreachable));
             return;
         }
-        state.introduce(self.id, to);
-        let asked = Arc::clone(&state.members[&to].sink);
+        state.register_sender(self.id, to);
+        let callee = Arc::clone(&state.members[&to].sink);
         let timeout = state.call_timeout.unwrap_or(CALL_TIMEOUT);
         drop(state);
         let from = self.id;
         thread::spawn(move || {
-            let (give, given) = mpsc::sync_channel(1);
-            asked.call(from, request, Box::new(Giving(give)));
-            let answer = given.recv_timeout(timeout).map_err(|error| match error {
+            let (response_tx, response_rx) = mpsc::sync_channel(1);
+            callee.call(from, request, Box::new(ChannelResponder(response_tx)));
+            let response = response_rx.recv_timeout(timeout).map_err(|error| match error {
                 RecvTimeoutError::Disconnected => CallError::NoAnswer,
                 RecvTimeoutError::Timeout => CallError::TimedOut,
             });
-            asker.called(ticket, answer);
+            caller.called(ticket, response);
         });
     }
 
@@ -250,21 +250,23 @@ impl Transport for Memory {
         let Some(sender) = self.sink() else { return };
         let mut state = self.network.lock();
         let route = (self.id, to);
-        if !matches!(state.route(self.id, to), Route::Open) || !state.snapshots.insert(route) {
+        if !matches!(state.route(self.id, to), RouteState::Reachable)
+            || !state.snapshots_in_flight.insert(route)
+        {
             drop(state);
             sender.snapshot_sent(to, false);
             return;
         }
-        state.introduce(self.id, to);
+        state.register_sender(self.id, to);
         let receiver = Arc::clone(&state.members[&to].sink);
         drop(state);
         let network = self.network.clone();
         thread::spawn(move || {
-            let mut source = Cuttable { network: &network, route, source };
+            let mut source = PartitionableSource { network: &network, route, source };
             let arrived = receiver.snapshot(route.0, header, &mut source).is_ok();
             // This precedes the report, because the sink may send the next snapshot when it gets
             // the report.
-            network.lock().snapshots.remove(&route);
+            network.lock().snapshots_in_flight.remove(&route);
             sender.snapshot_sent(to, arrived);
         });
     }
@@ -272,27 +274,28 @@ impl Transport for Memory {
     fn set_peers(&self, peers: &[Peer]) {
         let mut state = self.network.lock();
         let Some(member) = state.members.get_mut(&self.id) else { return };
-        let known: BTreeSet<NodeId> = peers.iter().map(|peer| peer.id).collect();
-        member.removed.extend(member.known.difference(&known));
-        member.strangers.retain(|id| !known.contains(id));
-        member.known = known;
+        let listed: BTreeSet<NodeId> = peers.iter().map(|peer| peer.id).collect();
+        member.removed.extend(member.listed.difference(&listed));
+        member.unlisted.retain(|id| !listed.contains(id));
+        member.listed = listed;
     }
 
     fn set_removed(&self, members: &[NodeId]) {
         let mut state = self.network.lock();
         let Some(member) = state.members.get_mut(&self.id) else { return };
         for id in members {
-            member.known.remove(id);
-            member.strangers.remove(id);
+            member.listed.remove(id);
+            member.unlisted.remove(id);
             member.removed.insert(*id);
         }
     }
 
     fn connected(&self, peer: NodeId) -> Option<Duration> {
         let state = self.network.lock();
-        matches!(state.route(self.id, peer), Route::Open).then(|| {
-            let since = state.members[&peer].since.max(state.members[&self.id].since);
-            since.elapsed()
+        matches!(state.route(self.id, peer), RouteState::Reachable).then(|| {
+            let connected_since =
+                state.members[&peer].joined_at.max(state.members[&self.id].joined_at);
+            connected_since.elapsed()
         })
     }
 }
@@ -300,31 +303,31 @@ impl Transport for Memory {
 impl Drop for Memory {
     fn drop(&mut self) {
         let mut state = self.network.lock();
-        if state.members.get(&self.id).is_some_and(|member| member.joined == self.joined) {
+        if state.members.get(&self.id).is_some_and(|member| member.join_id == self.join_id) {
             state.members.remove(&self.id);
         }
     }
 }
 
-struct Giving(SyncSender<Bytes>);
+struct ChannelResponder(SyncSender<Bytes>);
 
-impl Answer for Giving {
-    fn give(self: Box<Self>, answer: Bytes) {
+impl Responder for ChannelResponder {
+    fn give(self: Box<Self>, response: Bytes) {
         // The caller may have stopped waiting.
-        drop(self.0.try_send(answer));
+        drop(self.0.try_send(response));
     }
 }
 
 /// A source that fails once the route is cut.
-struct Cuttable<'a> {
+struct PartitionableSource<'a> {
     network: &'a Network,
     route: (NodeId, NodeId),
     source: Box<dyn Source>,
 }
 
-impl Source for Cuttable<'_> {
+impl Source for PartitionableSource<'_> {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
-        if self.network.lock().cut.contains(&self.route) {
+        if self.network.lock().cut_routes.contains(&self.route) {
             return Err(UnreadableSnapshot("the network is cut".to_string()));
         }
         self.source.next()

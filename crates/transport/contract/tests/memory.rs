@@ -8,9 +8,9 @@ use transport::suite::{self, World};
 use transport::{Peer, Sink, Transport};
 use units::{ClusterId, NodeId};
 
-struct Memory(Network);
+struct MemoryWorld(Network);
 
-impl World for Memory {
+impl World for MemoryWorld {
     fn peer(&mut self, id: NodeId) -> Peer {
         Peer { id, urls: vec![format!("memory:{id}")] }
     }
@@ -33,23 +33,23 @@ fn passes_the_suite() {
     suite::run(&mut || {
         let network = Network::default();
         network.set_call_timeout(Duration::from_secs(3600));
-        Box::new(Memory(network))
+        Box::new(MemoryWorld(network))
     });
 }
 
 #[test]
-fn loses_on_demand() {
+fn injected_faults_take_effect() {
     let network = Network::default();
-    let heard = suite::Recorder::new();
+    let events = suite::Recorder::new();
     let (one, two) = (NodeId(1), NodeId(2));
     let sender = network.join(ClusterId(7), one, suite::Recorder::new());
-    let _receiver = network.join(ClusterId(7), two, heard.clone());
+    let _receiver = network.join(ClusterId(7), two, events.clone());
     sender.set_peers(&[Peer { id: two, urls: vec![] }]);
     network.lose(one, two, 1);
     sender.send(two, transport::Lane::Append, "lost".into());
     sender.send(two, transport::Lane::Append, "kept".into());
-    heard.wait_until("the second frame arrives", |heard| !heard.frames.is_empty());
-    heard.wait_until("and it alone", |heard| heard.frames[0].2 == "kept");
+    events.wait_until("the second frame arrives", |events| !events.frames.is_empty());
+    events.wait_until("and it alone", |events| events.frames[0].2 == "kept");
 
     network.cut(one, two);
     assert_eq!(sender.connected(two), None);
@@ -57,5 +57,5 @@ fn loses_on_demand() {
     assert!(sender.connected(two).is_some());
 
     network.report_down(one, two);
-    assert_eq!(heard.peers_down(), [one]);
+    assert_eq!(events.peers_down(), [one]);
 }

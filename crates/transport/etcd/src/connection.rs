@@ -13,10 +13,10 @@ use tower_service::Service;
 use urls::{Target, Url};
 
 /// The longest answer that is read whole. The longest ones list the members of a cluster.
-const REPLY_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// The most bytes of an answer that are shown in a message. etcd's errors have one short line.
-const SHOWN_BYTES_MAX: usize = 256;
+const ERROR_TEXT_BYTES_MAX: usize = 256;
 
 /// A connector for etcd's protocol. It does not offer HTTP/2, because that leads to the client API
 /// on the peer port of etcd 3.4 and 3.5.
@@ -35,26 +35,26 @@ pub(crate) fn connector(
 pub(crate) enum DialError {
     /// No server has accepted the connection in time.
     #[error("{0}")]
-    Absent(String),
+    Unreachable(String),
     /// A server has accepted the connection, but the handshake failed.
     #[error("{0}")]
     Handshake(String),
 }
 
 /// A connection that carries one request at a time. Dropping it closes the socket.
-pub(crate) struct Connection {
+pub(crate) struct Http1Connection {
     sender: http1::Connection<Body>,
     host: String,
 }
 
-impl Connection {
+impl Http1Connection {
     pub(crate) async fn open(connector: &Connector, url: &str) -> Result<Self, DialError> {
-        let (mut connector, uri) =
-            route(connector, url).map_err(|why| DialError::Absent(why.to_string()))?;
+        let (mut connector, uri) = resolve_target(connector, url)
+            .map_err(|why| DialError::Unreachable(why.to_string()))?;
         let host = uri.authority().map(ToString::to_string).unwrap_or_default();
         let stream =
             connector.call(uri).await.map_err(|error| match ConnectError::of(&error).kind {
-                ConnectErrorKind::Dial(_) => DialError::Absent(error.to_string()),
+                ConnectErrorKind::Dial(_) => DialError::Unreachable(error.to_string()),
                 _ => DialError::Handshake(error.to_string()),
             })?;
         let sender = http1::Connection::over(stream).await;
@@ -84,14 +84,14 @@ impl Connection {
         &mut self,
         request: Builder,
         body: Body,
-    ) -> Result<Reply, LinkError> {
+    ) -> Result<HttpReply, LinkError> {
         let response = self.send(request, body).await?;
-        Reply::read(response).await
+        HttpReply::read(response).await
     }
 }
 
 /// The connector and the URI for a peer's URL.
-fn route(connector: &Connector, url: &str) -> Result<(Connector, Uri), LinkError> {
+fn resolve_target(connector: &Connector, url: &str) -> Result<(Connector, Uri), LinkError> {
     let Target { uri, socket } = Target::parse(url, false).map_err(LinkError::invalid_url)?;
     let mut connector = connector.clone();
     if let Some(path) = socket {
@@ -104,26 +104,26 @@ fn route(connector: &Connector, url: &str) -> Result<(Connector, Uri), LinkError
 
 /// A whole response.
 #[derive(Debug)]
-pub(crate) struct Reply {
+pub(crate) struct HttpReply {
     pub(crate) status: StatusCode,
     pub(crate) body: Bytes,
 }
 
-impl Reply {
+impl HttpReply {
     pub(crate) async fn read(response: Response<Body>) -> Result<Self, LinkError> {
         let status = response.status();
-        let body = to_bytes(response.into_body(), REPLY_BYTES_MAX).await;
+        let body = to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await;
         Ok(Self { status, body: body.map_err(LinkError::broken)? })
     }
 
     /// The beginning of the body as text, without the line feed that ends etcd's errors.
     pub(crate) fn text(&self) -> String {
-        let shown = &self.body[..self.body.len().min(SHOWN_BYTES_MAX)];
-        String::from_utf8_lossy(shown).trim_end().to_owned()
+        let prefix = &self.body[..self.body.len().min(ERROR_TEXT_BYTES_MAX)];
+        String::from_utf8_lossy(prefix).trim_end().to_owned()
     }
 
     /// Describes a response that the request did not expect.
-    pub(crate) fn unexpected(&self) -> String {
+    pub(crate) fn describe_unexpected(&self) -> String {
         format!("unexpected http status {}: {:?}", self.status, self.text())
     }
 }

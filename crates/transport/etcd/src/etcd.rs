@@ -1,4 +1,4 @@
-//! [`Etcd`], the transport.
+//! [`EtcdTransport`], the transport.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,26 +7,26 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::{HeaderMap, Request};
 use bytes::Bytes;
-use links::{Meters, Options};
+use links::{Options, TrafficMeters};
 use tls::Settings;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use transport::{CallTicket, Lane, Peer, PeerProgram, Sink, Source, Standing, Traffic, Transport};
 use units::NodeId;
 
-use crate::link::{Dialer, LocalMember, PeerLink, Peers, Routing};
-use crate::routes::PeerRoutes;
+use crate::link::{EtcdDialer, EtcdLink, EtcdLocal, EtcdPeers, EtcdRouting};
+use crate::routes::EtcdEndpoints;
 use crate::stream::StreamKind;
-use crate::{connection, questions, receiving, sending, snapshot, wire};
+use crate::{connection, receiving, rpc, sending, snapshot, wire};
 
 /// Sends frames in etcd's protocol while the cluster is open. Its tasks run on the given Tokio
 /// runtime, and end when it and its routers are dropped.
-pub struct Etcd {
-    peers: Arc<Peers>,
-    routes: Arc<PeerRoutes>,
+pub struct EtcdTransport {
+    peers: Arc<EtcdPeers>,
+    routes: Arc<EtcdEndpoints>,
 }
 
-impl Etcd {
+impl EtcdTransport {
     /// A transport without peers, in a closed cluster. Connections to peers with `https` URLs use
     /// the TLS settings in `security`.
     #[must_use]
@@ -38,11 +38,12 @@ impl Etcd {
     ) -> Self {
         let connector =
             connection::connector(security, options.connect_timeout, options.local_address);
-        let dialer = Dialer { connector, routing: watch::Sender::default() };
-        let local = LocalMember { options, dialer, runtime, sink, meters: Meters::default() };
-        let peers = Peers::new(local, |remote| remote.spawn(serve(Arc::clone(&remote.line))));
+        let dialer = EtcdDialer { connector, routing: watch::Sender::default() };
+        let local = EtcdLocal { options, dialer, runtime, sink, meters: TrafficMeters::default() };
+        let peers =
+            EtcdPeers::new(local, |remote| remote.spawn(serve_peer(Arc::clone(&remote.link))));
         let peers = Arc::new(peers);
-        Self { routes: Arc::new(PeerRoutes::new(Arc::clone(&peers))), peers }
+        Self { routes: Arc::new(EtcdEndpoints::new(Arc::clone(&peers))), peers }
     }
 
     /// The paths for raft messages, snapshots and leases, and the page with this member's standing.
@@ -59,47 +60,47 @@ impl Etcd {
 
     /// Whether this member is not among the peers, and has called in etcd's protocol.
     #[must_use]
-    pub fn is_stranger(&self, id: NodeId) -> bool {
-        let has_called = self.routing().borrow().strangers.contains(&id);
-        has_called && !self.peers.is_removed(id)
+    pub fn is_unlisted_peer(&self, id: NodeId) -> bool {
+        let has_connected = self.routing().borrow().unlisted.contains(&id);
+        has_connected && !self.peers.is_removed(id)
     }
 
-    fn routing(&self) -> &watch::Sender<Routing> {
+    fn routing(&self) -> &watch::Sender<EtcdRouting> {
         &self.peers.local().dialer.routing
     }
 
-    fn ask(&self, to: NodeId, ticket: CallTicket, request: Bytes, token: Option<String>) {
-        let ask = move |line, question| questions::ask(line, question, token);
-        self.peers.call(to, ticket, request, ask);
+    fn send_rpc(&self, to: NodeId, ticket: CallTicket, request: Bytes, token: Option<String>) {
+        let send = move |link, request_bytes| rpc::send_rpc(link, request_bytes, token);
+        self.peers.call(to, ticket, request, send);
     }
 
     /// The program of a trusted peer that has called: an etcd that reads this member's messages, or
     /// an etcdd that has sent a probe since the last call of this method.
-    pub(crate) async fn inbound_program(&self, id: NodeId) -> Option<PeerProgram> {
-        let line = Arc::clone(&self.peers.get(id)?.line);
-        let is_reading = line.kept().writer(StreamKind::Messages).is_some();
-        let (source, program) = {
-            let kept = line.kept();
-            let mut caller = kept.caller.lock();
-            let probed = caller.take_if(|(_, program)| matches!(program, PeerProgram::Etcdd(_)));
-            probed.or(caller.filter(|_| is_reading))?
+    pub(crate) async fn inbound_server_kind(&self, id: NodeId) -> Option<PeerProgram> {
+        let link = Arc::clone(&self.peers.get(id)?.link);
+        let is_reading = link.connection_state().writer(StreamKind::Messages).is_some();
+        let (source, server) = {
+            let connections = link.connection_state();
+            let mut caller = connections.last_inbound.lock();
+            let from_probe = caller.take_if(|(_, server)| matches!(server, PeerProgram::Etcdd(_)));
+            from_probe.or(caller.filter(|_| is_reading))?
         };
-        source.is_trusted_for(&line.peer.urls).await.then_some(program)
+        source.is_trusted_for(&link.peer.urls).await.then_some(server)
     }
 
     /// The headers with which this member's probes tell a peer its standing.
-    pub(crate) fn introduction(&self) -> Option<HeaderMap> {
+    pub(crate) fn probe_headers(&self) -> Option<HeaderMap> {
         let local = self.peers.local();
-        let standing = local.dialer.standing()?;
-        let request = wire::introduce(Request::builder(), &local.options, standing.open_at?);
-        request.header(wire::STANDING, wire::write_standing(standing)).headers_ref().cloned()
+        let status = local.dialer.status()?;
+        let request = wire::add_hello_headers(Request::builder(), &local.options, status.open_at?);
+        request.header(wire::STATUS_HEADER, wire::encode_status(status)).headers_ref().cloned()
     }
 }
 
-impl Transport for Etcd {
+impl Transport for EtcdTransport {
     fn send(&self, to: NodeId, lane: Lane, frame: Bytes) {
         let local = self.peers.local();
-        if local.dialer.open_at().is_some() {
+        if local.dialer.mixed_version().is_some() {
             self.peers.send(to, lane, frame);
         } else {
             local.sink.unreachable(to);
@@ -107,7 +108,7 @@ impl Transport for Etcd {
     }
 
     fn call(&self, to: NodeId, ticket: CallTicket, request: Bytes) {
-        self.ask(to, ticket, request, None);
+        self.send_rpc(to, ticket, request, None);
     }
 
     fn send_snapshot(&self, to: NodeId, header: Bytes, source: Box<dyn Source>) {
@@ -115,22 +116,22 @@ impl Transport for Etcd {
     }
 
     fn set_peers(&self, peers: &[Peer]) {
-        let own = self.peers.local().options.id;
+        let local_id = self.peers.local().options.id;
         let ids: BTreeSet<NodeId> =
-            peers.iter().map(|peer| peer.id).filter(|id| *id != own).collect();
+            peers.iter().map(|peer| peer.id).filter(|id| *id != local_id).collect();
         // This comes first, so that a new peer that calls in between does not count as a stranger.
         self.routing().send_modify(|routing| {
-            routing.strangers.retain(|id| !ids.contains(id));
+            routing.unlisted.retain(|id| !ids.contains(id));
             routing.peers = ids;
         });
-        self.peers.set(peers);
+        self.peers.set_peers(peers);
     }
 
     fn set_removed(&self, members: &[NodeId]) {
-        self.peers.remove(members);
+        self.peers.set_removed(members);
         self.routing().send_modify(|routing| {
             routing.peers.retain(|id| !members.contains(id));
-            routing.strangers.retain(|id| !members.contains(id));
+            routing.unlisted.retain(|id| !members.contains(id));
         });
     }
 
@@ -144,7 +145,8 @@ impl Transport for Etcd {
 
     fn is_inbound_only(&self, peer: NodeId) -> bool {
         self.peers.get(peer).is_some_and(|remote| {
-            remote.line.dial_fails() && remote.line.kept().writer(StreamKind::Messages).is_some()
+            remote.link.is_dial_failing()
+                && remote.link.connection_state().writer(StreamKind::Messages).is_some()
         })
     }
 
@@ -156,27 +158,27 @@ impl Transport for Etcd {
         true
     }
 
-    fn set_standing(&self, standing: Standing) {
-        self.routing().send_modify(|routing| routing.standing = Some(standing));
+    fn set_standing(&self, status: Standing) {
+        self.routing().send_modify(|routing| routing.status = Some(status));
     }
 
     fn call_with_token(&self, to: NodeId, ticket: CallTicket, request: Bytes, token: &str) {
-        self.ask(to, ticket, request, Some(token.to_owned()));
+        self.send_rpc(to, ticket, request, Some(token.to_owned()));
     }
 }
 
 /// Serves a peer until the task is dropped. It only waits while the cluster has never been open.
-async fn serve(line: Arc<PeerLink>) {
-    line.local.dialer.until(|routing| routing.is_open()).await;
-    Box::pin(serve_open(&line)).await;
+async fn serve_peer(link: Arc<EtcdLink>) {
+    link.local.dialer.wait_until(|routing| routing.is_mixed()).await;
+    Box::pin(run_streams(&link)).await;
 }
 
-async fn serve_open(line: &PeerLink) {
+async fn run_streams(link: &EtcdLink) {
     tokio::join!(
-        sending::run(line, Lane::Heartbeat),
-        sending::run(line, Lane::Append),
-        sending::run(line, Lane::Bulk),
-        receiving::run(line, StreamKind::Appends),
-        receiving::run(line, StreamKind::Messages),
+        sending::run(link, Lane::Heartbeat),
+        sending::run(link, Lane::Append),
+        sending::run(link, Lane::Bulk),
+        receiving::run(link, StreamKind::Appends),
+        receiving::run(link, StreamKind::Messages),
     );
 }

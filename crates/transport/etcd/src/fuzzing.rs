@@ -5,12 +5,17 @@ use bytes::Bytes;
 use units::NodeId;
 use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
-use crate::connection::Reply;
+use crate::connection::HttpReply;
 use crate::stream::{StreamDecoder, StreamKind};
-use crate::{message, questions};
+use crate::{message, rpc};
 
 /// The frames before the first error, for each kind of stream that could consist of these chunks.
-pub fn frames(chunks: &[&[u8]], from: NodeId, to: NodeId, bytes_max: usize) -> [Vec<Bytes>; 2] {
+pub fn decode_frames(
+    chunks: &[&[u8]],
+    from: NodeId,
+    to: NodeId,
+    bytes_max: usize,
+) -> [Vec<Bytes>; 2] {
     StreamKind::ALL.map(|kind| {
         let (mut decoder, mut frames) = (StreamDecoder::new(kind, from, to, bytes_max), Vec::new());
         for chunk in chunks {
@@ -25,8 +30,7 @@ pub fn frames(chunks: &[&[u8]], from: NodeId, to: NodeId, bytes_max: usize) -> [
 }
 
 /// The answer in the body of etcd's response, if that has either succeeded or failed.
-pub fn answer(question: PeerRequest, body: &Bytes) -> Option<PeerResponse> {
+pub fn decode_response(rpc: PeerRequest, body: &Bytes) -> Option<PeerResponse> {
     let mut statuses = [StatusCode::OK, StatusCode::NOT_FOUND].into_iter();
-    statuses
-        .find_map(|status| questions::answer_in(question, &Reply { status, body: body.clone() }))
+    statuses.find_map(|status| rpc::decode_response(rpc, &HttpReply { status, body: body.clone() }))
 }

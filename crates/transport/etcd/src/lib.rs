@@ -7,8 +7,8 @@
 //!   send_snapshot ──► POST /raft/snapshot ──► Sink::snapshot
 //! ```
 //!
-//! [`Etcd`] speaks the protocol over HTTP/1.1. A [`Prober`] finds out which program a peer runs.
-//! [`Mixed`] uses both to choose the protocol for each peer.
+//! [`EtcdTransport`] speaks the protocol over HTTP/1.1. A [`Prober`] finds out which program a peer runs.
+//! [`MixedTransport`] uses both to choose the protocol for each peer.
 //!
 //! Unlike other transports, this one reads frames and questions, because it translates them. As in
 //! etcd, all messages except appends share one stream, so a large proposal can delay a heartbeat.
@@ -42,7 +42,7 @@
 //!
 //! # Where to start
 //!
-//! [`Etcd`], then the modules `sending`, `receiving` and `routes`.
+//! [`EtcdTransport`], then the modules `sending`, `receiving` and `routes`.
 
 mod connection;
 mod etcd;
@@ -52,14 +52,14 @@ mod link;
 mod message;
 mod mixed;
 mod probe;
-mod questions;
 mod receiving;
 mod routes;
+mod rpc;
 mod sending;
 mod snapshot;
 mod stream;
 mod wire;
 
-pub use self::etcd::Etcd;
-pub use self::mixed::Mixed;
-pub use self::probe::{ExpectedCluster, ProbeError, Probed, Prober};
+pub use self::etcd::EtcdTransport;
+pub use self::mixed::MixedTransport;
+pub use self::probe::{ExpectedCluster, ProbeError, ProbeResult, Prober};

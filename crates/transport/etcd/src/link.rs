@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use transport::Standing;
 use units::NodeId;
 
-use crate::connection::{Connection, Reply};
+use crate::connection::{Http1Connection, HttpReply};
 use crate::stream::StreamKind;
 use crate::wire;
 
@@ -25,38 +25,38 @@ const CONNECTIONS_MAX: usize = 64;
 
 /// How long an idle connection is used again. etcd closes it after five seconds, and a request
 /// that is sent at that moment is lost.
-const IDLE_MAX: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why nothing is sent in a closed cluster.
-pub(crate) const CLOSED: &str = "the cluster is closed for etcd";
+pub(crate) const NOT_MIXED: &str = "the cluster is closed for etcd";
 
-pub(crate) type LocalMember = links::LocalMember<Dialer>;
-pub(crate) type PeerLink = links::PeerLink<Dialer>;
-pub(crate) type Peers = links::Peers<Dialer>;
+pub(crate) type EtcdLocal = links::LocalMember<EtcdDialer>;
+pub(crate) type EtcdLink = links::PeerLink<EtcdDialer>;
+pub(crate) type EtcdPeers = links::PeerTable<EtcdDialer>;
 
 /// Connects to peers, and knows which of them are to be connected.
-pub(crate) struct Dialer {
+pub(crate) struct EtcdDialer {
     pub(crate) connector: Connector,
-    pub(crate) routing: watch::Sender<Routing>,
+    pub(crate) routing: watch::Sender<EtcdRouting>,
 }
 
-impl links::Dialer for Dialer {
-    type Kept = Arc<PeerConnections>;
+impl links::Dialer for EtcdDialer {
+    type ConnectionState = Arc<PeerConnections>;
 }
 
-impl Dialer {
+impl EtcdDialer {
     /// `None` until the member has started.
-    pub(crate) fn standing(&self) -> Option<Standing> {
-        self.routing.borrow().standing
+    pub(crate) fn status(&self) -> Option<Standing> {
+        self.routing.borrow().status
     }
 
     /// The version that this member reports, if the cluster is open.
-    pub(crate) fn open_at(&self) -> Option<[u16; 3]> {
-        self.standing()?.open_at
+    pub(crate) fn mixed_version(&self) -> Option<[u16; 3]> {
+        self.status()?.open_at
     }
 
     /// Waits until the condition holds.
-    pub(crate) async fn until(&self, condition: impl FnMut(&Routing) -> bool + Send) {
+    pub(crate) async fn wait_until(&self, condition: impl FnMut(&EtcdRouting) -> bool + Send) {
         let mut routing = self.routing.subscribe();
         // This fails only without a sender, and `self` is one.
         drop(routing.wait_for(condition).await);
@@ -65,29 +65,29 @@ impl Dialer {
 
 /// With which members this member speaks etcd's protocol.
 #[derive(Default)]
-pub(crate) struct Routing {
-    pub(crate) standing: Option<Standing>,
+pub(crate) struct EtcdRouting {
+    pub(crate) status: Option<Standing>,
     /// All peers, whichever program they run.
     pub(crate) peers: BTreeSet<NodeId>,
     /// The peers that run etcd.
     pub(crate) etcd_peers: BTreeSet<NodeId>,
     /// The admitted callers that are not among the peers.
-    pub(crate) strangers: BTreeSet<NodeId>,
+    pub(crate) unlisted: BTreeSet<NodeId>,
 }
 
-impl Routing {
-    pub(crate) fn is_open(&self) -> bool {
-        self.standing.is_some_and(|standing| standing.open_at.is_some())
+impl EtcdRouting {
+    pub(crate) fn is_mixed(&self) -> bool {
+        self.status.is_some_and(|status| status.open_at.is_some())
     }
 
     /// Whether this member reads the streams of the other one.
-    pub(crate) fn dials(&self, id: NodeId) -> bool {
-        self.is_open() && (self.etcd_peers.contains(&id) || self.strangers.contains(&id))
+    pub(crate) fn should_dial(&self, id: NodeId) -> bool {
+        self.is_mixed() && (self.etcd_peers.contains(&id) || self.unlisted.contains(&id))
     }
 
     /// Whether this is another member that has not been removed.
-    pub(crate) fn knows(&self, id: NodeId) -> bool {
-        self.peers.contains(&id) || self.strangers.contains(&id)
+    pub(crate) fn is_known(&self, id: NodeId) -> bool {
+        self.peers.contains(&id) || self.unlisted.contains(&id)
     }
 }
 
@@ -96,21 +96,21 @@ pub(crate) struct PeerConnections {
     /// The streams that the peer has opened, by `StreamKind as usize`.
     writers: Mutex<[Option<mpsc::Sender<Bytes>>; StreamKind::ALL.len()]>,
     /// Where the peer's newest stream or probe has come from, and the program that it has named.
-    pub(crate) caller: Mutex<Option<(links::ConnectionSource, transport::PeerProgram)>>,
+    pub(crate) last_inbound: Mutex<Option<(links::ConnectionSource, transport::PeerProgram)>>,
     /// Connections for further requests, each with the end of its latest one.
-    idle: Mutex<Vec<(Instant, Connection)>>,
+    idle: Mutex<Vec<(Instant, Http1Connection)>>,
     /// A permit for each question. Messages need none, so that they never wait for questions.
-    pub(crate) questions: Semaphore,
+    pub(crate) rpc_permits: Semaphore,
 }
 
 impl Default for PeerConnections {
     fn default() -> Self {
-        let questions = Semaphore::new(CONNECTIONS_MAX);
+        let rpc_permits = Semaphore::new(CONNECTIONS_MAX);
         Self {
             writers: Mutex::default(),
-            caller: Mutex::default(),
+            last_inbound: Mutex::default(),
             idle: Mutex::default(),
-            questions,
+            rpc_permits,
         }
     }
 }
@@ -131,13 +131,13 @@ impl PeerConnections {
         self.writers.lock()[kind as usize].clone().filter(|writer| !writer.is_closed())
     }
 
-    fn take_idle(&self) -> Option<Connection> {
+    fn take_idle(&self) -> Option<Http1Connection> {
         let mut idle = self.idle.lock();
-        idle.retain(|(since, _)| since.elapsed() < IDLE_MAX);
+        idle.retain(|(since, _)| since.elapsed() < IDLE_TIMEOUT);
         idle.pop().map(|(_, connection)| connection)
     }
 
-    fn keep_idle(&self, connection: Connection) {
+    fn put_idle(&self, connection: Http1Connection) {
         let mut idle = self.idle.lock();
         if idle.len() < CONNECTIONS_MAX {
             idle.push((Instant::now(), connection));
@@ -150,67 +150,67 @@ impl PeerConnections {
 pub(crate) enum ExchangeError {
     /// The peer has not received the request.
     #[error("{0}")]
-    Unsent(LinkError),
+    NotSent(LinkError),
     /// The peer may have acted on the request.
     #[error("{0}")]
-    Unanswered(LinkError),
+    NoResponse(LinkError),
 }
 
 /// Opens a new connection to the peer.
-pub(crate) async fn dial(line: &PeerLink) -> Result<Connection, LinkError> {
-    line.attempt(dial_current_url(line)).await
+pub(crate) async fn dial(link: &EtcdLink) -> Result<Http1Connection, LinkError> {
+    link.try_connect(dial_current_url(link)).await
 }
 
-async fn dial_current_url(line: &PeerLink) -> Result<Connection, LinkError> {
-    let url = line.url().ok_or(LinkError::NoUrl)?;
-    let connection = Connection::open(&line.local.dialer.connector, url).await;
-    connection.map_err(|why| LinkError::Connect(url.to_owned(), why.to_string()))
+async fn dial_current_url(link: &EtcdLink) -> Result<Http1Connection, LinkError> {
+    let url = link.url().ok_or(LinkError::NoUrl)?;
+    let connection = Http1Connection::open(&link.local.dialer.connector, url).await;
+    connection.map_err(|error| LinkError::Connect(url.to_owned(), error.to_string()))
 }
 
 /// Sends a request on an idle connection or on a new one. It is never sent twice, because a
 /// proposal would then be applied twice.
 pub(crate) async fn exchange(
-    line: &PeerLink,
+    link: &EtcdLink,
     request: Builder,
     body: Bytes,
-) -> Result<Reply, ExchangeError> {
-    let connections = line.kept();
+) -> Result<HttpReply, ExchangeError> {
+    let connections = link.connection_state();
     let mut connection = loop {
         let Some(mut idle) = connections.take_idle() else {
-            break dial(line).await.map_err(ExchangeError::Unsent)?;
+            break dial(link).await.map_err(ExchangeError::NotSent)?;
         };
         if idle.is_usable().await {
             break idle;
         }
     };
     let reply = connection.exchange(request, Body::from(body)).await;
-    let reply = reply.map_err(ExchangeError::Unanswered)?;
-    connections.keep_idle(connection);
+    let reply = reply.map_err(ExchangeError::NoResponse)?;
+    connections.put_idle(connection);
     Ok(reply)
 }
 
 /// Adds this member's introduction to a request. Fails in a closed cluster.
-pub(crate) fn introduced(line: &PeerLink, request: Builder) -> Result<Builder, LinkError> {
-    let version = line.local.dialer.open_at().ok_or(LinkError::Protocol(CLOSED))?;
-    Ok(wire::introduce(request, &line.local.options, version))
+pub(crate) fn with_hello(link: &EtcdLink, request: Builder) -> Result<Builder, LinkError> {
+    let version = link.local.dialer.mixed_version().ok_or(LinkError::Protocol(NOT_MIXED))?;
+    Ok(wire::add_hello_headers(request, &link.local.options, version))
 }
 
 /// Whether the peer has accepted a message or a snapshot that was posted.
-pub(crate) fn verdict(line: &PeerLink, reply: &Reply) -> Result<(), LinkError> {
+pub(crate) fn check_accepted(link: &EtcdLink, reply: &HttpReply) -> Result<(), LinkError> {
     if reply.status == StatusCode::NO_CONTENT {
         Ok(())
     } else {
-        Err(LinkError::Rejected(rejection(line, reply)))
+        Err(LinkError::Rejected(handle_rejection(link, reply)))
     }
 }
 
 /// Why the peer has rejected a stream, a message or a snapshot. If the reason is that this member
 /// was removed, reports that to the sink.
-pub(crate) fn rejection(line: &PeerLink, reply: &Reply) -> String {
+pub(crate) fn handle_rejection(link: &EtcdLink, reply: &HttpReply) -> String {
     // etcd also answers 403 to a message for another member, and a proxy can answer 403, too.
     let is_forbidden = reply.status == StatusCode::FORBIDDEN;
     if reply.status == StatusCode::GONE || (is_forbidden && reply.text().contains("removed")) {
-        line.local.sink.removed(line.peer.id);
+        link.local.sink.removed(link.peer.id);
     }
-    reply.unexpected()
+    reply.describe_unexpected()
 }

@@ -27,11 +27,12 @@ const SNAPSHOT_FIELD: u32 = 9;
 const RESPONSES_FIELD: u32 = 14;
 
 const MALFORMED: &str = "the bytes are not a raft message";
-const NOT_OF_A_LANE: &str = "members do not send this kind of message in a stream or the pipeline";
+const UNEXPECTED_KIND: &str =
+    "members do not send this kind of message in a stream or the pipeline";
 
 /// The first fields of a message. Decoding them reserves no memory for the others.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(crate) struct Envelope {
+pub(crate) struct MessageHead {
     #[prost(int32, tag = "1")]
     pub(crate) kind: i32,
     #[prost(uint64, tag = "2")]
@@ -42,15 +43,15 @@ pub(crate) struct Envelope {
 
 /// Decodes a message of a stream or of the pipeline.
 pub(crate) fn decode(bytes: Bytes) -> Result<Message, &'static str> {
-    check_before_decoding(&bytes)?;
+    check_nested_sizes(&bytes)?;
     Message::decode(bytes).map_err(|_| MALFORMED)
 }
 
 /// The frame for a message of etcd, and its lane.
 pub(crate) fn to_frame(mut message: Message) -> Result<(Lane, Bytes), &'static str> {
-    let lane = lane_of(message.r#type()).ok_or(NOT_OF_A_LANE)?;
+    let lane = lane_of(message.r#type()).ok_or(UNEXPECTED_KIND)?;
     message.snapshot = None;
-    remove_offer(&mut message);
+    strip_v2_offer(&mut message);
     let mut frame = Vec::with_capacity(1 + message.encoded_len());
     frame.push(FRAME_VERSION);
     message.encode(&mut frame).expect("a vector grows");
@@ -68,9 +69,10 @@ pub(crate) fn from_frame(
     let bytes = frame.slice(1..);
     let message = Message::decode(bytes.clone()).map_err(|_| MALFORMED)?;
     let kind = message.r#type();
-    let is_joint = message.entries.iter().any(|one| one.r#type() == EntryType::EntryConfChangeV2);
+    let is_joint =
+        message.entries.iter().any(|entry| entry.r#type() == EntryType::EntryConfChangeV2);
     match kind {
-        _ if lane_of(kind).is_none() => Err(NOT_OF_A_LANE),
+        _ if lane_of(kind).is_none() => Err(UNEXPECTED_KIND),
         _ if is_joint => Err("etcd cannot apply a ConfChangeV2"),
         MessageType::MsgApp if message.index() < floor.0 => {
             Err("the append begins before the cluster was opened for etcd")
@@ -91,7 +93,7 @@ pub(crate) fn from_frame(
 /// Clears `reject_hint` in a received append or heartbeat. By that field a leader asks its
 /// followers for frames of version 2, which this protocol cannot carry. A sender leaves the field,
 /// because etcd reads it only in the answer to an append.
-fn remove_offer(message: &mut Message) {
+fn strip_v2_offer(message: &mut Message) {
     if matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgHeartbeat) {
         message.reject_hint.take_if(|hint| *hint != 0);
     }
@@ -117,7 +119,7 @@ fn lane_of(kind: MessageType) -> Option<Lane> {
 
 /// Checks the nested messages before they are decoded, because they can take far more memory than
 /// their encoding.
-fn check_before_decoding(mut rest: &[u8]) -> Result<(), &'static str> {
+fn check_nested_sizes(mut rest: &[u8]) -> Result<(), &'static str> {
     let (mut entries, mut snapshot_bytes) = (0, 0);
     while !rest.is_empty() {
         let before = rest.len();
@@ -126,14 +128,14 @@ fn check_before_decoding(mut rest: &[u8]) -> Result<(), &'static str> {
         match field {
             ENTRIES_FIELD => entries += 1,
             SNAPSHOT_FIELD => snapshot_bytes += before - rest.len(),
-            RESPONSES_FIELD => return Err(NOT_OF_A_LANE),
+            RESPONSES_FIELD => return Err(UNEXPECTED_KIND),
             _ => {}
         }
     }
     if entries > ENTRIES_MAX {
         return Err("the message has too many entries");
     }
-    if snapshot_bytes > EMPTY_SNAPSHOT_BYTES_MAX { Err(NOT_OF_A_LANE) } else { Ok(()) }
+    if snapshot_bytes > EMPTY_SNAPSHOT_BYTES_MAX { Err(UNEXPECTED_KIND) } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use tokio::time;
 use transport::PeerProgram;
 use units::{ClusterId, NodeId};
 
-use crate::connection::{self, Connection, DialError, Reply};
-use crate::wire::{self, MEMBERS_PATH, PROBING_PATH, STANDING_PATH, VERSION_PATH};
+use crate::connection::{self, DialError, Http1Connection, HttpReply};
+use crate::wire::{self, MEMBERS_PATH, PROBING_PATH, STATUS_PATH, VERSION_PATH};
 
 /// Asks peers which program they run.
 #[derive(Clone, Debug)]
@@ -31,14 +31,14 @@ pub enum ExpectedCluster {
     /// The cluster with this id.
     Id(ClusterId),
     /// A cluster that has at least one of these members.
-    WithOneOf(Vec<NodeId>),
+    WithAnyMember(Vec<NodeId>),
 }
 
 /// What a probe has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Probed {
+pub struct ProbeResult {
     /// The program that the peer runs.
-    pub program: PeerProgram,
+    pub server: PeerProgram,
     /// The version of the peer's cluster, or `None` if it is not decided yet.
     pub cluster_version: Option<[u16; 3]>,
 }
@@ -79,101 +79,103 @@ impl Prober {
     /// # Errors
     ///
     /// When no member answers. The error is [`ProbeError::Absent`] only if that is so for all URLs.
-    pub async fn probe(&self, urls: &[String]) -> Result<Probed, ProbeError> {
-        self.probe_as(urls, &HeaderMap::new()).await
+    pub async fn probe(&self, urls: &[String]) -> Result<ProbeResult, ProbeError> {
+        self.probe_with_headers(urls, &HeaderMap::new()).await
     }
 
     /// Like [`probe`](Self::probe), but introduces this member, in case the peer cannot dial it.
-    pub(crate) async fn probe_as(
+    pub(crate) async fn probe_with_headers(
         &self,
         urls: &[String],
-        own: &HeaderMap,
-    ) -> Result<Probed, ProbeError> {
+        headers: &HeaderMap,
+    ) -> Result<ProbeResult, ProbeError> {
         let mut absent = "the peer has no URL".to_owned();
         let mut failed = None;
         for url in urls {
-            match self.probe_at(url, own).await {
-                answer @ (Ok(_) | Err(ProbeError::Unavailable(_))) => return answer,
-                Err(ProbeError::Failed(why)) => failed = Some(format!("{url}: {why}")),
-                Err(ProbeError::Absent(why)) => absent = format!("{url}: {why}"),
+            match self.probe_url(url, headers).await {
+                result @ (Ok(_) | Err(ProbeError::Unavailable(_))) => return result,
+                Err(ProbeError::Failed(reason)) => failed = Some(format!("{url}: {reason}")),
+                Err(ProbeError::Absent(reason)) => absent = format!("{url}: {reason}"),
             }
         }
         Err(failed.map_or(ProbeError::Absent(absent), ProbeError::Failed))
     }
 
-    async fn probe_at(&self, url: &str, own: &HeaderMap) -> Result<Probed, ProbeError> {
-        let connection = match Connection::open(&self.connector, url).await {
+    async fn probe_url(&self, url: &str, headers: &HeaderMap) -> Result<ProbeResult, ProbeError> {
+        let connection = match Http1Connection::open(&self.connector, url).await {
             Ok(connection) => connection,
-            Err(DialError::Absent(why)) => return Err(ProbeError::Absent(why)),
-            Err(DialError::Handshake(why)) => return Err(ProbeError::Failed(why)),
+            Err(DialError::Unreachable(reason)) => return Err(ProbeError::Absent(reason)),
+            Err(DialError::Handshake(reason)) => return Err(ProbeError::Failed(reason)),
         };
         // A member that is busy or frozen must not pass for one that has stopped.
-        let silent = || ProbeError::Failed(format!("no answer within {:?}", self.timeout));
-        time::timeout(self.timeout, identify(connection, &self.expected, own))
+        let timed_out = || ProbeError::Failed(format!("no answer within {:?}", self.timeout));
+        time::timeout(self.timeout, identify(connection, &self.expected, headers))
             .await
-            .map_err(|_| silent())?
+            .map_err(|_| timed_out())?
     }
 }
 
 /// Uses one connection, so that all answers come from the same process.
 async fn identify(
-    mut connection: Connection,
+    mut connection: Http1Connection,
     expected: &ExpectedCluster,
-    own: &HeaderMap,
-) -> Result<Probed, ProbeError> {
-    let reply = page(&mut connection, VERSION_PATH).await?;
+    headers: &HeaderMap,
+) -> Result<ProbeResult, ProbeError> {
+    let reply = fetch(&mut connection, VERSION_PATH).await?;
     if reply.status == StatusCode::SERVICE_UNAVAILABLE {
         return Err(ProbeError::Unavailable(reply.text()));
     }
     let versions = wire::read_versions(&reply.body).filter(|_| reply.status == StatusCode::OK);
-    let versions = versions.ok_or_else(|| unexpected(VERSION_PATH, &reply))?;
+    let versions = versions.ok_or_else(|| unexpected_response(VERSION_PATH, &reply))?;
     let request =
-        own.iter().fold(Request::get(STANDING_PATH), |it, (name, value)| it.header(name, value));
+        headers.iter().fold(Request::get(STATUS_PATH), |request_builder, (name, value)| {
+            request_builder.header(name, value)
+        });
     let reply = connection.exchange(request, Body::empty()).await;
-    let reply = reply.map_err(|why| ProbeError::Failed(format!("{STANDING_PATH}: {why}")))?;
-    let program = match reply.status {
-        StatusCode::OK => match wire::read_standing(&reply.body) {
-            Some(standing) => PeerProgram::Etcdd(standing),
-            None => return Err(unexpected(STANDING_PATH, &reply)),
+    let reply = reply.map_err(|reason| ProbeError::Failed(format!("{STATUS_PATH}: {reason}")))?;
+    let server = match reply.status {
+        StatusCode::OK => match wire::decode_status(&reply.body) {
+            Some(status) => PeerProgram::Etcdd(status),
+            None => return Err(unexpected_response(STATUS_PATH, &reply)),
         },
         StatusCode::SERVICE_UNAVAILABLE => {
             return Err(ProbeError::Absent("the member has not started yet".to_owned()));
         }
         StatusCode::NOT_FOUND => {
-            let reply = page(&mut connection, PROBING_PATH).await?;
+            let reply = fetch(&mut connection, PROBING_PATH).await?;
             match reply.status {
                 StatusCode::OK => PeerProgram::Etcd(versions.server),
                 StatusCode::NOT_FOUND => PeerProgram::EtcddWithoutOpenClusters,
-                _ => return Err(unexpected(PROBING_PATH, &reply)),
+                _ => return Err(unexpected_response(PROBING_PATH, &reply)),
             }
         }
-        _ => return Err(unexpected(STANDING_PATH, &reply)),
+        _ => return Err(unexpected_response(STATUS_PATH, &reply)),
     };
     check_cluster(&mut connection, expected).await?;
-    Ok(Probed { program, cluster_version: versions.cluster })
+    Ok(ProbeResult { server, cluster_version: versions.cluster })
 }
 
 /// Fails if the peer's list of members shows another cluster. A member that has not joined its
 /// cluster yet has an empty list.
 async fn check_cluster(
-    connection: &mut Connection,
+    connection: &mut Http1Connection,
     expected: &ExpectedCluster,
 ) -> Result<(), ProbeError> {
     if *expected == ExpectedCluster::Any {
         return Ok(());
     }
-    let failed = |why: links::LinkError| ProbeError::Failed(format!("{MEMBERS_PATH}: {why}"));
+    let failed = |reason: links::LinkError| ProbeError::Failed(format!("{MEMBERS_PATH}: {reason}"));
     let response = connection.send(Request::get(MEMBERS_PATH), Body::empty()).await;
     let response = response.map_err(failed)?;
-    let Some(cluster) = wire::cluster(response.headers()) else { return Ok(()) };
-    let reply = Reply::read(response).await.map_err(failed)?;
+    let Some(cluster) = wire::parse_cluster_id(response.headers()) else { return Ok(()) };
+    let reply = HttpReply::read(response).await.map_err(failed)?;
     let is_foreign = match expected {
         ExpectedCluster::Any => false,
         ExpectedCluster::Id(id) => *id != cluster,
-        ExpectedCluster::WithOneOf(ids) => {
-            let listed: Vec<Member> = serde_json::from_slice(&reply.body)
-                .map_err(|_| unexpected(MEMBERS_PATH, &reply))?;
-            !listed.is_empty() && !listed.iter().any(|member| ids.contains(&NodeId(member.id)))
+        ExpectedCluster::WithAnyMember(ids) => {
+            let members: Vec<Member> = serde_json::from_slice(&reply.body)
+                .map_err(|_| unexpected_response(MEMBERS_PATH, &reply))?;
+            !members.is_empty() && !members.iter().any(|member| ids.contains(&NodeId(member.id)))
         }
     };
     if is_foreign {
@@ -184,11 +186,11 @@ async fn check_cluster(
     Ok(())
 }
 
-async fn page(connection: &mut Connection, path: &str) -> Result<Reply, ProbeError> {
+async fn fetch(connection: &mut Http1Connection, path: &str) -> Result<HttpReply, ProbeError> {
     let reply = connection.exchange(Request::get(path), Body::empty()).await;
-    reply.map_err(|why| ProbeError::Failed(format!("{path}: {why}")))
+    reply.map_err(|reason| ProbeError::Failed(format!("{path}: {reason}")))
 }
 
-fn unexpected(path: &str, reply: &Reply) -> ProbeError {
-    ProbeError::Failed(format!("{path}: {}", reply.unexpected()))
+fn unexpected_response(path: &str, reply: &HttpReply) -> ProbeError {
+    ProbeError::Failed(format!("{path}: {}", reply.describe_unexpected()))
 }

@@ -11,32 +11,32 @@ use tokio::time;
 use tracing::{debug, info, warn};
 use units::NodeId;
 
-use crate::connection::{Connection, Reply};
-use crate::link::{self, LocalMember, PeerLink};
+use crate::connection::{Http1Connection, HttpReply};
+use crate::link::{self, EtcdLink, EtcdLocal};
 use crate::message;
-use crate::stream::{STALL_MAX, StreamDecoder, StreamKind};
+use crate::stream::{STREAM_TIMEOUT, StreamDecoder, StreamKind};
 use crate::wire::{RAFT_TO, STREAM_PREFIX};
 
 /// Why a message for another member is rejected. etcd's text.
 pub(crate) const TO_MISMATCH: &str = "to field mismatch";
 
 /// Reads a stream whenever the peer is to be dialed, until the task is dropped.
-pub(crate) async fn run(line: &PeerLink, kind: StreamKind) {
-    let (dialer, id) = (&line.local.dialer, line.peer.id);
+pub(crate) async fn run(link: &EtcdLink, kind: StreamKind) {
+    let (dialer, id) = (&link.local.dialer, link.peer.id);
     loop {
-        dialer.until(move |routing| routing.dials(id)).await;
+        dialer.wait_until(move |routing| routing.should_dial(id)).await;
         tokio::select! {
             biased;
-            () = dialer.until(move |routing| !routing.dials(id)) => {}
-            () = keep_reading(line, kind) => {}
+            () = dialer.wait_until(move |routing| !routing.should_dial(id)) => {}
+            () = reconnect_loop(link, kind) => {}
         }
-        line.set_open(kind.lane(), None);
+        link.set_lane_dialed(kind.lane(), None);
     }
 }
 
 /// Passes a message that `peer` has sent to the sink.
 pub(crate) fn deliver(
-    local: &LocalMember,
+    local: &EtcdLocal,
     peer: NodeId,
     message: Message,
 ) -> Result<(), &'static str> {
@@ -46,7 +46,7 @@ pub(crate) fn deliver(
     // A follower passes these on with their first sender, and the answer goes to that member.
     let is_forwarded = matches!(message.r#type(), MessageType::MsgProp | MessageType::MsgReadIndex);
     let from = if is_forwarded { NodeId(message.from()) } else { peer };
-    if from != peer && !local.dialer.routing.borrow().knows(from) {
+    if from != peer && !local.dialer.routing.borrow().is_known(from) {
         debug!("remote-peer-id" = %peer, "sender" = %from, "dropped a request of no other member");
         return Ok(());
     }
@@ -55,90 +55,90 @@ pub(crate) fn deliver(
     Ok(())
 }
 
-async fn keep_reading(line: &PeerLink, kind: StreamKind) {
-    let mut complained = String::new();
+async fn reconnect_loop(link: &EtcdLink, kind: StreamKind) {
+    let mut last_error = String::new();
     loop {
-        let why = session(line, kind).await;
+        let reason = connect_and_read(link, kind).await;
         // The stream was connected since the last warning, so the same reason is logged again.
-        if line.is_open(kind.lane()) {
-            complained.clear();
+        if link.is_lane_dialed(kind.lane()) {
+            last_error.clear();
         }
-        line.set_open(kind.lane(), None);
+        link.set_lane_dialed(kind.lane(), None);
         // Each reason is logged once, because a peer that is away would fill the log.
-        if why != complained {
+        if reason != last_error {
             warn!(
                 "stream-reader-type" = kind.name(),
-                "local-member-id" = %line.local.options.id,
-                "remote-peer-id" = %line.peer.id,
-                "error" = why,
+                "local-member-id" = %link.local.options.id,
+                "remote-peer-id" = %link.peer.id,
+                "error" = reason,
                 "lost TCP streaming connection with remote peer"
             );
-            complained = why;
+            last_error = reason;
         }
-        line.pause().await;
+        link.wait_for_retry().await;
     }
 }
 
 /// Opens the stream and reads it to its end. Returns why it ended.
-async fn session(line: &PeerLink, kind: StreamKind) -> String {
-    let mut connection = match link::dial(line).await {
+async fn connect_and_read(link: &EtcdLink, kind: StreamKind) -> String {
+    let mut connection = match link::dial(link).await {
         Ok(connection) => connection,
-        Err(why) => return why.to_string(),
+        Err(reason) => return reason.to_string(),
     };
-    let timeout = line.local.options.connect_timeout.max(STALL_MAX);
-    let opened = time::timeout(timeout, open(line, &mut connection, kind)).await;
+    let timeout = link.local.options.connect_timeout.max(STREAM_TIMEOUT);
+    let opened = time::timeout(timeout, request_stream(link, &mut connection, kind)).await;
     let body = match opened.unwrap_or_else(|_| Err(LinkError::NoResponse)) {
         Ok(body) => body,
-        Err(why) => {
-            line.try_next_url();
-            return why.to_string();
+        Err(reason) => {
+            link.try_next_url();
+            return reason.to_string();
         }
     };
-    line.set_open(kind.lane(), Some(Instant::now()));
+    link.set_lane_dialed(kind.lane(), Some(Instant::now()));
     info!(
         "stream-reader-type" = kind.name(),
-        "local-member-id" = %line.local.options.id,
-        "remote-peer-id" = %line.peer.id,
+        "local-member-id" = %link.local.options.id,
+        "remote-peer-id" = %link.peer.id,
         "established TCP streaming connection with remote peer"
     );
-    match read(line, kind, body).await {
+    match read_stream(link, kind, body).await {
         Ok(()) => "the peer ended the stream".to_owned(),
-        Err(why) => {
-            line.meter.broken();
-            why.to_string()
+        Err(reason) => {
+            link.meter.record_receive_failure();
+            reason.to_string()
         }
     }
 }
 
-async fn open(
-    line: &PeerLink,
-    connection: &mut Connection,
+async fn request_stream(
+    link: &EtcdLink,
+    connection: &mut Http1Connection,
     kind: StreamKind,
 ) -> Result<Body, LinkError> {
-    let path = format!("{STREAM_PREFIX}{}/{}", kind.name(), line.local.options.id);
-    let request = Request::get(path).header(RAFT_TO, line.peer.id.to_string());
-    let response = connection.send(link::introduced(line, request)?, Body::empty()).await?;
+    let path = format!("{STREAM_PREFIX}{}/{}", kind.name(), link.local.options.id);
+    let request = Request::get(path).header(RAFT_TO, link.peer.id.to_string());
+    let response = connection.send(link::with_hello(link, request)?, Body::empty()).await?;
     if response.status() == StatusCode::OK {
         return Ok(response.into_body());
     }
-    let reply = Reply::read(response).await?;
-    Err(LinkError::Rejected(link::rejection(line, &reply)))
+    let reply = HttpReply::read(response).await?;
+    Err(LinkError::Rejected(link::handle_rejection(link, &reply)))
 }
 
-async fn read(line: &PeerLink, kind: StreamKind, body: Body) -> Result<(), LinkError> {
-    let options = &line.local.options;
-    let mut decoder = StreamDecoder::new(kind, line.peer.id, options.id, options.frame_bytes_max);
+async fn read_stream(link: &EtcdLink, kind: StreamKind, body: Body) -> Result<(), LinkError> {
+    let options = &link.local.options;
+    let mut decoder = StreamDecoder::new(kind, link.peer.id, options.id, options.frame_bytes_max);
     let mut chunks = body.into_data_stream();
     loop {
-        let chunk = match time::timeout(STALL_MAX, chunks.next()).await {
+        let chunk = match time::timeout(STREAM_TIMEOUT, chunks.next()).await {
             Ok(Some(chunk)) => chunk.map_err(LinkError::broken)?,
             Ok(None) => return Ok(()),
-            Err(_) => return Err(LinkError::Silent(STALL_MAX)),
+            Err(_) => return Err(LinkError::Silent(STREAM_TIMEOUT)),
         };
-        line.meter.received(chunk.len());
+        link.meter.record_received(chunk.len());
         decoder.push(&chunk);
         while let Some(message) = decoder.poll().map_err(LinkError::Protocol)? {
-            deliver(&line.local, line.peer.id, message).map_err(LinkError::Protocol)?;
+            deliver(&link.local, link.peer.id, message).map_err(LinkError::Protocol)?;
         }
     }
 }

@@ -17,70 +17,70 @@ use tracing::warn;
 use transport::Lane;
 use units::{Index, NodeId};
 
-use crate::link::{self, CLOSED, LocalMember, PeerLink};
+use crate::link::{self, EtcdLink, EtcdLocal, NOT_MIXED};
 use crate::message;
-use crate::stream::{STALL_MAX, StreamKind};
+use crate::stream::{STREAM_TIMEOUT, StreamKind};
 use crate::wire::{PIPELINE_PATH, PROTOBUF};
 
 /// How many records wait for a stream's connection: enough to fill one write with small ones.
 /// Further messages wait in their lanes, which also limit the bytes.
-const RECORDS_AHEAD: usize = 16;
+const BUFFERED_RECORDS_MAX: usize = 16;
 
-/// How long a stream is idle before it carries a keep-alive: a third of [`STALL_MAX`], as in etcd.
+/// How long a stream is idle before it carries a keep-alive: a third of [`STREAM_TIMEOUT`], as in etcd.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(1666);
 
 /// Sends the frames of a lane in their order, until the task is dropped.
-pub(crate) async fn run(line: &PeerLink, lane: Lane) {
-    let queue = &line.queues[lane as usize];
-    let mut batches = queue.outgoing();
-    let mut complained = String::new();
+pub(crate) async fn run(link: &EtcdLink, lane: Lane) {
+    let queue = &link.queues[lane as usize];
+    let mut batches = queue.new_reader();
+    let mut last_error = String::new();
     while let Some(batch) = batches.next().await {
         for frame in batch {
-            let floor = line.local.dialer.standing().map_or(Index(0), |standing| standing.floor);
+            let floor = link.local.dialer.status().map_or(Index(0), |status| status.floor);
             let (kind, message) = match message::from_frame(&frame, floor) {
                 Ok(translated) => translated,
-                Err(why) => {
-                    report_loss(line, lane, why, &mut complained);
+                Err(reason) => {
+                    report_loss(link, lane, reason, &mut last_error);
                     continue;
                 }
             };
-            if let Err(why) = transmit(line, kind, message).await {
+            if let Err(reason) = transmit(link, kind, message).await {
                 // Waiting frames would be outdated when the next attempt succeeds.
                 queue.clear();
-                report_loss(line, lane, &why.to_string(), &mut complained);
+                report_loss(link, lane, &reason.to_string(), &mut last_error);
                 break;
             }
-            complained.clear();
+            last_error.clear();
         }
     }
 }
 
 /// Logs each reason once, because a peer that is away would fill the log.
-fn report_loss(line: &PeerLink, lane: Lane, why: &str, complained: &mut String) {
-    line.local.sink.unreachable(line.peer.id);
-    if complained.as_str() != why {
+fn report_loss(link: &EtcdLink, lane: Lane, reason: &str, last_error: &mut String) {
+    link.local.sink.unreachable(link.peer.id);
+    if last_error.as_str() != reason {
         warn!(
-            "local-member-id" = %line.local.options.id,
-            "remote-peer-id" = %line.peer.id,
+            "local-member-id" = %link.local.options.id,
+            "remote-peer-id" = %link.peer.id,
             "lane" = lane_name(lane),
-            "error" = why,
+            "error" = reason,
             "failed to send a message to etcd"
         );
-        why.clone_into(complained);
+        reason.clone_into(last_error);
     }
 }
 
-async fn transmit(line: &PeerLink, kind: MessageType, message: Bytes) -> Result<(), LinkError> {
-    if line.local.dialer.open_at().is_none() {
-        return Err(LinkError::Protocol(CLOSED));
+async fn transmit(link: &EtcdLink, kind: MessageType, message: Bytes) -> Result<(), LinkError> {
+    if link.local.dialer.mixed_version().is_none() {
+        return Err(LinkError::Protocol(NOT_MIXED));
     }
-    let connections = line.kept();
-    let attached = |stream: StreamKind| Some((stream, connections.writer(stream)?));
-    let appends = attached(StreamKind::Appends).filter(|_| kind == MessageType::MsgApp);
-    let Some((stream, writer)) = appends.or_else(|| attached(StreamKind::Messages)) else {
-        return post(line, message).await;
+    let connections = link.connection_state();
+    let find_stream = |stream: StreamKind| Some((stream, connections.writer(stream)?));
+    let appends = find_stream(StreamKind::Appends).filter(|_| kind == MessageType::MsgApp);
+    let Some((stream, writer)) = appends.or_else(|| find_stream(StreamKind::Messages)) else {
+        return post(link, message).await;
     };
-    let written = writer.send_timeout(stream.record(&message), STALL_MAX).await;
+    let written = writer.send_timeout(stream.encode_record(&message), STREAM_TIMEOUT).await;
     written.map_err(|_| {
         connections.detach(stream, &writer);
         LinkError::StreamBlocked(stream.name())
@@ -88,32 +88,34 @@ async fn transmit(line: &PeerLink, kind: MessageType, message: Bytes) -> Result<
 }
 
 /// Sends one message through the pipeline.
-async fn post(line: &PeerLink, message: Bytes) -> Result<(), LinkError> {
+async fn post(link: &EtcdLink, message: Bytes) -> Result<(), LinkError> {
     let request = Request::post(PIPELINE_PATH).header(header::CONTENT_TYPE, PROTOBUF);
-    let exchange = link::exchange(line, link::introduced(line, request)?, message);
-    match time::timeout(line.local.options.call_timeout, exchange).await {
-        Ok(reply) => {
-            link::verdict(line, &reply.map_err(|error| LinkError::Broken(error.to_string()))?)
-        }
+    let exchange = link::exchange(link, link::with_hello(link, request)?, message);
+    match time::timeout(link.local.options.call_timeout, exchange).await {
+        Ok(reply) => link::check_accepted(
+            link,
+            &reply.map_err(|error| LinkError::Broken(error.to_string()))?,
+        ),
         Err(_) => Err(LinkError::NoResponse),
     }
 }
 
 /// The body of a stream that the peer has requested. It ends when the peer requests another one of
 /// its kind, when the peer is removed, and when the cluster is closed.
-pub(crate) fn open_stream(line: &PeerLink, kind: StreamKind) -> Body {
-    let (writer, records) = mpsc::channel(RECORDS_AHEAD);
-    line.kept().attach(kind, writer);
+pub(crate) fn open_stream(link: &EtcdLink, kind: StreamKind) -> Body {
+    let (writer, records) = mpsc::channel(BUFFERED_RECORDS_MAX);
+    link.connection_state().attach(kind, writer);
     // Messages in the new stream can overtake those in the pipeline or in the former stream.
-    line.local.sink.unreachable(line.peer.id);
-    let writing = StreamWriter { local: Arc::clone(&line.local), to: line.peer.id, kind, records };
-    Body::from_stream(stream::unfold(writing, next_record))
+    link.local.sink.unreachable(link.peer.id);
+    let body_source =
+        StreamWriter { local: Arc::clone(&link.local), to: link.peer.id, kind, records };
+    Body::from_stream(stream::unfold(body_source, next_record))
 }
 
-/// The source of a stream's body. It does not hold the [`PeerLink`], so that the stream ends with
+/// The source of a stream's body. It does not hold the [`EtcdLink`], so that the stream ends with
 /// the link.
 struct StreamWriter {
-    local: Arc<LocalMember>,
+    local: Arc<EtcdLocal>,
     to: NodeId,
     kind: StreamKind,
     records: mpsc::Receiver<Bytes>,
@@ -127,12 +129,12 @@ impl Drop for StreamWriter {
 }
 
 async fn next_record(
-    mut writing: StreamWriter,
+    mut body_source: StreamWriter,
 ) -> Option<(Result<Bytes, Infallible>, StreamWriter)> {
-    let record = match time::timeout(KEEP_ALIVE_INTERVAL, writing.records.recv()).await {
+    let record = match time::timeout(KEEP_ALIVE_INTERVAL, body_source.records.recv()).await {
         Ok(record) => record?,
-        Err(_) => writing.kind.keep_alive(),
+        Err(_) => body_source.kind.keep_alive(),
     };
-    let is_open = writing.local.dialer.open_at().is_some();
-    is_open.then_some((Ok(record), writing))
+    let is_mixed = body_source.local.dialer.mixed_version().is_some();
+    is_mixed.then_some((Ok(record), body_source))
 }

@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use links::LinkError;
-use links::{OutgoingSnapshot, Piece, SILENCE_MAX, TransferError};
+use links::{OutgoingSnapshot, STALL_TIMEOUT, SnapshotMessage, TransferError};
 use prost::Message as _;
 use proto::raftpb::MessageType;
 use tls::innermost;
@@ -19,9 +19,9 @@ use tokio::time;
 use transport::{ETCD_SNAPSHOT, UnreadableSnapshot};
 use units::NodeId;
 
-use crate::link::{self, PeerLink};
-use crate::message::Envelope;
-use crate::stream::{NUMBER_BYTES, StreamKind, at_most};
+use crate::link::{self, EtcdLink};
+use crate::message::MessageHead;
+use crate::stream::{StreamKind, U64_BYTES, checked_length};
 use crate::wire::SNAPSHOT_PATH;
 
 /// The longest message of a snapshot. etcd's value.
@@ -29,122 +29,131 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// How long the peer may take for one piece, or for its answer. etcd syncs the whole file at once
 /// before it answers, so it needs longer than a member of etcdd.
-const PROGRESS_TIMEOUT: Duration = SILENCE_MAX.saturating_mul(2);
+const PROGRESS_TIMEOUT: Duration = STALL_TIMEOUT.saturating_mul(2);
 
-const UNREAD: &str = "the snapshot could not be read to its end";
+const INCOMPLETE: &str = "the snapshot could not be read to its end";
 
 /// Sends a snapshot on a connection of its own and waits for the peer's verdict. Returns the length
 /// of the content.
 pub(crate) async fn transmit(
-    line: Arc<PeerLink>,
-    departing: OutgoingSnapshot,
+    link: Arc<EtcdLink>,
+    snapshot: OutgoingSnapshot,
 ) -> Result<u64, TransferError> {
-    departing.carry(&line.local, |pieces| carry(&line, pieces)).await
+    snapshot.send_with(&link.local, |messages| try_upload(&link, messages)).await
 }
 
 /// Reports every failure as a rejection, so that an error of the source takes precedence.
-async fn carry(line: &PeerLink, pieces: mpsc::Receiver<Piece>) -> Result<(), TransferError> {
-    upload(line, pieces).await.map_err(|error| TransferError::Rejected(error.to_string()))
+async fn try_upload(
+    link: &EtcdLink,
+    messages: mpsc::Receiver<SnapshotMessage>,
+) -> Result<(), TransferError> {
+    upload(link, messages).await.map_err(|error| TransferError::Rejected(error.to_string()))
 }
 
-async fn upload(line: &PeerLink, mut pieces: mpsc::Receiver<Piece>) -> Result<(), LinkError> {
-    let Some(Piece::Header(head)) = pieces.recv().await else {
-        return Err(LinkError::Protocol(UNREAD));
+async fn upload(
+    link: &EtcdLink,
+    mut messages: mpsc::Receiver<SnapshotMessage>,
+) -> Result<(), LinkError> {
+    let Some(SnapshotMessage::Header(snapshot_header)) = messages.recv().await else {
+        return Err(LinkError::Protocol(INCOMPLETE));
     };
-    let message = head
+    let message = snapshot_header
         .strip_prefix(ETCD_SNAPSHOT)
         .ok_or(LinkError::Protocol("the snapshot is not in etcd's format"))?;
-    check(message, line.local.options.id, line.peer.id).map_err(LinkError::Protocol)?;
-    let announcement = StreamKind::Messages.record(message);
+    check_snap_message(message, link.local.options.id, link.peer.id)
+        .map_err(LinkError::Protocol)?;
+    let prefix = StreamKind::Messages.encode_record(message);
     // The source may take long for its first chunk, and etcd ends an upload that pauses.
-    let Some(Piece::Content(first)) = pieces.recv().await else {
-        return Err(LinkError::Protocol(UNREAD));
+    let Some(SnapshotMessage::Content(first)) = messages.recv().await else {
+        return Err(LinkError::Protocol(INCOMPLETE));
     };
     let request =
         Request::post(SNAPSHOT_PATH).header(header::CONTENT_TYPE, "application/octet-stream");
-    let request = link::introduced(line, request)?;
-    let mut connection = link::dial(line).await?;
+    let request = link::with_hello(link, request)?;
+    let mut connection = link::dial(link).await?;
     let progress = Arc::new(Notify::new());
-    let rest = stream::try_unfold((pieces, Arc::clone(&progress)), next_chunk);
-    let body = Body::from_stream(stream::iter([Ok(announcement), Ok(first)]).chain(rest));
+    let rest = stream::try_unfold((messages, Arc::clone(&progress)), next_chunk);
+    let body = Body::from_stream(stream::iter([Ok(prefix), Ok(first)]).chain(rest));
     let mut sending = Box::pin(connection.exchange(request, body));
     loop {
         tokio::select! {
-            reply = &mut sending => return link::verdict(line, &reply?),
-            moved = time::timeout(PROGRESS_TIMEOUT, progress.notified()) => {
-                moved.map_err(|_| LinkError::Stalled(PROGRESS_TIMEOUT))?;
+            reply = &mut sending => return link::check_accepted(link, &reply?),
+            notified = time::timeout(PROGRESS_TIMEOUT, progress.notified()) => {
+                notified.map_err(|_| LinkError::Stalled(PROGRESS_TIMEOUT))?;
             }
         }
     }
 }
 
 /// The remaining pieces of an upload, and the signal that the connection has taken one.
-type Upload = (mpsc::Receiver<Piece>, Arc<Notify>);
+type UploadState = (mpsc::Receiver<SnapshotMessage>, Arc<Notify>);
 
-async fn next_chunk((mut pieces, progress): Upload) -> io::Result<Option<(Bytes, Upload)>> {
-    let piece = pieces.recv().await;
+async fn next_chunk(
+    (mut messages, progress): UploadState,
+) -> io::Result<Option<(Bytes, UploadState)>> {
+    let next = messages.recv().await;
     progress.notify_one();
-    match piece {
-        Some(Piece::Content(content)) => Ok(Some((content, (pieces, progress)))),
-        Some(Piece::End { .. }) => Ok(None),
+    match next {
+        Some(SnapshotMessage::Content(content)) => Ok(Some((content, (messages, progress)))),
+        Some(SnapshotMessage::End { .. }) => Ok(None),
         // The error breaks the connection. If the body ended, etcd would load a truncated file.
-        Some(Piece::Header(_)) | None => Err(io::Error::other(UNREAD)),
+        Some(SnapshotMessage::Header(_)) | None => Err(io::Error::other(INCOMPLETE)),
     }
 }
 
 /// A snapshot whose message has arrived.
-pub(crate) struct AnnouncedSnapshot {
+pub(crate) struct SnapshotUpload {
     pub(crate) header: Bytes,
     pub(crate) content: BoxStream<'static, Result<Bytes, UnreadableSnapshot>>,
 }
 
 /// Reads the message at the beginning of a request's body.
-pub(crate) async fn read_announcement(
+pub(crate) async fn read_snapshot_header(
     body: Body,
     from: NodeId,
     to: NodeId,
-) -> Result<AnnouncedSnapshot, LinkError> {
+) -> Result<SnapshotUpload, LinkError> {
     let mut chunks = body.into_data_stream();
     let mut buffer = BytesMut::new();
-    fill(&mut buffer, &mut chunks, NUMBER_BYTES).await?;
-    let length = at_most(buffer.get_u64(), MESSAGE_BYTES_MAX);
+    fill_buffer(&mut buffer, &mut chunks, U64_BYTES).await?;
+    let length = checked_length(buffer.get_u64(), MESSAGE_BYTES_MAX);
     let length =
         length.ok_or(LinkError::Protocol("the snapshot's message exceeds the size limit"))?;
     // The file has at least one byte.
-    fill(&mut buffer, &mut chunks, length + 1).await?;
+    fill_buffer(&mut buffer, &mut chunks, length + 1).await?;
     let message = buffer.split_to(length);
-    check(&message, from, to).map_err(LinkError::Protocol)?;
-    let rest = chunks.map_err(unreadable);
+    check_snap_message(&message, from, to).map_err(LinkError::Protocol)?;
+    let rest = chunks.map_err(read_error);
     let content = stream::iter([Ok(buffer.freeze())]).chain(rest).boxed();
-    Ok(AnnouncedSnapshot { header: [ETCD_SNAPSHOT, &message[..]].concat().into(), content })
+    Ok(SnapshotUpload { header: [ETCD_SNAPSHOT, &message[..]].concat().into(), content })
 }
 
-fn unreadable(error: axum::Error) -> UnreadableSnapshot {
+fn read_error(error: axum::Error) -> UnreadableSnapshot {
     UnreadableSnapshot(innermost(&error))
 }
 
 /// Reads until the buffer has at least this many bytes.
-async fn fill(
+async fn fill_buffer(
     buffer: &mut BytesMut,
     chunks: &mut BodyDataStream,
     bytes: usize,
 ) -> Result<(), LinkError> {
     while buffer.len() < bytes {
-        match time::timeout(SILENCE_MAX, chunks.next()).await {
+        match time::timeout(STALL_TIMEOUT, chunks.next()).await {
             Ok(Some(chunk)) => buffer.extend_from_slice(&chunk.map_err(LinkError::broken)?),
             Ok(None) => {
                 return Err(LinkError::Protocol("the snapshot ends before its file begins"));
             }
-            Err(_) => return Err(LinkError::Silent(SILENCE_MAX)),
+            Err(_) => return Err(LinkError::Silent(STALL_TIMEOUT)),
         }
     }
     Ok(())
 }
 
 /// Checks that a message announces a snapshot from one member to the other.
-fn check(message: &[u8], from: NodeId, to: NodeId) -> Result<(), &'static str> {
-    let expected = Envelope { kind: MessageType::MsgSnap as i32, to: to.0, from: from.0 };
-    if Envelope::decode(message).is_ok_and(|envelope| envelope == expected) {
+fn check_snap_message(message: &[u8], from: NodeId, to: NodeId) -> Result<(), &'static str> {
+    let expected = MessageHead { kind: MessageType::MsgSnap as i32, to: to.0, from: from.0 };
+    if MessageHead::decode(message).is_ok_and(|envelope| envelope == expected) {
         Ok(())
     } else {
         Err("the message does not announce a snapshot from this sender to this receiver")

@@ -14,16 +14,16 @@ use units::NodeId;
 use crate::message::{self, ENTRIES_MAX};
 
 /// How long one read or write of a stream may take. etcd's value.
-pub(crate) const STALL_MAX: Duration = Duration::from_secs(5);
+pub(crate) const STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The length of a number.
-pub(crate) const NUMBER_BYTES: usize = 8;
+pub(crate) const U64_BYTES: usize = 8;
 
 /// The forms of records in `msgapp`: a keep-alive, entries that continue the previous append, and
 /// a whole append.
 const KEEP_ALIVE: u8 = 0;
 const CONTINUATION: u8 = 1;
-const WHOLE: u8 = 2;
+const FULL_APPEND: u8 = 2;
 
 /// The keep-alive of `message`: a heartbeat whose receiver and sender are 0.
 const LINK_HEARTBEAT: &[u8] = b"\x08\x08\x10\x00\x18\x00";
@@ -59,10 +59,10 @@ impl StreamKind {
     }
 
     /// The record for an encoded message.
-    pub(crate) fn record(self, message: &[u8]) -> Bytes {
-        let mut record = BytesMut::with_capacity(1 + NUMBER_BYTES + message.len());
+    pub(crate) fn encode_record(self, message: &[u8]) -> Bytes {
+        let mut record = BytesMut::with_capacity(1 + U64_BYTES + message.len());
         if self == Self::Appends {
-            record.put_u8(WHOLE);
+            record.put_u8(FULL_APPEND);
         }
         record.put_u64(message.len() as u64);
         record.put_slice(message);
@@ -73,7 +73,7 @@ impl StreamKind {
     pub(crate) fn keep_alive(self) -> Bytes {
         match self {
             Self::Appends => Bytes::from_static(&[KEEP_ALIVE]),
-            Self::Messages => self.record(LINK_HEARTBEAT),
+            Self::Messages => self.encode_record(LINK_HEARTBEAT),
         }
     }
 }
@@ -88,11 +88,11 @@ pub(crate) struct StreamDecoder {
     /// The term of the latest append, and the index at which it ended.
     term: u64,
     index: u64,
-    continuation: Option<Continuation>,
+    continuation: Option<PartialAppend>,
 }
 
 /// A continuation that has not arrived whole.
-struct Continuation {
+struct PartialAppend {
     count: usize,
     entries: Vec<Entry>,
     /// How many bytes the remaining entries may have.
@@ -120,7 +120,7 @@ impl StreamDecoder {
     }
 
     fn poll_message(&mut self) -> Result<Option<Message>, &'static str> {
-        while let Some(bytes) = self.take_sized(0, self.bytes_max)? {
+        while let Some(bytes) = self.take_prefixed(0, self.bytes_max)? {
             let message = message::decode(bytes)?;
             let is_anonymous = message.from() == 0 && message.to() == 0;
             if !(is_anonymous && message.r#type() == MessageType::MsgHeartbeat) {
@@ -139,14 +139,16 @@ impl StreamDecoder {
                 None => return Ok(None),
                 Some(KEEP_ALIVE) => self.buffer.advance(1),
                 Some(CONTINUATION) => {
-                    let Some(count) = self.number_at(1) else { return Ok(None) };
-                    let count = at_most(count, ENTRIES_MAX).ok_or(TOO_LONG)?;
-                    self.buffer.advance(1 + NUMBER_BYTES);
+                    let Some(count) = self.peek_u64(1) else { return Ok(None) };
+                    let count = checked_length(count, ENTRIES_MAX).ok_or(TOO_LONG)?;
+                    self.buffer.advance(1 + U64_BYTES);
                     let (entries, bytes_left) = (Vec::new(), self.bytes_max);
-                    self.continuation = Some(Continuation { count, entries, bytes_left });
+                    self.continuation = Some(PartialAppend { count, entries, bytes_left });
                 }
-                Some(WHOLE) => {
-                    let Some(bytes) = self.take_sized(1, self.bytes_max)? else { return Ok(None) };
+                Some(FULL_APPEND) => {
+                    let Some(bytes) = self.take_prefixed(1, self.bytes_max)? else {
+                        return Ok(None);
+                    };
                     let append = message::decode(bytes)?;
                     self.term = append.term();
                     self.index = append.entries.last().map_or(append.index(), Entry::index);
@@ -159,20 +161,20 @@ impl StreamDecoder {
 
     fn poll_continuation(
         &mut self,
-        mut continuation: Continuation,
+        mut continuation: PartialAppend,
     ) -> Result<Option<Message>, &'static str> {
         while continuation.entries.len() < continuation.count {
-            let Some(bytes) = self.take_sized(0, continuation.bytes_left)? else { break };
+            let Some(bytes) = self.take_prefixed(0, continuation.bytes_left)? else { break };
             continuation.bytes_left -= bytes.len();
             let entry = Entry::decode(bytes).map_err(|_| "the bytes are not a raft entry")?;
             continuation.entries.push(entry);
         }
-        let is_whole = continuation.entries.len() == continuation.count;
-        let Some(commit) = self.number_at(0).filter(|_| is_whole) else {
+        let is_complete = continuation.entries.len() == continuation.count;
+        let Some(commit) = self.peek_u64(0).filter(|_| is_complete) else {
             self.continuation = Some(continuation);
             return Ok(None);
         };
-        self.buffer.advance(NUMBER_BYTES);
+        self.buffer.advance(U64_BYTES);
         let previous = self.index;
         self.index = previous.checked_add(continuation.count as u64).ok_or("an index overflows")?;
         Ok(Some(Message {
@@ -189,28 +191,28 @@ impl StreamDecoder {
     }
 
     /// Takes the length at `offset` and the bytes that it announces, if all have arrived.
-    fn take_sized(
+    fn take_prefixed(
         &mut self,
         offset: usize,
         bytes_max: usize,
     ) -> Result<Option<Bytes>, &'static str> {
-        let Some(length) = self.number_at(offset) else { return Ok(None) };
-        let length = at_most(length, bytes_max).ok_or(TOO_LONG)?;
-        if self.buffer.len() - offset - NUMBER_BYTES < length {
+        let Some(length) = self.peek_u64(offset) else { return Ok(None) };
+        let length = checked_length(length, bytes_max).ok_or(TOO_LONG)?;
+        if self.buffer.len() - offset - U64_BYTES < length {
             return Ok(None);
         }
-        self.buffer.advance(offset + NUMBER_BYTES);
+        self.buffer.advance(offset + U64_BYTES);
         Ok(Some(self.buffer.split_to(length).freeze()))
     }
 
-    fn number_at(&self, offset: usize) -> Option<u64> {
-        let number = self.buffer.get(offset..)?.first_chunk::<NUMBER_BYTES>()?;
+    fn peek_u64(&self, offset: usize) -> Option<u64> {
+        let number = self.buffer.get(offset..)?.first_chunk::<U64_BYTES>()?;
         Some(u64::from_be_bytes(*number))
     }
 }
 
 /// A length or count that a peer has sent, unless it exceeds the limit.
-pub(crate) fn at_most(number: u64, limit: usize) -> Option<usize> {
+pub(crate) fn checked_length(number: u64, limit: usize) -> Option<usize> {
     usize::try_from(number).ok().filter(|number| *number <= limit)
 }
 

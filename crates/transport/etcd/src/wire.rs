@@ -2,7 +2,7 @@
 
 use axum::http::HeaderMap;
 use axum::http::request::Builder;
-use links::{Introduction, Options};
+use links::{Options, PeerHello};
 use serde_json::{Value, json};
 use state::Version;
 use transport::Standing;
@@ -25,12 +25,12 @@ pub(crate) const PROMOTE_PREFIX: &str = "/members/promote/";
 pub(crate) const STREAM_PREFIX: &str = "/raft/stream/";
 
 /// The only path that etcd does not have.
-pub(crate) const STANDING_PATH: &str = "/etcdd/standing";
+pub(crate) const STATUS_PATH: &str = "/etcdd/standing";
 
 pub(crate) const CLUSTER_ID: &str = "x-etcd-cluster-id";
 pub(crate) const RAFT_TO: &str = "x-raft-to";
 pub(crate) const SERVER_VERSION: &str = "x-server-version";
-pub(crate) const STANDING: &str = "x-etcdd-standing";
+pub(crate) const STATUS_HEADER: &str = "x-etcdd-standing";
 const MIN_CLUSTER_VERSION: &str = "x-min-cluster-version";
 const PEER_URLS: &str = "x-peerurls";
 const SERVER_FROM: &str = "x-server-from";
@@ -45,22 +45,22 @@ const VERSION_MIN: [u16; 3] = [3, 0, 0];
 const URLS_MAX: usize = 16;
 
 /// Adds the headers with which this member introduces itself.
-pub(crate) fn introduce(request: Builder, options: &Options, version: [u16; 3]) -> Builder {
+pub(crate) fn add_hello_headers(request: Builder, options: &Options, version: [u16; 3]) -> Builder {
     request
         .header(SERVER_FROM, options.id.to_string())
         .header(CLUSTER_ID, options.cluster.to_string())
-        .header(SERVER_VERSION, version_text(version))
-        .header(MIN_CLUSTER_VERSION, version_text(VERSION_MIN))
+        .header(SERVER_VERSION, format_version(version))
+        .header(MIN_CLUSTER_VERSION, format_version(VERSION_MIN))
         .header(PEER_URLS, options.urls.join(","))
 }
 
 /// Reads a caller's introduction. A caller that names no receiver means the member `local`. `None`
 /// if an id is missing or invalid.
-pub(crate) fn introduction(headers: &HeaderMap, local: NodeId) -> Option<Introduction> {
+pub(crate) fn parse_hello(headers: &HeaderMap, local: NodeId) -> Option<PeerHello> {
     let id = |name: &str| u64::from_str_radix(header(headers, name)?, 16).ok();
     let urls = header(headers, PEER_URLS).unwrap_or_default().split(',');
     let urls = urls.filter(|url| url.parse::<Url>().is_ok_and(|url| !url.is_quic()));
-    Some(Introduction {
+    Some(PeerHello {
         cluster: ClusterId(id(CLUSTER_ID)?),
         from: NodeId(id(SERVER_FROM).filter(|from| *from != 0)?),
         to: if headers.contains_key(RAFT_TO) { NodeId(id(RAFT_TO)?) } else { local },
@@ -69,15 +69,15 @@ pub(crate) fn introduction(headers: &HeaderMap, local: NodeId) -> Option<Introdu
 }
 
 /// The cluster that a response names.
-pub(crate) fn cluster(headers: &HeaderMap) -> Option<ClusterId> {
+pub(crate) fn parse_cluster_id(headers: &HeaderMap) -> Option<ClusterId> {
     u64::from_str_radix(header(headers, CLUSTER_ID)?, 16).ok().map(ClusterId)
 }
 
 /// Whether a caller and a member with this version accept each other. Patch numbers do not count.
-pub(crate) fn is_compatible(headers: &HeaderMap, own: [u16; 3]) -> bool {
+pub(crate) fn is_compatible(headers: &HeaderMap, local: [u16; 3]) -> bool {
     let version = |name: &str| header(headers, name).and_then(parse_version);
     version(SERVER_VERSION).is_some_and(|theirs| theirs >= VERSION_MIN)
-        && version(MIN_CLUSTER_VERSION).is_none_or(|needed| needed[..2] <= own[..2])
+        && version(MIN_CLUSTER_VERSION).is_none_or(|required| required[..2] <= local[..2])
 }
 
 /// The value of a header, if it is text.
@@ -85,7 +85,7 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
     headers.get(name)?.to_str().ok()
 }
 
-pub(crate) fn version_text([major, minor, patch]: [u16; 3]) -> String {
+pub(crate) fn format_version([major, minor, patch]: [u16; 3]) -> String {
     Version { major, minor, patch }.to_string()
 }
 
@@ -103,32 +103,32 @@ pub(crate) struct ReportedVersions {
     pub(crate) cluster: Option<[u16; 3]>,
 }
 
-pub(crate) fn read_versions(page: &[u8]) -> Option<ReportedVersions> {
-    let page: Value = serde_json::from_slice(page).ok()?;
-    let version = |name: &str| parse_version(page.get(name)?.as_str()?);
+pub(crate) fn read_versions(body: &[u8]) -> Option<ReportedVersions> {
+    let body: Value = serde_json::from_slice(body).ok()?;
+    let version = |name: &str| parse_version(body.get(name)?.as_str()?);
     let cluster = version("etcdcluster").filter(|cluster| *cluster > VERSION_MIN);
     Some(ReportedVersions { server: version("etcdserver")?, cluster })
 }
 
-pub(crate) fn write_standing(standing: Standing) -> String {
-    let page = json!({
-        "open_at": standing.open_at,
-        "level": standing.level,
-        "can_reopen": standing.can_reopen,
-        "floor": standing.floor.0,
+pub(crate) fn encode_status(status: Standing) -> String {
+    let body = json!({
+        "open_at": status.open_at,
+        "level": status.level,
+        "can_reopen": status.can_reopen,
+        "floor": status.floor.0,
     });
-    page.to_string()
+    body.to_string()
 }
 
 /// Ignores unknown fields, so that later versions can add some.
-pub(crate) fn read_standing(page: &[u8]) -> Option<Standing> {
-    let page: Value = serde_json::from_slice(page).ok()?;
-    let mut standing = Standing::default();
-    standing.open_at = serde_json::from_value(page.get("open_at")?.clone()).ok()?;
-    standing.level = u16::try_from(page.get("level")?.as_u64()?).ok()?;
-    standing.can_reopen = page.get("can_reopen")?.as_bool()?;
-    standing.floor = Index(page.get("floor")?.as_u64()?);
-    Some(standing)
+pub(crate) fn decode_status(body: &[u8]) -> Option<Standing> {
+    let body: Value = serde_json::from_slice(body).ok()?;
+    let mut status = Standing::default();
+    status.open_at = serde_json::from_value(body.get("open_at")?.clone()).ok()?;
+    status.level = u16::try_from(body.get("level")?.as_u64()?).ok()?;
+    status.can_reopen = body.get("can_reopen")?.as_bool()?;
+    status.floor = Index(body.get("floor")?.as_u64()?);
+    Some(status)
 }
 
 #[cfg(test)]
@@ -138,8 +138,8 @@ mod tests {
     #[test]
     fn versions_are_read_with_and_without_a_suffix() {
         let read = |server: &str, cluster: &str| {
-            let page = json!({ "etcdserver": server, "etcdcluster": cluster }).to_string();
-            read_versions(page.as_bytes()).map(|versions| (versions.server, versions.cluster))
+            let body = json!({ "etcdserver": server, "etcdcluster": cluster }).to_string();
+            read_versions(body.as_bytes()).map(|versions| (versions.server, versions.cluster))
         };
         assert_eq!(read("3.4.23", "3.4.0"), Some(([3, 4, 23], Some([3, 4, 0]))));
         assert_eq!(read("3.7.0-rc.1", "3.7.0+7"), Some(([3, 7, 0], Some([3, 7, 0]))));
@@ -149,29 +149,29 @@ mod tests {
     }
 
     #[test]
-    fn a_standing_survives_its_encoding() {
-        let mut open = Standing::default();
-        open.open_at = Some([3, 5, 0]);
-        open.floor = Index(u64::MAX);
-        let mut closed = Standing::default();
-        closed.level = 7;
-        closed.can_reopen = true;
-        for standing in [open, closed] {
-            assert_eq!(read_standing(write_standing(standing).as_bytes()), Some(standing));
+    fn the_mixed_cluster_status_round_trips() {
+        let mut mixed = Standing::default();
+        mixed.open_at = Some([3, 5, 0]);
+        mixed.floor = Index(u64::MAX);
+        let mut etcdd_only = Standing::default();
+        etcdd_only.level = 7;
+        etcdd_only.can_reopen = true;
+        for status in [mixed, etcdd_only] {
+            assert_eq!(decode_status(encode_status(status).as_bytes()), Some(status));
         }
-        assert_eq!(read_standing(b"{}"), None);
+        assert_eq!(decode_status(b"{}"), None);
     }
 
     #[test]
-    fn damaged_pages_cause_no_panic() {
+    fn corrupted_json_bodies_cause_no_panic() {
         let mut random = fastrand::Rng::with_seed(1);
-        let standing = write_standing(Standing::default());
-        for page in [standing.as_str(), r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#] {
+        let status = encode_status(Standing::default());
+        for body in [status.as_str(), r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#] {
             for _ in 0..2000 {
-                let mut page = page.as_bytes().to_vec();
-                let at = random.usize(..page.len());
-                page[at] = random.u8(..);
-                assert!(read_standing(&page).is_none() || read_versions(&page).is_none());
+                let mut body = body.as_bytes().to_vec();
+                let at = random.usize(..body.len());
+                body[at] = random.u8(..);
+                assert!(decode_status(&body).is_none() || read_versions(&body).is_none());
             }
         }
     }

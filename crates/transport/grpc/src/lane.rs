@@ -8,7 +8,7 @@ use futures_util::StreamExt;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use links::LinkError;
-use links::{Refusal, lane_name};
+use links::{HelloRejection, lane_name};
 use tls::innermost;
 use tokio::time;
 use tonic::{Response, Status, Streaming};
@@ -16,74 +16,75 @@ use tracing::{info, warn};
 use transport::Lane;
 
 use crate::dial::dial;
-use crate::link::{PeerLink, lane_request};
+use crate::link::{GrpcLink, lane_request};
 use crate::wire::generated::peer_client::PeerClient;
 use crate::wire::generated::{Batch, Nothing};
 use crate::{upgraded, wire};
 
 /// Keeps the lane connected until the task is dropped.
-pub(crate) async fn run(line: Arc<PeerLink>, lane: Lane) {
-    let queue = &line.queues[lane as usize];
-    let mut complained = String::new();
+pub(crate) async fn run(link: Arc<GrpcLink>, lane: Lane) {
+    let queue = &link.queues[lane as usize];
+    let mut last_error = String::new();
     loop {
-        let was_away = !line.is_open(Lane::Heartbeat);
-        let why = session(&line, lane).await;
+        let was_disconnected = !link.is_lane_dialed(Lane::Heartbeat);
+        let reason = connect_and_send(&link, lane).await;
         // An attempt from the time of a partition can fail after its end.
-        let has_returned = was_away && line.is_open(Lane::Heartbeat) && !line.is_open(lane);
+        let has_reconnected =
+            was_disconnected && link.is_lane_dialed(Lane::Heartbeat) && !link.is_lane_dialed(lane);
         // The lane was connected since the last warning, so the same reason is logged again.
-        if line.is_open(lane) {
-            complained.clear();
+        if link.is_lane_dialed(lane) {
+            last_error.clear();
         }
-        line.set_open(lane, None);
+        link.set_lane_dialed(lane, None);
         // Waiting frames would be outdated when the next attempt succeeds, unless the peer has just
         // returned: no member repeats a forwarded write. Frames that were sent may be lost.
-        if !has_returned && queue.clear() {
-            line.local.sink.unreachable(line.peer.id);
+        if !has_reconnected && queue.clear() {
+            link.local.sink.unreachable(link.peer.id);
         }
         // Each reason is logged once, because a peer that is away would fill the log.
-        if why != complained {
+        if reason != last_error {
             warn!(
-                "local-member-id" = %line.local.options.id,
-                "remote-peer-id" = %line.peer.id,
+                "local-member-id" = %link.local.options.id,
+                "remote-peer-id" = %link.peer.id,
                 "lane" = lane_name(lane),
-                "error" = why,
+                "error" = reason,
                 "lost TCP streaming connection with remote peer"
             );
-            complained = why;
+            last_error = reason;
         }
-        line.pause().await;
+        link.wait_for_retry().await;
     }
 }
 
 /// Connects the lane and waits until the connection ends. Returns why it ended.
-async fn session(line: &PeerLink, lane: Lane) -> String {
-    let answer = match line.attempt(open(line, lane)).await {
-        Ok(answer) => answer,
-        Err(why) => return why.to_string(),
+async fn connect_and_send(link: &GrpcLink, lane: Lane) -> String {
+    let response = match link.try_connect(open_stream(link, lane)).await {
+        Ok(response) => response,
+        Err(reason) => return reason.to_string(),
     };
-    let _counted = line.count_outgoing();
-    line.set_open(lane, Some(Instant::now()));
+    let _counted = link.track_outgoing();
+    link.set_lane_dialed(lane, Some(Instant::now()));
     info!(
-        "local-member-id" = %line.local.options.id,
-        "remote-peer-id" = %line.peer.id,
+        "local-member-id" = %link.local.options.id,
+        "remote-peer-id" = %link.peer.id,
         "lane" = lane_name(lane),
         "established TCP streaming connection with remote peer"
     );
-    let is_offered = wire::offers_upgrade(answer.metadata());
-    let mut answer = answer.into_inner();
+    let can_upgrade = wire::offers_upgrade(response.metadata());
+    let mut response = response.into_inner();
     let mut socket = tokio::select! {
-        ended = answer.message() => return match ended {
+        result = response.message() => return match result {
             Ok(_) => "the peer ended the stream".to_owned(),
-            Err(status) => reason(line, &status),
+            Err(status) => handle_status(link, &status),
         },
-        socket = upgrade(line, lane), if is_offered => socket,
+        socket = upgrade(link, lane), if can_upgrade => socket,
     };
     // This ends the gRPC stream. The peer ends its answer when it has delivered all frames of that
     // stream, so later frames cannot overtake them.
-    let frames = line.queues[lane as usize].continued();
-    match upgraded::idle_until(&mut socket, answer.message()).await {
-        Ok(Ok(_)) => drop(answer),
-        Ok(Err(status)) => return reason(line, &status),
+    let frames = link.queues[lane as usize].replace_reader();
+    match upgraded::pong_until(&mut socket, response.message()).await {
+        Ok(Ok(_)) => drop(response),
+        Ok(Err(status)) => return handle_status(link, &status),
         Err(error) => return error.to_string(),
     }
     let Err(error) = upgraded::send(socket, frames).await;
@@ -91,18 +92,18 @@ async fn session(line: &PeerLink, lane: Lane) -> String {
 }
 
 /// Opens an upgraded connection for the lane. If that fails, this function never returns.
-async fn upgrade(line: &PeerLink, lane: Lane) -> TokioIo<Upgraded> {
+async fn upgrade(link: &GrpcLink, lane: Lane) -> TokioIo<Upgraded> {
     // Connecting and the answer each have the timeout, as for the gRPC stream.
-    let timeout = line.local.options.connect_timeout.saturating_mul(2);
-    let why = match time::timeout(timeout, upgraded::connect(line, lane)).await {
+    let timeout = link.local.options.connect_timeout.saturating_mul(2);
+    let reason = match time::timeout(timeout, upgraded::connect(link, lane)).await {
         Ok(Ok(socket)) => return socket,
         Ok(Err(error)) => innermost(&*error),
         Err(elapsed) => elapsed.to_string(),
     };
     info!(
-        "remote-peer-id" = %line.peer.id,
+        "remote-peer-id" = %link.peer.id,
         "lane" = lane_name(lane),
-        "reason" = why,
+        "reason" = reason,
         "the connection to the peer was not upgraded; continuing with gRPC"
     );
     pending().await
@@ -110,19 +111,22 @@ async fn upgrade(line: &PeerLink, lane: Lane) -> TokioIo<Upgraded> {
 
 /// Connects and opens the lane's stream. The peer sends no messages on it, but it ends the stream
 /// to refuse this member.
-async fn open(line: &PeerLink, lane: Lane) -> Result<Response<Streaming<Nothing>>, LinkError> {
-    let mut client = PeerClient::new(dial(line).await?);
-    let batches = line.queues[lane as usize].outgoing().map(|frames| Batch { frames });
-    let request = lane_request(line, lane, batches);
-    let answer = time::timeout(line.local.options.connect_timeout, client.frames(request)).await;
-    let answer = answer.map_err(|_| LinkError::NoResponse)?;
-    answer.map_err(|status| LinkError::Rejected(reason(line, &status)))
+async fn open_stream(
+    link: &GrpcLink,
+    lane: Lane,
+) -> Result<Response<Streaming<Nothing>>, LinkError> {
+    let mut client = PeerClient::new(dial(link).await?);
+    let batches = link.queues[lane as usize].new_reader().map(|frames| Batch { frames });
+    let request = lane_request(link, lane, batches);
+    let response = time::timeout(link.local.options.connect_timeout, client.frames(request)).await;
+    let response = response.map_err(|_| LinkError::NoResponse)?;
+    response.map_err(|status| LinkError::Rejected(handle_status(link, &status)))
 }
 
 /// Why a stream ended. If the peer refuses this member as removed, reports that to the sink.
-fn reason(line: &PeerLink, status: &Status) -> String {
-    if wire::read_refusal(status) == Some(Refusal::Removed) {
-        line.local.sink.removed(line.peer.id);
+fn handle_status(link: &GrpcLink, status: &Status) -> String {
+    if wire::read_rejection(status) == Some(HelloRejection::Removed) {
+        link.local.sink.removed(link.peer.id);
     }
-    wire::described(status)
+    wire::describe_status(status)
 }

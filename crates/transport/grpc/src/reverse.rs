@@ -17,35 +17,35 @@ use tracing::debug;
 use transport::Lane;
 
 use crate::dial;
-use crate::link::{PeerLink, Peers, admit, introduced, message_bytes_max};
+use crate::link::{GrpcLink, GrpcPeers, admit, message_bytes_max, with_hello};
 use crate::wire::generated::peer_client::PeerClient;
 use crate::wire::generated::{LaneBatch, Nothing};
 
 /// The pause after a peer has declined. It accepts once it has applied this member's new URLs, or
 /// has been upgraded.
-const DECLINED_PAUSE: Duration = Duration::from_secs(1);
+const DECLINED_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Receives the peer's frames until the task is dropped.
-pub(crate) async fn run(line: Arc<PeerLink>) {
+pub(crate) async fn run(link: Arc<GrpcLink>) {
     loop {
-        line.pause().await;
+        link.wait_for_retry().await;
         // Only the lanes try to reach a peer that is away. They also log why that fails.
-        if line.is_open(Lane::Heartbeat)
-            && let Ok(channel) = dial::channel(&line).await
-            && let Err(status) = receive(&line, &channel).await
+        if link.is_lane_dialed(Lane::Heartbeat)
+            && let Ok(channel) = dial::rpc_channel(&link).await
+            && let Err(status) = receive(&link, &channel).await
         {
-            debug!("remote-peer-id" = %line.peer.id, "error" = %status, "a reverse stream ended");
-            dial::forget_if_lost(&line, &channel, &status);
+            debug!("remote-peer-id" = %link.peer.id, "error" = %status, "a reverse stream ended");
+            dial::evict_if_lost(&link, &channel, &status);
             if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) {
-                sleep(DECLINED_PAUSE).await;
+                sleep(DECLINED_RETRY_DELAY).await;
             }
         }
     }
 }
 
 /// The response to a peer's call.
-pub(crate) async fn send(
-    peers: &Peers,
+pub(crate) async fn serve_reverse_frames(
+    peers: &GrpcPeers,
     request: Request<Nothing>,
 ) -> Result<BoxStream<'static, Result<LaneBatch, Status>>, Status> {
     let from = admit(peers, request.metadata())?;
@@ -55,12 +55,12 @@ pub(crate) async fn send(
         )
     };
     let source = *request.extensions().get::<ConnectionSource>().ok_or_else(untrusted)?;
-    let (link, mut lanes) = peers.offer_inbound(from, source).await.ok_or_else(untrusted)?;
+    let (inbound, mut lanes) = peers.offer_inbound(from, source).await.ok_or_else(untrusted)?;
     let batches = stream::poll_fn(move |context| {
-        let _kept = &link;
+        let _inbound = &inbound;
         // The most urgent lane comes first.
-        for (lane, outgoing) in (0..).zip(&mut lanes) {
-            if let Poll::Ready(frames) = outgoing.poll_next_unpin(context) {
+        for (lane, reader) in (0..).zip(&mut lanes) {
+            if let Poll::Ready(frames) = reader.poll_next_unpin(context) {
                 return Poll::Ready(frames.map(|frames| Ok(LaneBatch { lane, frames })));
             }
         }
@@ -69,15 +69,15 @@ pub(crate) async fn send(
     Ok(batches.boxed())
 }
 
-async fn receive(line: &PeerLink, channel: &Channel) -> Result<(), Status> {
+async fn receive(link: &GrpcLink, channel: &Channel) -> Result<(), Status> {
     let mut client = PeerClient::new(channel.clone())
-        .max_decoding_message_size(message_bytes_max(&line.local.options));
-    let mut batches = client.reverse_frames(introduced(line, Nothing {})).await?.into_inner();
+        .max_decoding_message_size(message_bytes_max(&link.local.options));
+    let mut batches = client.reverse_frames(with_hello(link, Nothing {})).await?.into_inner();
     while let Some(LaneBatch { lane, frames }) = batches.message().await? {
         let lane = Lane::ALL.get(lane as usize).ok_or_else(|| Status::internal("unknown lane"))?;
         for frame in frames {
-            line.meter.received(frame.len());
-            line.local.sink.frame(line.peer.id, *lane, frame);
+            link.meter.record_received(frame.len());
+            link.local.sink.frame(link.peer.id, *lane, frame);
         }
     }
     Ok(())

@@ -6,33 +6,33 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
-use links::{IncomingSnapshots, Meter, NoAnswer, OpenStream, Refusal};
+use links::{HelloRejection, IncomingSnapshots, NoResponse, StreamGuard, TrafficMeter};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::debug;
 use transport::Lane;
 use units::NodeId;
 
-use crate::link::{Dialer, Peers, admit};
+use crate::link::{GrpcDialer, GrpcPeers, admit};
 use crate::wire;
 use crate::wire::generated::peer_server::Peer;
 use crate::wire::generated::{Answer, Batch, LaneBatch, Nothing, Piece, Question, Verdict};
 use crate::{reverse, snapshot};
 
 /// Serves `etcdd.peer.v1.Peer`.
-pub(crate) struct Service {
-    peers: Arc<Peers>,
-    arrivals: IncomingSnapshots<Dialer>,
+pub(crate) struct GrpcPeerService {
+    peers: Arc<GrpcPeers>,
+    snapshots: IncomingSnapshots<GrpcDialer>,
 }
 
-impl Service {
-    pub(crate) fn new(peers: Arc<Peers>) -> Self {
-        Self { arrivals: IncomingSnapshots::new(Arc::clone(peers.local())), peers }
+impl GrpcPeerService {
+    pub(crate) fn new(peers: Arc<GrpcPeers>) -> Self {
+        Self { snapshots: IncomingSnapshots::new(Arc::clone(peers.local())), peers }
     }
 }
 
 #[tonic::async_trait]
-impl Peer for Service {
+impl Peer for GrpcPeerService {
     type FramesStream = Pin<Box<dyn Stream<Item = Result<Nothing, Status>> + Send>>;
 
     async fn frames(
@@ -41,13 +41,13 @@ impl Peer for Service {
     ) -> Result<Response<Self::FramesStream>, Status> {
         let lane = IncomingLane::admit(&self.peers, request.metadata())?;
         // The answer has no messages. Polling it reads the lane, and it ends when the lane ends.
-        let answer = stream::try_unfold((lane, request), |(lane, request)| async move {
-            let drained = lane.drain(request.into_inner()).await;
-            drained.inspect_err(|status| lane.fail(status)).map(|()| None)
+        let response = stream::try_unfold((lane, request), |(lane, request)| async move {
+            let result = lane.drain(request.into_inner()).await;
+            result.inspect_err(|status| lane.record_failure(status)).map(|()| None)
         });
-        let mut answer = Response::<Self::FramesStream>::new(Box::pin(answer));
-        wire::offer_upgrade(answer.metadata_mut());
-        Ok(answer)
+        let mut response = Response::<Self::FramesStream>::new(Box::pin(response));
+        wire::offer_upgrade(response.metadata_mut());
+        Ok(response)
     }
 
     type ReverseFramesStream = Pin<Box<dyn Stream<Item = Result<LaneBatch, Status>> + Send>>;
@@ -56,7 +56,7 @@ impl Peer for Service {
         &self,
         request: Request<Nothing>,
     ) -> Result<Response<Self::ReverseFramesStream>, Status> {
-        reverse::send(&self.peers, request).await.map(Response::new)
+        reverse::serve_reverse_frames(&self.peers, request).await.map(Response::new)
     }
 
     type EchoStream = Streaming<Nothing>;
@@ -70,10 +70,10 @@ impl Peer for Service {
 
     async fn call(&self, request: Request<Question>) -> Result<Response<Answer>, Status> {
         let from = admit(&self.peers, request.metadata())?;
-        match links::answer(self.peers.local(), from, request.into_inner().request).await {
-            Ok(answer) => Ok(Response::new(Answer { answer: Some(answer) })),
-            Err(NoAnswer::None) => Ok(Response::new(Answer { answer: None })),
-            Err(error @ NoAnswer::Yet) => Err(Status::deadline_exceeded(error.to_string())),
+        match links::serve_rpc(self.peers.local(), from, request.into_inner().request).await {
+            Ok(response) => Ok(Response::new(Answer { answer: Some(response) })),
+            Err(NoResponse::Dropped) => Ok(Response::new(Answer { answer: None })),
+            Err(error @ NoResponse::TimedOut) => Err(Status::deadline_exceeded(error.to_string())),
         }
     }
 
@@ -82,8 +82,8 @@ impl Peer for Service {
         request: Request<Streaming<Piece>>,
     ) -> Result<Response<Verdict>, Status> {
         let from = admit(&self.peers, request.metadata())?;
-        let pieces = request.into_inner().map(snapshot::decode).boxed();
-        let verdict = match self.arrivals.receive(from, pieces).await {
+        let messages = request.into_inner().map(snapshot::decode).boxed();
+        let verdict = match self.snapshots.receive(from, messages).await {
             Ok(()) => Verdict { taken: true, reason: String::new() },
             Err(error) => Verdict { taken: false, reason: error.0 },
         };
@@ -93,36 +93,36 @@ impl Peer for Service {
 
 /// The incoming stream of one lane of one peer.
 pub(crate) struct IncomingLane {
-    peers: Arc<Peers>,
+    peers: Arc<GrpcPeers>,
     from: NodeId,
     lane: Lane,
-    meter: Arc<Meter>,
+    meter: Arc<TrafficMeter>,
     /// `None` if the peer was removed directly after it was admitted.
-    _counted: Option<OpenStream>,
+    _stream_guard: Option<StreamGuard>,
 }
 
 impl IncomingLane {
     /// Admits the caller of a request with this metadata.
-    pub(crate) fn admit(peers: &Arc<Peers>, metadata: &MetadataMap) -> Result<Self, Status> {
+    pub(crate) fn admit(peers: &Arc<GrpcPeers>, metadata: &MetadataMap) -> Result<Self, Status> {
         let (from, lane) = (admit(peers, metadata)?, wire::read_lane(metadata)?);
-        let meter = peers.local().meters.of(from);
-        let counted = peers.get(from).map(|remote| remote.line.count_incoming());
-        Ok(Self { peers: Arc::clone(peers), from, lane, meter, _counted: counted })
+        let meter = peers.local().meters.for_peer(from);
+        let stream_guard = peers.get(from).map(|remote| remote.link.track_incoming());
+        Ok(Self { peers: Arc::clone(peers), from, lane, meter, _stream_guard: stream_guard })
     }
 
     /// Passes a frame to the sink, unless the peer was removed after it opened this stream.
     pub(crate) fn deliver(&self, frame: Bytes) -> Result<(), Status> {
         if self.peers.is_removed(self.from) {
-            return Err(wire::refused(Refusal::Removed));
+            return Err(wire::rejection_status(HelloRejection::Removed));
         }
-        self.meter.received(frame.len());
+        self.meter.record_received(frame.len());
         self.peers.local().sink.frame(self.from, self.lane, frame);
         Ok(())
     }
 
     /// Counts the error that has ended the stream.
-    pub(crate) fn fail(&self, error: &dyn StdError) {
-        self.meter.broken();
+    pub(crate) fn record_failure(&self, error: &dyn StdError) {
+        self.meter.record_receive_failure();
         debug!("remote-peer-id" = %self.from, "error" = %error, "the stream of a peer ended");
     }
 

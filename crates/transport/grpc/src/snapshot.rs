@@ -5,89 +5,91 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use links::{OutgoingSnapshot, Piece, SILENCE_MAX, TransferError};
+use links::{OutgoingSnapshot, STALL_TIMEOUT, SnapshotMessage, TransferError};
 use tokio::sync::mpsc::Receiver;
 use tokio::time;
 use tonic::Status;
 use tonic::transport::Channel;
 use transport::UnreadableSnapshot;
 
-use crate::dial::dial_with;
-use crate::link::{self, PeerLink};
+use crate::dial::dial_with_ping_timeout;
+use crate::link::{self, GrpcLink};
 use crate::wire::generated;
 use crate::wire::generated::peer_client::PeerClient;
 use crate::wire::generated::{End, Verdict, piece};
 
 /// A ping waits behind all content in the socket and in the queues of a slow link.
-const PING_TIMEOUT: Duration = Duration::from_secs(30);
+const SNAPSHOT_PING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends a snapshot on a connection of its own and waits for the peer's verdict. Returns the length
 /// of the content.
 pub(crate) async fn transmit(
-    line: Arc<PeerLink>,
-    departing: OutgoingSnapshot,
+    link: Arc<GrpcLink>,
+    snapshot: OutgoingSnapshot,
 ) -> Result<u64, TransferError> {
-    let channel = line.attempt(dial_with(&line, PING_TIMEOUT)).await;
+    let channel = link.try_connect(dial_with_ping_timeout(&link, SNAPSHOT_PING_TIMEOUT)).await;
     let client =
         PeerClient::new(channel.map_err(|why| TransferError::Unreachable(why.to_string()))?);
-    departing.carry(&line.local, |pieces| carry(&line, client, pieces)).await
+    snapshot.send_with(&link.local, |messages| upload(&link, client, messages)).await
 }
 
-async fn carry(
-    line: &PeerLink,
+async fn upload(
+    link: &GrpcLink,
     mut client: PeerClient<Channel>,
-    pieces: Receiver<Piece>,
+    messages: Receiver<SnapshotMessage>,
 ) -> Result<(), TransferError> {
     let progress = Arc::new(AtomicU64::new(0));
-    let made = Arc::clone(&progress);
-    let pieces = stream::unfold(pieces, |mut pieces| async {
-        pieces.recv().await.map(|piece| (message(piece), pieces))
+    let counter = Arc::clone(&progress);
+    let messages = stream::unfold(messages, |mut messages| async {
+        messages.recv().await.map(|next| (encode(next), messages))
     });
-    let pieces = pieces.inspect(move |_| {
-        made.fetch_add(1, Ordering::Relaxed);
+    let messages = messages.inspect(move |_| {
+        counter.fetch_add(1, Ordering::Relaxed);
     });
-    let mut sending = Box::pin(client.snapshot(link::introduced(line, pieces)));
-    let mut seen = 0;
+    let mut sending = Box::pin(client.snapshot(link::with_hello(link, messages)));
+    let mut last_progress = 0;
     // The timeout starts again as long as the peer takes pieces.
     loop {
-        match time::timeout(SILENCE_MAX, &mut sending).await {
-            Ok(answer) => {
+        match time::timeout(STALL_TIMEOUT, &mut sending).await {
+            Ok(response) => {
                 let Verdict { taken, reason } =
-                    answer.map_err(described).map_err(TransferError::Interrupted)?.into_inner();
+                    response.map_err(status_text).map_err(TransferError::Interrupted)?.into_inner();
                 return if taken { Ok(()) } else { Err(TransferError::Rejected(reason)) };
             }
-            Err(_) if progress.load(Ordering::Relaxed) != seen => {
-                seen = progress.load(Ordering::Relaxed);
+            Err(_) if progress.load(Ordering::Relaxed) != last_progress => {
+                last_progress = progress.load(Ordering::Relaxed);
             }
             Err(_) => {
-                let why = format!("the peer accepted nothing for {} s", SILENCE_MAX.as_secs());
+                let why = format!("the peer accepted nothing for {} s", STALL_TIMEOUT.as_secs());
                 return Err(TransferError::Interrupted(why));
             }
         }
     }
 }
 
-fn message(piece: Piece) -> generated::Piece {
-    let piece = match piece {
-        Piece::Header(header) => piece::Piece::Header(header),
-        Piece::Content(content) => piece::Piece::Content(content),
-        Piece::End { bytes, checksum } => piece::Piece::End(End { bytes, checksum }),
+fn encode(body: SnapshotMessage) -> generated::Piece {
+    let body = match body {
+        SnapshotMessage::Header(header) => piece::Piece::Header(header),
+        SnapshotMessage::Content(content) => piece::Piece::Content(content),
+        SnapshotMessage::End { bytes, checksum } => piece::Piece::End(End { bytes, checksum }),
     };
-    generated::Piece { piece: Some(piece) }
+    generated::Piece { piece: Some(body) }
 }
 
 /// The piece in a message of a peer.
 pub(crate) fn decode(
     message: Result<generated::Piece, Status>,
-) -> Result<Piece, UnreadableSnapshot> {
-    match message.map_err(|status| UnreadableSnapshot(described(status)))?.piece {
-        Some(piece::Piece::Header(header)) => Ok(Piece::Header(header)),
-        Some(piece::Piece::Content(content)) => Ok(Piece::Content(content)),
-        Some(piece::Piece::End(End { bytes, checksum })) => Ok(Piece::End { bytes, checksum }),
+) -> Result<SnapshotMessage, UnreadableSnapshot> {
+    match message.map_err(|status| UnreadableSnapshot(status_text(status)))?.piece {
+        Some(piece::Piece::Header(header)) => Ok(SnapshotMessage::Header(header)),
+        Some(piece::Piece::Content(content)) => Ok(SnapshotMessage::Content(content)),
+        Some(piece::Piece::End(End { bytes, checksum })) => {
+            Ok(SnapshotMessage::End { bytes, checksum })
+        }
         None => Err(UnreadableSnapshot("the snapshot has a piece of unknown kind".to_owned())),
     }
 }
 
-fn described(status: Status) -> String {
+fn status_text(status: Status) -> String {
     status.message().to_owned()
 }

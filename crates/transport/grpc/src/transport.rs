@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Router;
 use bytes::Bytes;
-use links::{LocalMember, Meters, Options};
+use links::{LocalMember, Options, TrafficMeters};
 use tls::{Connector, Revocations, Settings};
 use tokio::runtime::Handle;
 use tonic::transport::Channel;
@@ -14,8 +14,8 @@ use tonic::{ConnectError, Status};
 use transport::{CallError, CallTicket, Lane, Peer, Sink, Source, Traffic, Transport};
 use units::NodeId;
 
-use crate::link::{self, Dialer, Openings, PeerLink, Peers};
-use crate::service::Service;
+use crate::link::{self, GrpcDialer, GrpcLink, GrpcPeers, PendingTunnels};
+use crate::service::GrpcPeerService;
 use crate::wire::generated::Question;
 use crate::wire::generated::peer_client::PeerClient;
 use crate::wire::generated::peer_server::{PeerServer, SERVICE_NAME};
@@ -24,7 +24,7 @@ use crate::{lane, reverse, snapshot, upgraded, wire};
 
 /// Sends frames over gRPC. Its tasks run on the given Tokio runtime, and end when it is dropped.
 pub struct Grpc {
-    peers: Arc<Peers>,
+    peers: Arc<GrpcPeers>,
 }
 
 impl Grpc {
@@ -55,18 +55,19 @@ impl Grpc {
                 .with_local_address(options.local_address)
                 .with_revocations(revocations)
         };
-        let dialer = Dialer {
+        let dialer = GrpcDialer {
             http1: connector(b"http/1.1"),
             http2: connector(b"h2"),
-            openings: Openings::default(),
+            pending_tunnels: PendingTunnels::default(),
         };
-        let local = LocalMember { options, dialer, runtime, sink, meters: Meters::default() };
-        let peers = Peers::new(local, |remote| {
+        let local =
+            LocalMember { options, dialer, runtime, sink, meters: TrafficMeters::default() };
+        let peers = GrpcPeers::new(local, |remote| {
             for lane in Lane::ALL {
-                remote.spawn(lane::run(Arc::clone(&remote.line), lane));
+                remote.spawn(lane::run(Arc::clone(&remote.link), lane));
             }
-            remote.spawn(reverse::run(Arc::clone(&remote.line)));
-            remote.spawn(link::report_ends(Arc::clone(&remote.line)));
+            remote.spawn(reverse::run(Arc::clone(&remote.link)));
+            remote.spawn(link::watch_for_exit(Arc::clone(&remote.link)));
         });
         Self { peers: Arc::new(peers) }
     }
@@ -76,11 +77,12 @@ impl Grpc {
     /// [`ConnectionSource`](crate::ConnectionSource) to the extensions of each request.
     pub fn router(&self) -> Router {
         let message_bytes_max = link::message_bytes_max(&self.peers.local().options);
-        let service = PeerServer::new(Service::new(Arc::clone(&self.peers)))
+        let service = PeerServer::new(GrpcPeerService::new(Arc::clone(&self.peers)))
             .max_decoding_message_size(message_bytes_max);
-        let calls = Router::new().route_service(&format!("/{SERVICE_NAME}/{{*method}}"), service);
-        let tunnels = tunnel::router(Arc::clone(&self.peers), calls.clone());
-        upgraded::router(Arc::clone(&self.peers)).merge(calls).merge(tunnels)
+        let grpc_routes =
+            Router::new().route_service(&format!("/{SERVICE_NAME}/{{*method}}"), service);
+        let tunnels = tunnel::router(Arc::clone(&self.peers), grpc_routes.clone());
+        upgraded::router(Arc::clone(&self.peers)).merge(grpc_routes).merge(tunnels)
     }
 }
 
@@ -90,7 +92,7 @@ impl Transport for Grpc {
     }
 
     fn call(&self, to: NodeId, ticket: CallTicket, request: Bytes) {
-        self.peers.call(to, ticket, request, ask);
+        self.peers.call(to, ticket, request, send_rpc);
     }
 
     fn send_snapshot(&self, to: NodeId, header: Bytes, source: Box<dyn Source>) {
@@ -98,11 +100,11 @@ impl Transport for Grpc {
     }
 
     fn set_peers(&self, peers: &[Peer]) {
-        self.peers.set(peers);
+        self.peers.set_peers(peers);
     }
 
     fn set_removed(&self, members: &[NodeId]) {
-        self.peers.remove(members);
+        self.peers.set_removed(members);
     }
 
     fn connected(&self, peer: NodeId) -> Option<Duration> {
@@ -124,35 +126,35 @@ impl Transport for Grpc {
 
 /// Sends a request on the connection of earlier requests. If that connection was lost before the
 /// request was sent, opens a new one and sends the request there.
-async fn ask(line: Arc<PeerLink>, request: Bytes) -> Result<Bytes, CallError> {
-    if let Some(channel) = line.kept() {
-        match ask_over(&channel, &line, request.clone()).await {
+async fn send_rpc(link: Arc<GrpcLink>, request: Bytes) -> Result<Bytes, CallError> {
+    if let Some(channel) = link.connection_state() {
+        match send_rpc_on(&channel, &link, request.clone()).await {
             // After any other error, the peer may have acted on the request, so it is not sent
             // again.
             Err(status) if is_unsent(&status) => {}
-            answer => return read(answer),
+            response => return to_call_result(response),
         }
     }
-    let channel = dial::channel(&line).await.map_err(|_| CallError::Unreachable)?;
-    read(ask_over(&channel, &line, request).await)
+    let channel = dial::rpc_channel(&link).await.map_err(|_| CallError::Unreachable)?;
+    to_call_result(send_rpc_on(&channel, &link, request).await)
 }
 
-async fn ask_over(
+async fn send_rpc_on(
     channel: &Arc<Channel>,
-    line: &PeerLink,
+    link: &GrpcLink,
     request: Bytes,
 ) -> Result<Option<Bytes>, Status> {
     let mut client = PeerClient::new(Channel::clone(channel))
-        .max_decoding_message_size(line.local.options.frame_bytes_max);
-    let answer = client.call(link::introduced(line, Question { request })).await;
-    let answer = answer.inspect_err(|status| dial::forget_if_lost(line, channel, status));
-    answer.map(|answer| answer.into_inner().answer)
+        .max_decoding_message_size(link.local.options.frame_bytes_max);
+    let response = client.call(link::with_hello(link, Question { request })).await;
+    let response = response.inspect_err(|status| dial::evict_if_lost(link, channel, status));
+    response.map(|response| response.into_inner().answer)
 }
 
-fn read(answer: Result<Option<Bytes>, Status>) -> Result<Bytes, CallError> {
-    match answer {
-        Ok(answer) => answer.ok_or(CallError::NoAnswer),
-        Err(status) if is_unsent(&status) || wire::read_refusal(&status).is_some() => {
+fn to_call_result(response: Result<Option<Bytes>, Status>) -> Result<Bytes, CallError> {
+    match response {
+        Ok(response) => response.ok_or(CallError::NoAnswer),
+        Err(status) if is_unsent(&status) || wire::read_rejection(&status).is_some() => {
             Err(CallError::Unreachable)
         }
         Err(_) => Err(CallError::NoAnswer),

@@ -40,8 +40,8 @@ use tonic::metadata::MetadataMap;
 use urls::Target;
 
 use crate::link::{
-    Openings, PeerLink, Peers, TEST_INTERVAL, TEST_TIMEOUT, WINDOW_BYTES, admit, connector,
-    introduced,
+    GrpcLink, GrpcPeers, PING_INTERVAL, PING_TIMEOUT, PendingTunnels, WINDOW_BYTES, admit,
+    connector_for, with_hello,
 };
 
 const PATH: &str = "/etcdd/tunnel";
@@ -53,81 +53,89 @@ const BUFFER_BYTES: usize = 64 << 10;
 const TUNNELS_MAX: usize = 512;
 
 /// Removes an opening that the peer has not claimed.
-struct Opening<'a>(&'a Openings, String);
+struct PendingTunnelGuard<'a>(&'a PendingTunnels, String);
 
-impl Drop for Opening<'_> {
+impl Drop for PendingTunnelGuard<'_> {
     fn drop(&mut self) {
         self.0.0.lock().remove(&self.1);
     }
 }
 
 /// Opens a tunnel to the peer at its current URL.
-pub(crate) async fn open(line: &PeerLink) -> Result<Box<dyn Stream>, StdError> {
+pub(crate) async fn open(link: &GrpcLink) -> Result<Box<dyn Stream>, StdError> {
     // The keys of a hasher are unpredictable.
     let id: String =
         [0, 1].map(|half| format!("{:016x}", RandomState::new().hash_one(half))).concat();
-    let (sent, to_send) = duplex(BUFFER_BYTES);
-    let opening = Opening(&line.local.dialer.openings, id);
-    opening.0.0.lock().insert(opening.1.clone(), to_send);
-    let url = line.url().ok_or("the peer has no URL")?;
-    let received = fetch(line, url, &format!("{PATH}/{}", opening.1)).await?;
-    Ok(Box::new(join(received, sent)))
+    let (writer, outgoing) = duplex(BUFFER_BYTES);
+    let pending = PendingTunnelGuard(&link.local.dialer.pending_tunnels, id);
+    pending.0.0.lock().insert(pending.1.clone(), outgoing);
+    let url = link.url().ok_or("the peer has no URL")?;
+    let reader = open_download(link, url, &format!("{PATH}/{}", pending.1)).await?;
+    Ok(Box::new(join(reader, writer)))
 }
 
 /// Serves the paths of tunnels, and `inner` within each. They end with the router's last clone.
-pub(crate) fn router(peers: Arc<Peers>, inner: Router) -> Router {
+pub(crate) fn router(peers: Arc<GrpcPeers>, inner: Router) -> Router {
     let (tunnels, local) = (Arc::new(Mutex::new(JoinSet::new())), Arc::clone(peers.local()));
     let accept = move |Path(id): Path<String>, headers: HeaderMap| async move {
-        let received = call_back(&peers, &id, headers).await?;
+        let reader = connect_back(&peers, &id, headers).await?;
         let mut tunnels = tunnels.lock();
         // A `JoinSet` stores the results of ended tasks until they are taken.
         while tunnels.try_join_next().is_some() {}
         if tunnels.len() >= TUNNELS_MAX {
             return Err((StatusCode::TOO_MANY_REQUESTS, "too many tunnels".to_owned()));
         }
-        let (sent, to_send) = duplex(BUFFER_BYTES);
-        tunnels.spawn(serve(Box::new(join(received, sent)), inner));
-        Ok(endless(to_send))
+        let (writer, outgoing) = duplex(BUFFER_BYTES);
+        tunnels.spawn(serve(Box::new(join(reader, writer)), inner));
+        Ok(streaming_response(outgoing))
     };
-    let give = move |Path(id): Path<String>| async move {
-        local.dialer.openings.0.lock().remove(&id).map(endless).ok_or(StatusCode::NOT_FOUND)
+    let serve_callback = move |Path(id): Path<String>| async move {
+        local
+            .dialer
+            .pending_tunnels
+            .0
+            .lock()
+            .remove(&id)
+            .map(streaming_response)
+            .ok_or(StatusCode::NOT_FOUND)
     };
     Router::new()
         .route(&format!("{PATH}/{{id}}"), get(accept))
-        .route(&format!("{PATH}/{{id}}/back"), get(give))
+        .route(&format!("{PATH}/{{id}}/back"), get(serve_callback))
 }
 
 /// Admits a dialer, and asks it for its bytes.
-async fn call_back(
-    peers: &Peers,
+async fn connect_back(
+    peers: &GrpcPeers,
     id: &str,
     headers: HeaderMap,
 ) -> Result<DuplexStream, (StatusCode, String)> {
-    let refused = |why: &str| (StatusCode::PRECONDITION_FAILED, why.to_owned());
+    let reject = |reason: &str| (StatusCode::PRECONDITION_FAILED, reason.to_owned());
     if !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return Err(refused("the id is invalid"));
+        return Err(reject("the id is invalid"));
     }
     let from = admit(peers, &MetadataMap::from_headers(headers)).map_err(|status| {
-        let is_removed = crate::wire::read_refusal(&status) == Some(links::Refusal::Removed);
-        if is_removed { (StatusCode::GONE, String::new()) } else { refused(status.message()) }
+        let is_removed =
+            crate::wire::read_rejection(&status) == Some(links::HelloRejection::Removed);
+        if is_removed { (StatusCode::GONE, String::new()) } else { reject(status.message()) }
     })?;
-    let line = peers.get(from).map(|remote| Arc::clone(&remote.line));
-    let line = line.ok_or_else(|| refused("the caller is not known"))?;
-    let mut why = String::new();
-    for url in &line.peer.urls {
-        match fetch(&line, url, &format!("{PATH}/{id}/back")).await {
-            Ok(received) => return Ok(received),
-            Err(error) => why = format!("cannot connect back to {url}: {error}"),
+    let link = peers.get(from).map(|remote| Arc::clone(&remote.link));
+    let link = link.ok_or_else(|| reject("the caller is not known"))?;
+    let mut reason = String::new();
+    for url in &link.peer.urls {
+        match open_download(&link, url, &format!("{PATH}/{id}/back")).await {
+            Ok(reader) => return Ok(reader),
+            Err(error) => reason = format!("cannot connect back to {url}: {error}"),
         }
     }
-    Err(refused(&why))
+    Err(reject(&reason))
 }
 
 async fn serve(socket: Box<dyn Stream>, inner: Router) {
     let served = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
-        .keep_alive_interval(TEST_INTERVAL)
-        .keep_alive_timeout(TEST_TIMEOUT)
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .serve_connection(TokioIo::new(socket), TowerToHyperService::new(inner));
@@ -137,7 +145,7 @@ async fn serve(socket: Box<dyn Stream>, inner: Router) {
 }
 
 /// A response with all bytes of a pipe.
-fn endless(pipe: DuplexStream) -> Response {
+fn streaming_response(pipe: DuplexStream) -> Response {
     let chunks = stream::try_unfold(pipe, |mut pipe| async move {
         let mut chunk = BytesMut::with_capacity(BUFFER_BYTES);
         Ok::<_, io::Error>((pipe.read_buf(&mut chunk).await? > 0).then(|| (chunk.freeze(), pipe)))
@@ -147,46 +155,46 @@ fn endless(pipe: DuplexStream) -> Response {
     ([("x-accel-buffering", "no"), ("cache-control", "no-store")], body).into_response()
 }
 
-/// Requests an [`endless`] response, and returns a pipe with its bytes.
-async fn fetch(line: &PeerLink, url: &str, path: &str) -> Result<DuplexStream, StdError> {
+/// Requests an [`streaming_response`] response, and returns a pipe with its bytes.
+async fn open_download(link: &GrpcLink, url: &str, path: &str) -> Result<DuplexStream, StdError> {
     let Target { uri, socket } = Target::parse(url, false)?;
     let uri: Uri = uri.parse()?;
     let host = uri.authority().ok_or("the peer's URL has no host")?.as_str();
     let mut request = Request::get(path).header(header::HOST, host).body(Body::empty())?;
-    request.headers_mut().extend(introduced(line, ()).into_parts().0.into_headers());
-    let asking = async {
-        let socket = connector(&line.local.dialer.http1, url, socket).call(uri).await?;
+    request.headers_mut().extend(with_hello(link, ()).into_parts().0.into_headers());
+    let send_request = async {
+        let socket = connector_for(&link.local.dialer.http1, url, socket).call(uri).await?;
         let mut connection = tls::http1::Connection::over(socket).boxed().await?;
         Ok::<_, StdError>((connection.send(request).await?, connection))
     };
     // The peer connects to this member before it answers.
     let (response, connection) =
-        time::timeout(2 * line.local.options.connect_timeout, asking).await??;
+        time::timeout(2 * link.local.options.connect_timeout, send_request).await??;
     if response.status() == StatusCode::GONE && !path.ends_with("/back") {
-        line.local.sink.removed(line.peer.id);
+        link.local.sink.removed(link.peer.id);
     }
     if response.status() != StatusCode::OK {
         let status = response.status();
         let text = axum::body::to_bytes(Body::new(response.into_body()), 512);
-        let text = time::timeout(TEST_TIMEOUT, text).await?.unwrap_or_default();
+        let text = time::timeout(PING_TIMEOUT, text).await?.unwrap_or_default();
         return Err(format!("{status}: {}", text.escape_ascii()).into());
     }
-    let (mut received, pipe) = duplex(BUFFER_BYTES);
+    let (mut reader, pipe) = duplex(BUFFER_BYTES);
     let (mut closed, mut pipe) = tokio::io::split(pipe);
     // The task ends with the response, or when the other end of the pipe is dropped.
     tokio::spawn(async move {
         let (_connection, mut chunks) =
             (connection, Body::new(response.into_body()).into_data_stream());
-        let copying = async {
+        let copy_body = async {
             while let Some(Ok(chunk)) = chunks.next().await
                 && pipe.write_all(&chunk).await.is_ok()
             {}
         };
         tokio::select! {
-            () = copying => {}
+            () = copy_body => {}
             _ = closed.read_u8() => {}
         }
     });
-    time::timeout(TEST_TIMEOUT, received.read_u8()).await??;
-    Ok(received)
+    time::timeout(PING_TIMEOUT, reader.read_u8()).await??;
+    Ok(reader)
 }

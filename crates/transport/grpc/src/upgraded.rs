@@ -23,7 +23,7 @@ use std::io;
 use axum::http::{HeaderMap, HeaderValue, header};
 
 pub(crate) use self::receiving::router;
-pub(crate) use self::sending::{connect, idle_until, send};
+pub(crate) use self::sending::{connect, pong_until, send};
 use crate::wire::PROTOCOL;
 
 const PATH: &str = "/etcdd/frames";

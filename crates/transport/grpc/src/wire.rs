@@ -1,6 +1,6 @@
 //! The generated messages, and the metadata of requests: introductions, lanes and refusals.
 
-use links::{Introduction, Refusal, lane_name};
+use links::{HelloRejection, PeerHello, lane_name};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Code, Status};
 use transport::Lane;
@@ -22,53 +22,55 @@ const TO: &str = "x-raft-to";
 const URLS: &str = "x-peerurls";
 const LANE: &str = "etcdd-lane";
 const UPGRADE: &str = "etcdd-upgrade";
-const REFUSAL: &str = "etcdd-refusal";
+const REJECTION: &str = "etcdd-refusal";
 
-pub(crate) fn write_introduction(introduction: &Introduction, metadata: &mut MetadataMap) {
-    metadata.insert(CLUSTER, ascii(&introduction.cluster.to_string()));
-    metadata.insert(FROM, ascii(&introduction.from.to_string()));
-    metadata.insert(TO, ascii(&introduction.to.to_string()));
-    metadata.insert(URLS, ascii(&introduction.urls.join(",")));
+pub(crate) fn write_hello(hello: &PeerHello, metadata: &mut MetadataMap) {
+    metadata.insert(CLUSTER, ascii_value(&hello.cluster.to_string()));
+    metadata.insert(FROM, ascii_value(&hello.from.to_string()));
+    metadata.insert(TO, ascii_value(&hello.to.to_string()));
+    metadata.insert(URLS, ascii_value(&hello.urls.join(",")));
 }
 
-pub(crate) fn read_introduction(metadata: &MetadataMap) -> Result<Introduction, Status> {
-    let urls = text(metadata, URLS).unwrap_or_default();
-    Ok(Introduction {
-        cluster: ClusterId(number(metadata, CLUSTER)?),
-        from: NodeId(number(metadata, FROM)?),
-        to: NodeId(number(metadata, TO)?),
+pub(crate) fn read_hello(metadata: &MetadataMap) -> Result<PeerHello, Status> {
+    let urls = read_text(metadata, URLS).unwrap_or_default();
+    Ok(PeerHello {
+        cluster: ClusterId(read_id(metadata, CLUSTER)?),
+        from: NodeId(read_id(metadata, FROM)?),
+        to: NodeId(read_id(metadata, TO)?),
         urls: urls.split(',').filter(|url| !url.is_empty()).map(str::to_owned).collect(),
     })
 }
 
 /// The status for a refused caller.
-pub(crate) fn refused(refusal: Refusal) -> Status {
+pub(crate) fn rejection_status(rejection: HelloRejection) -> Status {
     let mut metadata = MetadataMap::new();
-    metadata.insert(REFUSAL, AsciiMetadataValue::from_static(refusal_word(refusal)));
-    Status::with_metadata(Code::FailedPrecondition, refusal.to_string(), metadata)
+    metadata.insert(REJECTION, AsciiMetadataValue::from_static(rejection_name(rejection)));
+    Status::with_metadata(Code::FailedPrecondition, rejection.to_string(), metadata)
 }
 
 /// The refusal in a peer's answer, or `None` if the answer is another error.
 ///
 /// Only the metadata counts. A proxy between two members may answer with any status code, and it
 /// must not make a member believe that it was removed, because that is permanent.
-pub(crate) fn read_refusal(status: &Status) -> Option<Refusal> {
-    let word = status.metadata().get(REFUSAL)?;
-    Refusal::ALL.into_iter().find(|refusal| word.as_bytes() == refusal_word(*refusal).as_bytes())
+pub(crate) fn read_rejection(status: &Status) -> Option<HelloRejection> {
+    let name = status.metadata().get(REJECTION)?;
+    HelloRejection::ALL
+        .into_iter()
+        .find(|rejection| name.as_bytes() == rejection_name(*rejection).as_bytes())
 }
 
 /// Why a call has failed. A status with a source describes a local error, and its own message only
 /// says that something failed.
-pub(crate) fn described(status: &Status) -> String {
+pub(crate) fn describe_status(status: &Status) -> String {
     std::error::Error::source(status).map_or_else(|| status.message().to_owned(), tls::innermost)
 }
 
-fn refusal_word(refusal: Refusal) -> &'static str {
-    match refusal {
-        Refusal::AnotherCluster => "another-cluster",
-        Refusal::AnotherMember => "another-member",
-        Refusal::Removed => "removed",
-        Refusal::Unknown => "unknown",
+fn rejection_name(rejection: HelloRejection) -> &'static str {
+    match rejection {
+        HelloRejection::ClusterMismatch => "another-cluster",
+        HelloRejection::MemberMismatch => "another-member",
+        HelloRejection::Removed => "removed",
+        HelloRejection::UnknownSender => "unknown",
     }
 }
 
@@ -77,8 +79,8 @@ pub(crate) fn write_lane(metadata: &mut MetadataMap, lane: Lane) {
 }
 
 pub(crate) fn read_lane(metadata: &MetadataMap) -> Result<Lane, Status> {
-    let word = text(metadata, LANE);
-    Lane::ALL.into_iter().find(|lane| word == Some(lane_name(*lane))).ok_or_else(|| {
+    let name = read_text(metadata, LANE);
+    Lane::ALL.into_iter().find(|lane| name == Some(lane_name(*lane))).ok_or_else(|| {
         Status::invalid_argument(format!("metadata {LANE}: missing or unknown lane"))
     })
 }
@@ -89,22 +91,22 @@ pub(crate) fn offer_upgrade(metadata: &mut MetadataMap) {
 }
 
 pub(crate) fn offers_upgrade(metadata: &MetadataMap) -> bool {
-    text(metadata, UPGRADE) == Some(PROTOCOL)
+    read_text(metadata, UPGRADE) == Some(PROTOCOL)
 }
 
-fn number(metadata: &MetadataMap, name: &'static str) -> Result<u64, Status> {
-    text(metadata, name)
+fn read_id(metadata: &MetadataMap, name: &'static str) -> Result<u64, Status> {
+    read_text(metadata, name)
         .and_then(|text| u64::from_str_radix(text, 16).ok())
-        .filter(|number| *number != 0)
+        .filter(|id| *id != 0)
         .ok_or_else(|| Status::invalid_argument(format!("metadata {name}: missing or invalid id")))
 }
 
-fn text<'a>(metadata: &'a MetadataMap, name: &'static str) -> Option<&'a str> {
+fn read_text<'a>(metadata: &'a MetadataMap, name: &'static str) -> Option<&'a str> {
     metadata.get(name)?.to_str().ok()
 }
 
 /// Text as a metadata value, or an empty value if the text is not valid there. Ids are always
 /// valid, and URLs were checked when the member was configured.
-fn ascii(text: &str) -> AsciiMetadataValue {
+fn ascii_value(text: &str) -> AsciiMetadataValue {
     text.parse().unwrap_or_else(|_| AsciiMetadataValue::from_static(""))
 }

@@ -12,7 +12,7 @@ use transport::{Peer, Transport};
 use transport_grpc::{Grpc, Options};
 use units::{ClusterId, NodeId};
 
-const OWN: NodeId = NodeId(1);
+const LOCAL: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);
 
 /// How long the peer may take to answer. All lanes begin to connect within this time.
@@ -31,17 +31,17 @@ fn is_closed(mut stream: &TcpStream) -> bool {
 }
 
 /// A proxy that accepts connections for a peer that is away.
-fn proxy() -> TcpListener {
+fn bind_proxy() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").expect("a loopback port is free")
 }
 
 /// A member whose only peer is behind the proxy. It connects from `local_address`.
-fn member_before(proxy: &TcpListener, local_address: Option<IpAddr>) -> (Grpc, Runtime) {
+fn start_member(proxy: &TcpListener, local_address: Option<IpAddr>) -> (Grpc, Runtime) {
     // With a second worker, the next attempt could overtake the task that closes a connection.
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.expect("a runtime can be built");
     let address = proxy.local_addr().expect("a bound listener has one");
-    let options = Timeouts::Endless.options(ClusterId(0xc1), OWN, Vec::new());
+    let options = Timeouts::Unlimited.options(ClusterId(0xc1), LOCAL, Vec::new());
     let options = Options { connect_timeout: CONNECT_TIMEOUT, local_address, ..options };
     let sink = Recorder::new();
     let grpc = Grpc::new(options, &Settings::default(), runtime.handle().clone(), sink);
@@ -51,13 +51,13 @@ fn member_before(proxy: &TcpListener, local_address: Option<IpAddr>) -> (Grpc, R
 
 #[test]
 fn one_connection_is_tried_at_a_time() {
-    let proxy = proxy();
-    let (grpc, runtime) = member_before(&proxy, None);
-    let mut former: Option<TcpStream> = None;
+    let proxy = bind_proxy();
+    let (grpc, runtime) = start_member(&proxy, None);
+    let mut previous: Option<TcpStream> = None;
     for _ in 0..4 {
         let (stream, _) = proxy.accept().expect("it is tried again");
-        assert!(former.is_none_or(|former| is_closed(&former)), "two connections at a time");
-        former = Some(stream);
+        assert!(previous.is_none_or(|previous| is_closed(&previous)), "two connections at a time");
+        previous = Some(stream);
     }
     drop(grpc);
     runtime.shutdown_background();
@@ -65,8 +65,8 @@ fn one_connection_is_tried_at_a_time() {
 
 #[test]
 fn connections_come_from_the_local_address() {
-    let (proxy, from) = (proxy(), IpAddr::from([127, 0, 0, 3]));
-    let (grpc, runtime) = member_before(&proxy, Some(from));
+    let (proxy, from) = (bind_proxy(), IpAddr::from([127, 0, 0, 3]));
+    let (grpc, runtime) = start_member(&proxy, Some(from));
     let (_, address) = proxy.accept().expect("the peer is connected to");
     assert_eq!(address.ip(), from);
     drop(grpc);

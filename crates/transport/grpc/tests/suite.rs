@@ -11,7 +11,7 @@ use harness::{free_address, until};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
-use links::suite::{Timeouts, Waiting};
+use links::suite::{BlockingSink, Timeouts};
 use tempfile::TempDir;
 use tls::Acceptor;
 use tls::authority::{Authority, Subject};
@@ -26,7 +26,7 @@ use units::{ClusterId, NodeId};
 /// block the others.
 #[derive(Default)]
 struct Loopback {
-    places: BTreeMap<NodeId, ReservedPort>,
+    ports: BTreeMap<NodeId, ReservedPort>,
     security: Option<Security>,
     timeouts: Timeouts,
     upgrades: Upgrades,
@@ -65,13 +65,13 @@ struct ReservedPort {
 }
 
 impl Loopback {
-    fn secured(upgrades: Upgrades) -> Self {
+    fn with_tls(upgrades: Upgrades) -> Self {
         let security = Some(Security::new());
-        Self { places: BTreeMap::new(), security, timeouts: Timeouts::Endless, upgrades }
+        Self { ports: BTreeMap::new(), security, timeouts: Timeouts::Unlimited, upgrades }
     }
 
-    fn place(&mut self, id: NodeId) -> &mut ReservedPort {
-        self.places.entry(id).or_insert_with(|| {
+    fn port(&mut self, id: NodeId) -> &mut ReservedPort {
+        self.ports.entry(id).or_insert_with(|| {
             let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
             listener.set_nonblocking(true).expect("a listener can be made nonblocking");
             ReservedPort { listener, runtime: None, http_connections: Arc::default() }
@@ -81,7 +81,7 @@ impl Loopback {
 
 impl World for Loopback {
     fn peer(&mut self, id: NodeId) -> Peer {
-        let address = self.place(id).listener.local_addr().expect("a bound listener has one");
+        let address = self.port(id).listener.local_addr().expect("a bound listener has one");
         let scheme = if self.security.is_some() { "https" } else { "http" };
         Peer { id, urls: vec![format!("{scheme}://{address}")] }
     }
@@ -102,18 +102,18 @@ impl World for Loopback {
         let acceptor = security.as_ref().map(|settings| Acceptor::new(settings, protocols));
         let options = self.timeouts.options(cluster, id, urls);
         let security = security.unwrap_or_default();
-        let sink = Arc::new(Waiting(sink));
+        let sink = Arc::new(BlockingSink(sink));
         let transport = Grpc::new(options, &security, runtime.handle().clone(), sink);
-        let place = self.place(id);
-        let listener = place.listener.try_clone().expect("a listener can be cloned");
-        let connections = Arc::clone(&place.http_connections);
+        let port = self.port(id);
+        let listener = port.listener.try_clone().expect("a listener can be cloned");
+        let connections = Arc::clone(&port.http_connections);
         runtime.spawn(serve(listener, acceptor, upgrades, transport.router(), connections));
-        place.runtime = Some(runtime);
+        port.runtime = Some(runtime);
         Arc::new(transport)
     }
 
     fn stop(&mut self, id: NodeId) {
-        if let Some(runtime) = self.place(id).runtime.take() {
+        if let Some(runtime) = self.port(id).runtime.take() {
             runtime.shutdown_background();
         }
     }
@@ -125,8 +125,8 @@ impl World for Loopback {
 
 impl Drop for Loopback {
     fn drop(&mut self) {
-        let places = std::mem::take(&mut self.places).into_values();
-        places.filter_map(|place| place.runtime).for_each(Runtime::shutdown_background);
+        let ports = std::mem::take(&mut self.ports).into_values();
+        ports.filter_map(|port| port.runtime).for_each(Runtime::shutdown_background);
     }
 }
 
@@ -141,9 +141,9 @@ async fn serve(
     while let Ok((stream, from)) = listener.accept().await {
         let service = TowerToHyperService::new(router.clone());
         let acceptor = acceptor.clone();
-        let counted = Arc::downgrade(&connections);
+        let connection_guard = Arc::downgrade(&connections);
         tokio::spawn(async move {
-            let _counted = counted;
+            let _connection_guard = connection_guard;
             let builder = auto::Builder::new(TokioExecutor::new());
             let stream: Box<dyn tls::Stream> = match acceptor {
                 None => Box::new(stream),
@@ -167,7 +167,7 @@ fn passes_the_suite() {
 
 #[test]
 fn passes_the_suite_over_tls() {
-    suite::run(&mut || Box::new(Loopback::secured(Upgrades::Served)));
+    suite::run(&mut || Box::new(Loopback::with_tls(Upgrades::Served)));
 }
 
 #[test]
@@ -181,37 +181,38 @@ fn passes_the_suite_without_upgrades() {
 
 #[test]
 fn passes_the_suite_over_tls_with_only_http2() {
-    suite::run(&mut || Box::new(Loopback::secured(Upgrades::Ignored)));
+    suite::run(&mut || Box::new(Loopback::with_tls(Upgrades::Ignored)));
 }
 
 #[test]
-fn lanes_leave_grpc_and_their_frames_stay_in_order() {
+fn frames_stay_in_order_when_lanes_move_to_upgraded_connections() {
     const IN_FLIGHT: usize = 1_000;
-    for mut world in [Loopback::default(), Loopback::secured(Upgrades::Served)] {
-        let (heard, peers) = (Recorder::new(), [world.peer(OWN), world.peer(PEER)]);
-        let own = world.start(ClusterId(0xc1), OWN, Recorder::new());
-        let _peer = world.start(ClusterId(0xc1), PEER, heard.clone());
-        own.set_peers(&peers);
-        let (connections, mut sent) = (Arc::clone(&world.place(PEER).http_connections), Vec::new());
+    for mut world in [Loopback::default(), Loopback::with_tls(Upgrades::Served)] {
+        let (events, peers) = (Recorder::new(), [world.peer(LOCAL), world.peer(PEER)]);
+        let local = world.start(ClusterId(0xc1), LOCAL, Recorder::new());
+        let _peer = world.start(ClusterId(0xc1), PEER, events.clone());
+        local.set_peers(&peers);
+        let (connections, mut sent) = (Arc::clone(&world.port(PEER).http_connections), Vec::new());
         until("only the connection for requests and reverse frames speaks HTTP", || {
             for number in sent.len()..sent.len() + 5 * IN_FLIGHT {
                 let frame = Bytes::from(format!("{number:200}"));
-                own.send(PEER, Lane::Append, frame.clone());
-                sent.push((OWN, Lane::Append, frame));
-                heard.wait_until("frames arrive", |heard| heard.frames.len() + IN_FLIGHT > number);
+                local.send(PEER, Lane::Append, frame.clone());
+                sent.push((LOCAL, Lane::Append, frame));
+                events
+                    .wait_until("frames arrive", |events| events.frames.len() + IN_FLIGHT > number);
             }
             Arc::weak_count(&connections) == 1
         });
-        heard.wait_until("all frames have arrived in order", |heard| heard.frames == sent);
+        events.wait_until("all frames have arrived in order", |events| events.frames == sent);
     }
 }
 
 #[test]
 fn only_a_member_of_the_cluster_gets_an_upgrade() {
     let address = free_address();
-    let own = TwoSided::start(OWN, &address);
-    own.grpc.set_peers(&[Peer { id: PEER, urls: Vec::new() }]);
-    own.grpc.set_removed(&[NodeId(3)]);
+    let local = SplitMember::start(LOCAL, &address);
+    local.grpc.set_peers(&[Peer { id: PEER, urls: Vec::new() }]);
+    local.grpc.set_removed(&[NodeId(3)]);
     for (version, cluster, from, code) in
         [(1, "c1", 2, "101"), (2, "c1", 2, "400"), (1, "c2", 2, "412"), (1, "c1", 3, "412")]
     {
@@ -228,70 +229,71 @@ fn only_a_member_of_the_cluster_gets_an_upgrade() {
 }
 
 /// A member whose incoming and outgoing connections can be closed separately.
-struct TwoSided {
+struct SplitMember {
     grpc: Grpc,
-    heard: Arc<Recorder>,
+    events: Arc<Recorder>,
     /// Owns the listener.
-    accepting: JoinHandle<()>,
+    accept_task: JoinHandle<()>,
     incoming: Option<Runtime>,
     outgoing: Option<Runtime>,
 }
 
-impl TwoSided {
+impl SplitMember {
     fn start(id: NodeId, address: &str) -> Self {
         let runtime = || {
             let built = Builder::new_multi_thread().worker_threads(1).enable_all().build();
             built.expect("a runtime can be built")
         };
-        let (incoming, outgoing, heard) = (runtime(), runtime(), Recorder::new());
-        let options = Timeouts::Endless.options(ClusterId(0xc1), id, Vec::new());
+        let (incoming, outgoing, events) = (runtime(), runtime(), Recorder::new());
+        let options = Timeouts::Unlimited.options(ClusterId(0xc1), id, Vec::new());
         let security = tls::Settings::default();
-        let grpc = Grpc::new(options, &security, outgoing.handle().clone(), heard.clone());
+        let grpc = Grpc::new(options, &security, outgoing.handle().clone(), events.clone());
         let listener = TcpListener::bind(address).expect("the port is free");
         listener.set_nonblocking(true).expect("a listener can be made nonblocking");
-        let accepting =
+        let accept_task =
             incoming.spawn(serve(listener, None, Upgrades::Served, grpc.router(), Arc::default()));
-        Self { grpc, heard, accepting, incoming: Some(incoming), outgoing: Some(outgoing) }
+        Self { grpc, events, accept_task, incoming: Some(incoming), outgoing: Some(outgoing) }
     }
 }
 
-const OWN: NodeId = NodeId(1);
+const LOCAL: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);
 
 /// Two members that are connected in both directions.
-fn two_sided_pair() -> (TwoSided, TwoSided) {
-    let (here, there) = (free_address(), free_address());
-    let (own, peer) = (TwoSided::start(OWN, &here), TwoSided::start(PEER, &there));
-    own.grpc.set_peers(&[Peer { id: PEER, urls: vec![format!("http://{there}")] }]);
-    peer.grpc.set_peers(&[Peer { id: OWN, urls: vec![format!("http://{here}")] }]);
+fn connected_pair() -> (SplitMember, SplitMember) {
+    let (local_address, peer_address) = (free_address(), free_address());
+    let (local, peer) =
+        (SplitMember::start(LOCAL, &local_address), SplitMember::start(PEER, &peer_address));
+    local.grpc.set_peers(&[Peer { id: PEER, urls: vec![format!("http://{peer_address}")] }]);
+    peer.grpc.set_peers(&[Peer { id: LOCAL, urls: vec![format!("http://{local_address}")] }]);
     until("both are connected", || {
-        own.grpc.connected(PEER).is_some() && peer.grpc.connected(OWN).is_some()
+        local.grpc.connected(PEER).is_some() && peer.grpc.connected(LOCAL).is_some()
     });
-    (own, peer)
+    (local, peer)
 }
 
 #[test]
-fn a_peer_that_refuses_connections_is_down_when_its_own_have_closed() {
-    let (own, mut peer) = two_sided_pair();
+fn a_peer_that_refuses_connections_is_down_once_its_outgoing_connections_close() {
+    let (local, mut peer) = connected_pair();
     drop(peer.incoming.take());
-    until("the peer is disconnected", || own.grpc.connected(PEER).is_none());
-    peer.grpc.send(OWN, Lane::Heartbeat, "alive".into());
-    own.heard.wait_until("the frame arrives", |heard| !heard.frames.is_empty());
-    assert!(own.heard.peers_down().is_empty());
+    until("the peer is disconnected", || local.grpc.connected(PEER).is_none());
+    peer.grpc.send(LOCAL, Lane::Heartbeat, "alive".into());
+    local.events.wait_until("the frame arrives", |events| !events.frames.is_empty());
+    assert!(local.events.peers_down().is_empty());
     drop(peer.outgoing.take());
-    until("the peer is down", || own.heard.peers_down() == [PEER]);
+    until("the peer is down", || local.events.peers_down() == [PEER]);
 }
 
 #[test]
 fn a_peer_that_has_closed_its_connections_is_down_when_it_stops_listening() {
-    let (own, mut peer) = two_sided_pair();
+    let (local, mut peer) = connected_pair();
     drop(peer.outgoing.take());
-    own.grpc.send(PEER, Lane::Heartbeat, "alive".into());
-    peer.heard.wait_until("the frame arrives", |heard| !heard.frames.is_empty());
-    assert!(own.heard.peers_down().is_empty());
+    local.grpc.send(PEER, Lane::Heartbeat, "alive".into());
+    peer.events.wait_until("the frame arrives", |events| !events.frames.is_empty());
+    assert!(local.events.peers_down().is_empty());
     // The listener closes before the connections, so that the first probe is refused.
-    peer.accepting.abort();
-    until("the listener is closed", || peer.accepting.is_finished());
+    peer.accept_task.abort();
+    until("the listener is closed", || peer.accept_task.is_finished());
     drop(peer.incoming.take());
-    until("the peer is down", || own.heard.peers_down() == [PEER]);
+    until("the peer is down", || local.events.peers_down() == [PEER]);
 }

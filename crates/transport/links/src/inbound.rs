@@ -27,13 +27,13 @@ pub enum ConnectionSource {
 #[derive(Default)]
 pub(crate) struct LaneRoutes {
     /// Since when each lane has a dialed connection.
-    pub(crate) dialed: [Option<Instant>; Lane::ALL.len()],
+    pub(crate) dialed_since: [Option<Instant>; Lane::ALL.len()],
     /// Whether dialing has failed since the lane last had such a connection.
     pub(crate) dial_failed: [bool; Lane::ALL.len()],
     /// Since when the newest inbound link exists.
-    pub(crate) inbound: Option<Instant>,
+    pub(crate) inbound_since: Option<Instant>,
     /// The number of that link.
-    pub(crate) inbound_number: u64,
+    pub(crate) inbound_generation: u64,
 }
 
 impl ConnectionSource {
@@ -49,7 +49,9 @@ impl ConnectionSource {
             // A host that cannot be resolved has no address.
             let resolved = lookup_host((url.host(), 0)).await.into_iter().flatten();
             let mut addresses = resolved.map(|address| address.ip().to_canonical());
-            if addresses.any(|it| it == source || it.is_loopback() && source.is_loopback()) {
+            if addresses.any(|candidate| {
+                candidate == source || candidate.is_loopback() && source.is_loopback()
+            }) {
                 return true;
             }
         }
@@ -61,13 +63,14 @@ impl LaneRoutes {
     /// Since when the lanes that raft cannot do without are connected, in either direction.
     pub(crate) fn connected_since(&self) -> Option<Instant> {
         let since = |lane: Lane| {
-            self.dialed[lane as usize].or(self.inbound.filter(|_| self.uses_inbound(lane)))
+            self.dialed_since[lane as usize]
+                .or(self.inbound_since.filter(|_| self.uses_inbound(lane)))
         };
         Some(since(Lane::Heartbeat)?.max(since(Lane::Append)?))
     }
 
     pub(crate) fn uses_inbound(&self, lane: Lane) -> bool {
-        self.inbound.is_some() && self.dial_failed[lane as usize]
+        self.inbound_since.is_some() && self.dial_failed[lane as usize]
     }
 }
 

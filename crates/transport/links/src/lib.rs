@@ -35,34 +35,35 @@
 //!
 //! # Where to start
 //!
-//! [`Peers`], then [`PeerLink`].
+//! [`PeerTable`], then [`PeerLink`].
 
-mod attempts;
+mod backoff;
 mod error;
+mod exit_detection;
+mod hello;
 mod inbound;
-mod introduction;
 mod meter;
 mod options;
 mod peers;
-mod presence;
-mod question;
 mod queue;
-mod refused_peers;
-mod remote;
+mod rejected_peers;
+mod remote_peer;
+mod rpc;
 mod snapshot;
 #[cfg(feature = "suite")]
 pub mod suite;
 
 pub use self::error::LinkError;
+pub use self::exit_detection::StreamGuard;
+pub use self::hello::{HelloRejection, PeerHello, lane_name};
 pub use self::inbound::ConnectionSource;
-pub use self::introduction::{Introduction, Refusal, lane_name};
-pub use self::meter::{Meter, Meters};
+pub use self::meter::{TrafficMeter, TrafficMeters};
 pub use self::options::{CALL_TIMEOUT, CONNECT_TIMEOUT, Options, SNAPSHOT_BYTES_PER_SECOND};
-pub use self::peers::{Dialer, LocalMember, Peers};
-pub use self::presence::OpenStream;
-pub use self::question::{NoAnswer, answer};
-pub use self::queue::{BATCH_BYTES_MAX, LANE_BYTES_MAX, Outgoing, Queue};
-pub use self::remote::{InboundLink, PeerLink, Remote};
+pub use self::peers::{Dialer, LocalMember, PeerTable};
+pub use self::queue::{BATCH_BYTES_MAX, LANE_BYTES_MAX, LaneQueue, QueueReader};
+pub use self::remote_peer::{InboundLink, PeerLink, RemotePeer};
+pub use self::rpc::{NoResponse, serve_rpc};
 pub use self::snapshot::{
-    IncomingSnapshots, OutgoingSnapshot, PIECE_BYTES_MAX, Piece, SILENCE_MAX, TransferError,
+    CHUNK_BYTES_MAX, IncomingSnapshots, OutgoingSnapshot, STALL_TIMEOUT, SnapshotMessage,
+    TransferError,
 };

@@ -10,11 +10,11 @@ use units::NodeId;
 
 /// The counts of all peers. They outlive the connections, so that they never shrink.
 #[derive(Debug, Default)]
-pub struct Meters(Mutex<BTreeMap<NodeId, Arc<Meter>>>);
+pub struct TrafficMeters(Mutex<BTreeMap<NodeId, Arc<TrafficMeter>>>);
 
 /// The counts of one peer.
 #[derive(Debug, Default)]
-pub struct Meter {
+pub struct TrafficMeter {
     sent_bytes: AtomicU64,
     received_bytes: AtomicU64,
     send_failures: AtomicU64,
@@ -22,15 +22,15 @@ pub struct Meter {
     disconnections: AtomicU64,
 }
 
-impl Meters {
+impl TrafficMeters {
     /// The counts of this peer. Callers keep them for as long as they serve the peer, so that they
     /// need not look them up for each frame.
-    pub fn of(&self, peer: NodeId) -> Arc<Meter> {
+    pub fn for_peer(&self, peer: NodeId) -> Arc<TrafficMeter> {
         Arc::clone(self.0.lock().entry(peer).or_default())
     }
 
     /// Drops the counts of a member that is no peer any more.
-    pub(crate) fn forget(&self, peer: NodeId) {
+    pub(crate) fn remove(&self, peer: NodeId) {
         self.0.lock().remove(&peer);
     }
 
@@ -40,34 +40,34 @@ impl Meters {
     }
 }
 
-impl Meter {
+impl TrafficMeter {
     /// Counts bytes that are sent.
-    pub fn sent(&self, bytes: usize) {
+    pub fn record_sent(&self, bytes: usize) {
         add(&self.sent_bytes, bytes);
     }
 
     /// Counts bytes that were received.
-    pub fn received(&self, bytes: usize) {
+    pub fn record_received(&self, bytes: usize) {
         add(&self.received_bytes, bytes);
     }
 
     /// Counts frames, requests or snapshots that were not sent, or may be lost.
-    pub(crate) fn lost(&self, count: usize) {
+    pub(crate) fn record_send_failures(&self, count: usize) {
         add(&self.send_failures, count);
     }
 
     /// Counts an incoming stream that ended with an error.
-    pub fn broken(&self) {
+    pub fn record_receive_failure(&self) {
         add(&self.receive_failures, 1);
     }
 
     /// Counts the end of a connection.
-    pub(crate) fn disconnected(&self) {
+    pub(crate) fn record_disconnection(&self) {
         add(&self.disconnections, 1);
     }
 
     fn traffic(&self) -> Traffic {
-        let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Traffic {
             sent_bytes: read(&self.sent_bytes),
             received_bytes: read(&self.received_bytes),
@@ -78,6 +78,6 @@ impl Meter {
     }
 }
 
-fn add(count: &AtomicU64, more: usize) {
-    count.fetch_add(more as u64, Ordering::Relaxed);
+fn add(counter: &AtomicU64, amount: usize) {
+    counter.fetch_add(amount as u64, Ordering::Relaxed);
 }

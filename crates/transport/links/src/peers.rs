@@ -11,23 +11,23 @@ use tracing::{info, warn};
 use transport::{CallError, CallTicket, Lane, Peer, Sink, Source, Traffic};
 use units::NodeId;
 
-use crate::question::Asked;
-use crate::refused_peers::RefusedPeers;
+use crate::rejected_peers::RejectedPeers;
+use crate::rpc::PendingCall;
 use crate::snapshot::{self, OutgoingSnapshot};
 use crate::{
-    ConnectionSource, InboundLink, Introduction, Meters, Options, Outgoing, PeerLink, Refusal,
-    Remote,
+    ConnectionSource, HelloRejection, InboundLink, Options, PeerHello, PeerLink, QueueReader,
+    RemotePeer, TrafficMeters,
 };
 
 /// The most strangers: callers of this cluster that are not among this member's peers. Further
 /// ones are admitted when some of these have become peers or are gone.
-const STRANGERS_MAX: usize = 16;
+const UNLISTED_MAX: usize = 16;
 
 /// What a transport uses to connect to peers.
 pub trait Dialer: Send + Sync + 'static {
     /// The connection state that the transport stores for each peer. The default value means that
     /// there has been no connection yet.
-    type Kept: Clone + Default + Send + Sync + 'static;
+    type ConnectionState: Clone + Default + Send + Sync + 'static;
 }
 
 /// This member, and everything that its peers share.
@@ -41,55 +41,58 @@ pub struct LocalMember<D> {
     /// Receives everything that peers send.
     pub sink: Arc<dyn Sink>,
     /// Counts what is exchanged with each peer.
-    pub meters: Meters,
+    pub meters: TrafficMeters,
 }
 
 /// All members that this member exchanges frames with.
-pub struct Peers<D: Dialer> {
+pub struct PeerTable<D: Dialer> {
     local: Arc<LocalMember<D>>,
-    begin: Begin<D>,
-    table: RwLock<Table<D>>,
-    refused_peers: Mutex<RefusedPeers>,
+    start_tasks: StartPeerFn<D>,
+    maps: RwLock<PeerMaps<D>>,
+    rejected_peers: Mutex<RejectedPeers>,
 }
 
 /// Starts the tasks that keep a new peer connected.
-type Begin<D> = Box<dyn Fn(&Remote<D>) + Send + Sync>;
+type StartPeerFn<D> = Box<dyn Fn(&RemotePeer<D>) + Send + Sync>;
 
-struct Table<D: Dialer> {
-    peers: BTreeMap<NodeId, Arc<Remote<D>>>,
+struct PeerMaps<D: Dialer> {
+    peers: BTreeMap<NodeId, Arc<RemotePeer<D>>>,
     /// Callers that say that they belong to this cluster, and that are not among `peers`.
-    strangers: BTreeMap<NodeId, Arc<Remote<D>>>,
+    unlisted: BTreeMap<NodeId, Arc<RemotePeer<D>>>,
     /// The connections of peers to their former URLs. They are used until the new URLs answer,
     /// because a member is restarted with them only after the update.
-    former: BTreeMap<NodeId, Arc<Remote<D>>>,
+    old_urls: BTreeMap<NodeId, Arc<RemotePeer<D>>>,
     removed: BTreeSet<NodeId>,
 }
 
-impl<D: Dialer> Table<D> {
+impl<D: Dialer> PeerMaps<D> {
     /// Whether the caller is admitted; `None` if the table does not decide that.
-    fn verdict(&self, from: NodeId) -> Option<Result<(), Refusal>> {
+    fn admission(&self, from: NodeId) -> Option<Result<(), HelloRejection>> {
         if self.removed.contains(&from) {
-            return Some(Err(Refusal::Removed));
+            return Some(Err(HelloRejection::Removed));
         }
         self.peers.contains_key(&from).then_some(Ok(()))
     }
 }
 
-impl<D: Dialer> Peers<D> {
-    /// Starts without peers. Calls `begin` for each new peer, which starts the tasks that keep the
+impl<D: Dialer> PeerTable<D> {
+    /// Starts without peers. Calls `start_tasks` for each new peer, which starts the tasks that keep the
     /// peer connected.
-    pub fn new(local: LocalMember<D>, begin: impl Fn(&Remote<D>) + Send + Sync + 'static) -> Self {
-        let table = Table {
+    pub fn new(
+        local: LocalMember<D>,
+        start_tasks: impl Fn(&RemotePeer<D>) + Send + Sync + 'static,
+    ) -> Self {
+        let maps = PeerMaps {
             peers: BTreeMap::new(),
-            strangers: BTreeMap::new(),
-            former: BTreeMap::new(),
+            unlisted: BTreeMap::new(),
+            old_urls: BTreeMap::new(),
             removed: BTreeSet::new(),
         };
         Self {
             local: Arc::new(local),
-            begin: Box::new(begin),
-            table: RwLock::new(table),
-            refused_peers: Mutex::default(),
+            start_tasks: Box::new(start_tasks),
+            maps: RwLock::new(maps),
+            rejected_peers: Mutex::default(),
         }
     }
 
@@ -99,16 +102,16 @@ impl<D: Dialer> Peers<D> {
     }
 
     /// The peer or stranger with this id.
-    pub fn get(&self, id: NodeId) -> Option<Arc<Remote<D>>> {
-        let table = self.table.read();
-        let remote = table.peers.get(&id).or_else(|| table.strangers.get(&id)).cloned();
-        let Some(former) = table.former.get(&id) else { return remote };
-        let is_connected = |remote: &Arc<Remote<D>>| remote.line.is_dialed();
-        if is_connected(former) && !remote.as_ref().is_some_and(is_connected) {
-            return Some(Arc::clone(former));
+    pub fn get(&self, id: NodeId) -> Option<Arc<RemotePeer<D>>> {
+        let maps = self.maps.read();
+        let remote = maps.peers.get(&id).or_else(|| maps.unlisted.get(&id)).cloned();
+        let Some(previous) = maps.old_urls.get(&id) else { return remote };
+        let is_connected = |remote: &Arc<RemotePeer<D>>| remote.link.is_dialed();
+        if is_connected(previous) && !remote.as_ref().is_some_and(is_connected) {
+            return Some(Arc::clone(previous));
         }
-        drop(table);
-        self.table.write().former.remove(&id);
+        drop(maps);
+        self.maps.write().old_urls.remove(&id);
         remote
     }
 
@@ -123,25 +126,25 @@ impl<D: Dialer> Peers<D> {
             );
         }
         let remote = self.get(to).filter(|_| is_sendable);
-        if !remote.is_some_and(|remote| remote.line.push(lane, frame)) {
+        if !remote.is_some_and(|remote| remote.link.push(lane, frame)) {
             self.local.sink.unreachable(to);
         }
     }
 
-    /// See [`transport::Transport::call`]. `ask` sends the request and returns the answer.
+    /// See [`transport::Transport::call`]. `send` sends the request and returns the answer.
     pub fn call<F>(
         &self,
         to: NodeId,
         ticket: CallTicket,
         request: Bytes,
-        ask: impl FnOnce(Arc<PeerLink<D>>, Bytes) -> F + Send + 'static,
+        send: impl FnOnce(Arc<PeerLink<D>>, Bytes) -> F + Send + 'static,
     ) where
         F: Future<Output = Result<Bytes, CallError>> + Send,
     {
-        // If the peer is not known, dropping `asked` reports it as unreachable.
-        let asked = Asked::new(Arc::clone(&self.local.sink), ticket);
+        // If the peer is not known, dropping `pending` reports it as unreachable.
+        let pending = PendingCall::new(Arc::clone(&self.local.sink), ticket);
         if let Some(remote) = self.get(to) {
-            remote.ask(asked, request, ask);
+            remote.spawn_call(pending, request, send);
         }
     }
 
@@ -166,12 +169,12 @@ impl<D: Dialer> Peers<D> {
 
     /// See [`transport::Transport::connected`].
     pub fn connected(&self, peer: NodeId) -> Option<Duration> {
-        self.get(peer)?.line.connected()
+        self.get(peer)?.link.connected()
     }
 
     /// See [`transport::Transport::is_inbound_only`].
     pub fn is_inbound_only(&self, peer: NodeId) -> bool {
-        self.get(peer).is_some_and(|remote| remote.line.is_inbound_only())
+        self.get(peer).is_some_and(|remote| remote.link.is_inbound_only())
     }
 
     /// Offers a connection that the peer has opened, for the times when dialing it fails. Returns
@@ -181,10 +184,10 @@ impl<D: Dialer> Peers<D> {
         &self,
         from: NodeId,
         source: ConnectionSource,
-    ) -> Option<(InboundLink<D>, [Outgoing; Lane::ALL.len()])> {
+    ) -> Option<(InboundLink<D>, [QueueReader; Lane::ALL.len()])> {
         // A stranger has named its URLs itself, so they prove nothing.
-        let remote = self.table.read().peers.get(&from).cloned()?;
-        source.is_trusted_for(&remote.line.peer.urls).await.then(|| remote.line.attach_inbound())
+        let remote = self.maps.read().peers.get(&from).cloned()?;
+        source.is_trusted_for(&remote.link.peer.urls).await.then(|| remote.link.attach_inbound())
     }
 
     /// See [`transport::Transport::traffic`].
@@ -193,37 +196,37 @@ impl<D: Dialer> Peers<D> {
     }
 
     /// See [`transport::Transport::set_peers`].
-    pub fn set(&self, peers: &[Peer]) {
-        let mut table = self.table.write();
-        let mut former = std::mem::take(&mut table.peers);
+    pub fn set_peers(&self, peers: &[Peer]) {
+        let mut maps = self.maps.write();
+        let mut previous = std::mem::take(&mut maps.peers);
         for peer in peers.iter().filter(|peer| peer.id != self.local.options.id) {
             // A stranger that becomes a peer keeps its connections, so that frames on them are not
             // lost.
-            let kept = former.remove(&peer.id).or_else(|| table.strangers.remove(&peer.id));
-            let remote = match kept {
-                Some(remote) if remote.line.peer == *peer => remote,
+            let existing = previous.remove(&peer.id).or_else(|| maps.unlisted.remove(&peer.id));
+            let remote = match existing {
+                Some(remote) if remote.link.peer == *peer => remote,
                 replaced => {
-                    let remote = self.start(peer.clone(), replaced.as_deref());
-                    let working = replaced.filter(|former| former.line.is_dialed());
-                    table.former.extend(working.map(|former| (peer.id, former)));
+                    let remote = self.start_peer(peer.clone(), replaced.as_deref());
+                    let working = replaced.filter(|previous| previous.link.is_dialed());
+                    maps.old_urls.extend(working.map(|previous| (peer.id, previous)));
                     remote
                 }
             };
-            table.peers.insert(peer.id, remote);
+            maps.peers.insert(peer.id, remote);
         }
-        table.former.retain(|id, _| !former.contains_key(id));
-        table.removed.extend(former.into_keys());
+        maps.old_urls.retain(|id, _| !previous.contains_key(id));
+        maps.removed.extend(previous.into_keys());
     }
 
     /// See [`transport::Transport::set_removed`].
-    pub fn remove(&self, members: &[NodeId]) {
-        let mut table = self.table.write();
+    pub fn set_removed(&self, members: &[NodeId]) {
+        let mut maps = self.maps.write();
         for id in members {
-            table.peers.remove(id);
-            table.strangers.remove(id);
-            table.former.remove(id);
-            table.removed.insert(*id);
-            self.local.meters.forget(*id);
+            maps.peers.remove(id);
+            maps.unlisted.remove(id);
+            maps.old_urls.remove(id);
+            maps.removed.insert(*id);
+            self.local.meters.remove(*id);
         }
     }
 
@@ -232,79 +235,79 @@ impl<D: Dialer> Peers<D> {
     /// # Errors
     ///
     /// When the caller is refused.
-    pub fn admit(&self, caller: &Introduction) -> Result<(), Refusal> {
-        let verdict = self.refusal(caller);
+    pub fn admit(&self, caller: &PeerHello) -> Result<(), HelloRejection> {
+        let admission = self.check_hello(caller);
         // Each change is logged once, because a refused peer retries and would fill the log.
-        let is_news = self.refused_peers.lock().is_news(caller, verdict);
-        if let (Err(refusal), true) = (verdict, is_news) {
+        let has_changed = self.rejected_peers.lock().record(caller, admission);
+        if let (Err(rejection), true) = (admission, has_changed) {
             warn!(
                 "local-member-id" = %self.local.options.id,
                 "local-cluster-id" = %self.local.options.cluster,
                 "remote-peer-id" = %caller.from,
                 "remote-cluster-id" = %caller.cluster,
-                "reason" = %refusal,
+                "reason" = %rejection,
                 "rejected a peer"
             );
-            self.log_as_etcd(caller, refusal);
+            self.log_as_etcd(caller, rejection);
         }
-        verdict
+        admission
     }
 
     /// Logs the refusals for which etcd has a line of its own.
-    fn log_as_etcd(&self, caller: &Introduction, refusal: Refusal) {
+    fn log_as_etcd(&self, caller: &PeerHello, rejection: HelloRejection) {
         let options = &self.local.options;
-        match refusal {
-            Refusal::AnotherCluster => warn!(
+        match rejection {
+            HelloRejection::ClusterMismatch => warn!(
                 "local-member-id" = %options.id,
                 "local-member-cluster-id" = %options.cluster,
                 "remote-peer-server-name" = %caller.from,
                 "remote-peer-cluster-id" = %caller.cluster,
                 "request cluster ID mismatch"
             ),
-            Refusal::Removed => warn!(
+            HelloRejection::Removed => warn!(
                 "local-member-id" = %options.id,
                 "remote-peer-id-stream-handler" = %options.id,
                 "remote-peer-id-from" = %caller.from,
                 "rejected stream from remote peer because it was removed"
             ),
-            Refusal::AnotherMember | Refusal::Unknown => {}
+            HelloRejection::MemberMismatch | HelloRejection::UnknownSender => {}
         }
     }
 
-    fn refusal(&self, caller: &Introduction) -> Result<(), Refusal> {
+    fn check_hello(&self, caller: &PeerHello) -> Result<(), HelloRejection> {
         let options = &self.local.options;
         if caller.cluster != options.cluster {
-            return Err(Refusal::AnotherCluster);
+            return Err(HelloRejection::ClusterMismatch);
         }
         if caller.to != options.id || caller.from == options.id {
-            return Err(Refusal::AnotherMember);
+            return Err(HelloRejection::MemberMismatch);
         }
         // The lock is released here, because `welcome` would wait for it forever.
-        let known = self.table.read().verdict(caller.from);
-        known.unwrap_or_else(|| self.welcome(caller))
+        let admission = self.maps.read().admission(caller.from);
+        admission.unwrap_or_else(|| self.admit_unlisted(caller))
     }
 
     /// Admits a stranger. A member that is behind may not know the current leader yet. If it
     /// refused that leader, it would stay behind.
-    fn welcome(&self, caller: &Introduction) -> Result<(), Refusal> {
-        let mut table = self.table.write();
+    fn admit_unlisted(&self, caller: &PeerHello) -> Result<(), HelloRejection> {
+        let mut maps = self.maps.write();
         // The caller may have become a peer or been removed since the table was read.
-        if let Some(verdict) = table.verdict(caller.from) {
-            return verdict;
+        if let Some(admission) = maps.admission(caller.from) {
+            return admission;
         }
         let peer = Peer { id: caller.from, urls: caller.urls.clone() };
-        if table.strangers.get(&caller.from).is_some_and(|remote| remote.line.peer == peer) {
+        if maps.unlisted.get(&caller.from).is_some_and(|remote| remote.link.peer == peer) {
             return Ok(());
         }
         // A member that has ended before it was added is never removed.
-        if table.strangers.len() >= STRANGERS_MAX {
-            for (id, _) in table.strangers.extract_if(.., |_, remote| remote.is_gone()) {
-                self.local.meters.forget(id);
+        if maps.unlisted.len() >= UNLISTED_MAX {
+            for (id, _) in maps.unlisted.extract_if(.., |_, remote| remote.is_abandoned()) {
+                self.local.meters.remove(id);
             }
         }
-        let is_full = table.strangers.len() >= STRANGERS_MAX;
-        if peer.urls.is_empty() || (is_full && !table.strangers.contains_key(&caller.from)) {
-            return Err(Refusal::Unknown);
+        let is_full = maps.unlisted.len() >= UNLISTED_MAX;
+        if peer.urls.is_empty() || (is_full && !maps.unlisted.contains_key(&caller.from)) {
+            return Err(HelloRejection::UnknownSender);
         }
         info!(
             "local-member-id" = %self.local.options.id,
@@ -312,19 +315,19 @@ impl<D: Dialer> Peers<D> {
             "remote-peer-urls" = ?peer.urls,
             "added remote peer"
         );
-        let remote = self.start(peer, table.strangers.get(&caller.from).map(Arc::as_ref));
-        table.strangers.insert(caller.from, remote);
+        let remote = self.start_peer(peer, maps.unlisted.get(&caller.from).map(Arc::as_ref));
+        maps.unlisted.insert(caller.from, remote);
         Ok(())
     }
 
     /// Whether the member with this id was removed from the cluster.
     pub fn is_removed(&self, id: NodeId) -> bool {
-        self.table.read().removed.contains(&id)
+        self.maps.read().removed.contains(&id)
     }
 
-    fn start(&self, peer: Peer, former: Option<&Remote<D>>) -> Arc<Remote<D>> {
-        let remote = Remote::new(Arc::clone(&self.local), peer, former);
-        (self.begin)(&remote);
+    fn start_peer(&self, peer: Peer, previous: Option<&RemotePeer<D>>) -> Arc<RemotePeer<D>> {
+        let remote = RemotePeer::new(Arc::clone(&self.local), peer, previous);
+        (self.start_tasks)(&remote);
         Arc::new(remote)
     }
 }

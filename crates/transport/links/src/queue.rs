@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::Stream;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::Meter;
+use crate::TrafficMeter;
 
 /// The most frames that wait in one lane. etcd's streams have the same limit.
 const FRAMES_MAX: usize = 4096;
@@ -27,35 +27,36 @@ pub const BATCH_BYTES_MAX: usize = 256 << 10;
 
 /// A bounded queue of frames. One connection at a time takes frames from it.
 #[derive(Default)]
-pub struct Queue {
-    state: Mutex<State>,
-    meter: Arc<Meter>,
+pub struct LaneQueue {
+    state: Mutex<LaneQueueState>,
+    meter: Arc<TrafficMeter>,
 }
 
 #[derive(Default)]
-struct State {
+struct LaneQueueState {
     frames: VecDeque<Bytes>,
     bytes: usize,
-    /// The [`Outgoing`] that may take frames. Earlier ones belong to lost connections.
-    session: u64,
-    /// Whether the current [`Outgoing`] has taken frames.
-    taken: bool,
+    /// The [`QueueReader`] that may take frames. Earlier ones belong to lost connections.
+    generation: u64,
+    /// Whether the current [`QueueReader`] has taken frames.
+    has_dequeued: bool,
     waker: Option<Waker>,
 }
 
-impl Queue {
+impl LaneQueue {
     /// An empty queue, which counts its frames here.
-    pub(crate) fn new(meter: Arc<Meter>) -> Self {
+    pub(crate) fn new(meter: Arc<TrafficMeter>) -> Self {
         Self { state: Mutex::default(), meter }
     }
 
     /// Adds a frame. Returns `false` and drops the frame if the queue is full.
     pub fn push(&self, frame: Bytes) -> bool {
         let mut state = self.lock();
-        let full = state.frames.len() == FRAMES_MAX || state.bytes + frame.len() > LANE_BYTES_MAX;
+        let is_full =
+            state.frames.len() == FRAMES_MAX || state.bytes + frame.len() > LANE_BYTES_MAX;
         // An empty queue takes a frame of any length. Otherwise a long one could never be sent.
-        if full && !state.frames.is_empty() {
-            self.meter.lost(1);
+        if is_full && !state.frames.is_empty() {
+            self.meter.record_send_failures(1);
             return false;
         }
         state.bytes += frame.len();
@@ -71,68 +72,68 @@ impl Queue {
     /// in the queue, or those that the connection had taken.
     pub fn clear(&self) -> bool {
         let mut state = self.lock();
-        let lost = state.taken || !state.frames.is_empty();
+        let may_be_lost = state.has_dequeued || !state.frames.is_empty();
         // Of the frames that the connection had taken, at least one may be lost.
-        self.meter.lost(state.frames.len() + usize::from(state.taken));
+        self.meter.record_send_failures(state.frames.len() + usize::from(state.has_dequeued));
         state.frames.clear();
         state.bytes = 0;
-        state.taken = false;
-        lost
+        state.has_dequeued = false;
+        may_be_lost
     }
 
-    /// The frames for a new connection. All earlier [`Outgoing`] streams of this queue end.
-    pub fn outgoing(self: &Arc<Self>) -> Outgoing {
-        let outgoing = self.continued();
-        self.lock().taken = false;
-        outgoing
+    /// The frames for a new connection. All earlier [`QueueReader`] streams of this queue end.
+    pub fn new_reader(self: &Arc<Self>) -> QueueReader {
+        let reader = self.replace_reader();
+        self.lock().has_dequeued = false;
+        reader
     }
 
-    /// Like [`outgoing`](Self::outgoing), for a connection that replaces one that still works.
+    /// Like [`new_reader`](Self::new_reader), for a connection that replaces one that still works.
     /// Frames that the earlier one has taken can still be lost.
-    pub fn continued(self: &Arc<Self>) -> Outgoing {
+    pub fn replace_reader(self: &Arc<Self>) -> QueueReader {
         let mut state = self.lock();
-        state.session += 1;
-        let (session, waker) = (state.session, state.waker.take());
+        state.generation += 1;
+        let (generation, waker) = (state.generation, state.waker.take());
         // A waker may poll its stream, so the lock must be free.
         drop(state);
         // The earlier stream waits for frames. It must find out that it has ended.
         if let Some(waker) = waker {
             waker.wake();
         }
-        Outgoing { queue: Arc::clone(self), session }
+        QueueReader { queue: Arc::clone(self), generation }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, LaneQueueState> {
         self.state.lock()
     }
 }
 
 /// The frames of a queue, in batches, for one connection.
-pub struct Outgoing {
-    queue: Arc<Queue>,
-    session: u64,
+pub struct QueueReader {
+    queue: Arc<LaneQueue>,
+    generation: u64,
 }
 
-impl Stream for Outgoing {
+impl Stream for QueueReader {
     type Item = Vec<Bytes>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Vec<Bytes>>> {
         let mut state = self.queue.lock();
-        if state.session != self.session {
+        if state.generation != self.generation {
             return Poll::Ready(None);
         }
         if state.frames.is_empty() {
             state.waker = Some(context.waker().clone());
             return Poll::Pending;
         }
-        state.taken = true;
+        state.has_dequeued = true;
         let batch = state.take_batch();
-        self.queue.meter.sent(batch.iter().map(Bytes::len).sum());
+        self.queue.meter.record_sent(batch.iter().map(Bytes::len).sum());
         Poll::Ready(Some(batch))
     }
 }
 
-impl State {
+impl LaneQueueState {
     fn take_batch(&mut self) -> Vec<Bytes> {
         let mut bytes = 0;
         let fitting = self.frames.iter().take(BATCH_FRAMES_MAX).take_while(|frame| {

@@ -27,14 +27,14 @@ pub(crate) use self::sending::send;
 pub use self::sending::{OutgoingSnapshot, TransferError};
 
 /// The most content in one piece.
-pub const PIECE_BYTES_MAX: usize = 1 << 20;
+pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// How long a transfer may make no progress before it is aborted. A receiver with a slow disk may
 /// need that long to make its copy durable.
-pub const SILENCE_MAX: Duration = Duration::from_secs(60);
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Begins the header of a stream that resumes a transfer.
-const RESUME: &[u8] = b"\0resume";
+const RESUME_PREFIX: &[u8] = b"\0resume";
 
 /// The offset with which a sender asks where to resume.
 const UNKNOWN_OFFSET: u64 = u64::MAX;
@@ -44,10 +44,10 @@ const RESUME_AT: &str = "resume at ";
 
 /// One message of a snapshot. The order is a header, then content, then the end.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Piece {
+pub enum SnapshotMessage {
     /// The header that the sender passed to the transport.
     Header(Bytes),
-    /// At most [`PIECE_BYTES_MAX`] of the content.
+    /// At most [`CHUNK_BYTES_MAX`] of the content.
     Content(Bytes),
     /// The end, with which the receiver checks that the snapshot is whole.
     End {
@@ -59,31 +59,31 @@ pub enum Piece {
 }
 
 fn resume_header(offset: u64, header: &[u8]) -> Bytes {
-    [RESUME, &offset.to_le_bytes(), header].concat().into()
+    [RESUME_PREFIX, &offset.to_le_bytes(), header].concat().into()
 }
 
 fn parse_resume_header(header: &[u8]) -> Option<(u64, &[u8])> {
-    let mut rest = header.strip_prefix(RESUME)?;
+    let mut rest = header.strip_prefix(RESUME_PREFIX)?;
     Some((rest.try_get_u64_le().ok()?, rest))
 }
 
 /// The length and checksum of a snapshot, computed by sender and receiver.
-struct Sum {
+struct RunningChecksum {
     bytes: u64,
     checksum: u32,
 }
 
-impl Sum {
-    fn of_header(header: &[u8]) -> Self {
+impl RunningChecksum {
+    fn new(header: &[u8]) -> Self {
         Self { bytes: 0, checksum: crc32c::crc32c(header) }
     }
 
-    fn add(&mut self, content: &[u8]) {
+    fn update(&mut self, content: &[u8]) {
         self.bytes += content.len() as u64;
         self.checksum = crc32c::crc32c_append(self.checksum, content);
     }
 
-    fn check(&self, bytes: u64, checksum: u32) -> Result<(), UnreadableSnapshot> {
+    fn verify(&self, bytes: u64, checksum: u32) -> Result<(), UnreadableSnapshot> {
         if (self.bytes, self.checksum) == (bytes, checksum) {
             return Ok(());
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::task::block_in_place;
-use transport::{Answer, CallError, CallTicket, Lane, Sink, Source, UnreadableSnapshot};
+use transport::{CallError, CallTicket, Lane, Responder, Sink, Source, UnreadableSnapshot};
 use units::{ClusterId, NodeId};
 
 use crate::{CONNECT_TIMEOUT, Options, SNAPSHOT_BYTES_PER_SECOND};
@@ -15,7 +15,7 @@ use crate::{CONNECT_TIMEOUT, Options, SNAPSHOT_BYTES_PER_SECOND};
 pub enum Timeouts {
     /// No test reaches them.
     #[default]
-    Endless,
+    Unlimited,
     /// A test can wait for them.
     Short,
 }
@@ -25,7 +25,7 @@ impl Timeouts {
     #[must_use]
     pub fn options(self, cluster: ClusterId, id: NodeId, urls: Vec<String>) -> Options {
         let (call_timeout, connect_timeout) = match self {
-            Self::Endless => (Duration::from_secs(3600), Duration::from_secs(3600)),
+            Self::Unlimited => (Duration::from_secs(3600), Duration::from_secs(3600)),
             Self::Short => (Duration::from_secs(1), CONNECT_TIMEOUT),
         };
         Options {
@@ -43,15 +43,15 @@ impl Timeouts {
 
 /// Wraps a sink that may block in [`Sink::frame`], as the suite's does and a member's does not.
 /// Tokio moves the other tasks of the blocked thread to another thread, so that they do not wait.
-pub struct Waiting(pub Arc<dyn Sink>);
+pub struct BlockingSink(pub Arc<dyn Sink>);
 
-impl Sink for Waiting {
+impl Sink for BlockingSink {
     fn frame(&self, from: NodeId, lane: Lane, frame: Bytes) {
         block_in_place(|| self.0.frame(from, lane, frame));
     }
 
-    fn call(&self, from: NodeId, request: Bytes, answer: Box<dyn Answer>) {
-        self.0.call(from, request, answer);
+    fn call(&self, from: NodeId, request: Bytes, responder: Box<dyn Responder>) {
+        self.0.call(from, request, responder);
     }
 
     fn called(&self, ticket: CallTicket, result: Result<Bytes, CallError>) {

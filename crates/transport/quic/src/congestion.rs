@@ -15,33 +15,33 @@ use quinn_proto::RttEstimator;
 
 /// From this round trip on, a peer counts as far away. Round trips within a city are shorter, even
 /// with queues, and those between cities are longer.
-const FAR: Duration = Duration::from_millis(10);
+const FAR_RTT: Duration = Duration::from_millis(10);
 
 /// The largest congestion window of a long path, in bytes: 1 Gbit/s for 32 ms. `quinn`'s BBR
 /// enlarges its window without limit while the sender does not fill it. Members rarely fill it.
-const FAR_BYTES_MAX: u64 = 4 << 20;
+const BBR_WINDOW_BYTES_MAX: u64 = 4 << 20;
 
 /// Creates the congestion controllers of new connections.
-pub(crate) struct ByDistance {
-    near: Arc<CubicConfig>,
-    far: Arc<BbrConfig>,
+pub(crate) struct CubicOrBbrFactory {
+    cubic: Arc<CubicConfig>,
+    bbr: Arc<BbrConfig>,
 }
 
-impl ByDistance {
+impl CubicOrBbrFactory {
     /// `initial_window` is the congestion window of a new connection, in bytes.
     pub(crate) fn new(initial_window: u64) -> Self {
-        let (mut near, mut far) = (CubicConfig::default(), BbrConfig::default());
-        near.initial_window(initial_window);
-        far.initial_window(initial_window);
-        Self { near: Arc::new(near), far: Arc::new(far) }
+        let (mut cubic, mut bbr) = (CubicConfig::default(), BbrConfig::default());
+        cubic.initial_window(initial_window);
+        bbr.initial_window(initial_window);
+        Self { cubic: Arc::new(cubic), bbr: Arc::new(bbr) }
     }
 }
 
-impl ControllerFactory for ByDistance {
+impl ControllerFactory for CubicOrBbrFactory {
     fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
-        Box::new(Either {
-            near: Cubic::new(Arc::clone(&self.near), now, current_mtu),
-            far: Bbr::new(Arc::clone(&self.far), current_mtu),
+        Box::new(CubicOrBbr {
+            cubic: Cubic::new(Arc::clone(&self.cubic), now, current_mtu),
+            bbr: Bbr::new(Arc::clone(&self.bbr), current_mtu),
             is_far: false,
         })
     }
@@ -49,24 +49,24 @@ impl ControllerFactory for ByDistance {
 
 /// Both algorithms. Both process every event, so that the connection can use either at any time.
 #[derive(Clone)]
-struct Either {
-    near: Cubic,
-    far: Bbr,
+struct CubicOrBbr {
+    cubic: Cubic,
+    bbr: Bbr,
     /// Whether even the shortest round trip so far was long. A single long one proves nothing,
     /// because queues or a busy processor can cause it.
     is_far: bool,
 }
 
-impl Either {
+impl CubicOrBbr {
     fn window_of(&self, is_far: bool) -> u64 {
-        if is_far { self.far.window().min(FAR_BYTES_MAX) } else { self.near.window() }
+        if is_far { self.bbr.window().min(BBR_WINDOW_BYTES_MAX) } else { self.cubic.window() }
     }
 }
 
-impl Controller for Either {
+impl Controller for CubicOrBbr {
     fn on_sent(&mut self, now: Instant, bytes: u64, last_packet_number: u64) {
-        self.near.on_sent(now, bytes, last_packet_number);
-        self.far.on_sent(now, bytes, last_packet_number);
+        self.cubic.on_sent(now, bytes, last_packet_number);
+        self.bbr.on_sent(now, bytes, last_packet_number);
     }
 
     fn on_ack(
@@ -77,9 +77,9 @@ impl Controller for Either {
         app_limited: bool,
         rtt: &RttEstimator,
     ) {
-        self.is_far = rtt.min() >= FAR;
-        self.near.on_ack(now, sent, bytes, app_limited, rtt);
-        self.far.on_ack(now, sent, bytes, app_limited, rtt);
+        self.is_far = rtt.min() >= FAR_RTT;
+        self.cubic.on_ack(now, sent, bytes, app_limited, rtt);
+        self.bbr.on_ack(now, sent, bytes, app_limited, rtt);
     }
 
     fn on_end_acks(
@@ -89,8 +89,8 @@ impl Controller for Either {
         app_limited: bool,
         largest_packet_num_acked: Option<u64>,
     ) {
-        self.near.on_end_acks(now, in_flight, app_limited, largest_packet_num_acked);
-        self.far.on_end_acks(now, in_flight, app_limited, largest_packet_num_acked);
+        self.cubic.on_end_acks(now, in_flight, app_limited, largest_packet_num_acked);
+        self.bbr.on_end_acks(now, in_flight, app_limited, largest_packet_num_acked);
     }
 
     fn on_congestion_event(
@@ -100,13 +100,13 @@ impl Controller for Either {
         is_persistent_congestion: bool,
         lost_bytes: u64,
     ) {
-        self.near.on_congestion_event(now, sent, is_persistent_congestion, lost_bytes);
-        self.far.on_congestion_event(now, sent, is_persistent_congestion, lost_bytes);
+        self.cubic.on_congestion_event(now, sent, is_persistent_congestion, lost_bytes);
+        self.bbr.on_congestion_event(now, sent, is_persistent_congestion, lost_bytes);
     }
 
     fn on_mtu_update(&mut self, new_mtu: u16) {
-        self.near.on_mtu_update(new_mtu);
-        self.far.on_mtu_update(new_mtu);
+        self.cubic.on_mtu_update(new_mtu);
+        self.bbr.on_mtu_update(new_mtu);
     }
 
     fn window(&self) -> u64 {
@@ -118,7 +118,7 @@ impl Controller for Either {
     }
 
     fn initial_window(&self) -> u64 {
-        self.near.initial_window()
+        self.cubic.initial_window()
     }
 
     fn into_any(self: Box<Self>) -> Box<dyn Any> {

@@ -13,16 +13,16 @@ use tls::{Connector, Settings};
 use tokio::net::lookup_host;
 use tokio::time;
 
+use crate::error_text::describe_handshake_error;
 use crate::tuning;
 use crate::wire::{self, PROTOCOL};
-use crate::words::handshake_in_words;
 
 /// How much later than the one before it each further address of a host is tried (RFC 6555). Go's
 /// `net.Dialer` waits as long.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(300);
 
 /// Connects to peers, from one socket for IPv4 and one for IPv6.
-pub(crate) struct Dialer {
+pub(crate) struct QuicDialer {
     connector: Connector,
     /// The source address of connections. If there is none, the system chooses one.
     local_address: Option<IpAddr>,
@@ -31,12 +31,12 @@ pub(crate) struct Dialer {
 }
 
 /// The peers, with one connection to each.
-pub(crate) type Peers = links::Peers<Dialer>;
-pub(crate) type PeerLink = links::PeerLink<Dialer>;
+pub(crate) type QuicPeers = links::PeerTable<QuicDialer>;
+pub(crate) type QuicLink = links::PeerLink<QuicDialer>;
 
 /// The state of the connection to a peer.
 #[derive(Clone, Default)]
-pub(crate) enum Way {
+pub(crate) enum QuicLinkState {
     /// No attempt has ended yet.
     #[default]
     Untried,
@@ -46,15 +46,15 @@ pub(crate) enum Way {
     Open {
         connection: Connection,
         /// The peer's life when the connection was opened. A restarted peer has another one.
-        life: u64,
+        incarnation: u64,
     },
 }
 
-impl links::Dialer for Dialer {
-    type Kept = Way;
+impl links::Dialer for QuicDialer {
+    type ConnectionState = QuicLinkState;
 }
 
-impl Dialer {
+impl QuicDialer {
     /// Fails if the settings exclude TLS 1.3, without which QUIC has no handshake.
     pub(crate) fn new(settings: &Settings, local_address: Option<IpAddr>) -> io::Result<Self> {
         if !settings.protocol.has_13() {
@@ -81,13 +81,13 @@ impl Dialer {
         addresses.retain(is_reachable);
         // The second address is one of the other family, because often no address of a family
         // answers.
-        let is_other = |address: &SocketAddr| address.is_ipv4() != addresses[0].is_ipv4();
-        if let Some(other) = addresses.iter().position(is_other) {
+        let is_other_family = |address: &SocketAddr| address.is_ipv4() != addresses[0].is_ipv4();
+        if let Some(other) = addresses.iter().position(is_other_family) {
             addresses[1..=other].rotate_right(1);
         }
-        let attempts = (0..).zip(addresses).map(|(turn, address)| {
+        let attempts = (0..).zip(addresses).map(|(position, address)| {
             Box::pin(async move {
-                time::sleep(NEXT_ADDRESS_DELAY * turn).await;
+                time::sleep(NEXT_ADDRESS_DELAY * position).await;
                 self.connect_to(host, address).await
             })
         });
@@ -100,39 +100,40 @@ impl Dialer {
 
     async fn connect_to(&self, host: &str, address: SocketAddr) -> io::Result<Connection> {
         let handshake = self.connector.handshake().map_err(io::Error::other)?;
-        let secured = QuicClientConfig::try_from(handshake.config()).map_err(io::Error::other)?;
-        let mut config = ClientConfig::new(Arc::new(secured));
-        config.transport_config(tuning::transport());
+        let crypto = QuicClientConfig::try_from(handshake.config()).map_err(io::Error::other)?;
+        let mut config = ClientConfig::new(Arc::new(crypto));
+        config.transport_config(tuning::transport_config());
         // A certificate does not contain the zone of an IPv6 address.
         let name = host.split_once('%').map_or(host, |(address, _)| address);
         let connecting = self.endpoint(address)?.connect_with(config, address, name);
         let connecting = connecting.map_err(io::Error::other)?;
-        let why = |error| handshake_in_words(&error, handshake.refused());
-        connecting.await.map_err(|error| io::Error::other(why(error)))
+        let describe = |error| describe_handshake_error(&error, handshake.refused());
+        connecting.await.map_err(|error| io::Error::other(describe(error)))
     }
 
     /// Closes all connections, so that peers notice at once that this member ends.
     pub(crate) fn close(&self) {
         let endpoints = self.endpoints.lock();
         for endpoint in endpoints.iter().flatten() {
-            endpoint.close(wire::GONE, b"");
+            endpoint.close(wire::CLOSE_NORMAL, b"");
         }
     }
 
     fn endpoint(&self, address: SocketAddr) -> io::Result<Endpoint> {
         let mut endpoints = self.endpoints.lock();
-        let place = &mut endpoints[usize::from(address.is_ipv6())];
-        if let Some(endpoint) = place {
+        let slot = &mut endpoints[usize::from(address.is_ipv6())];
+        if let Some(endpoint) = slot {
             return Ok(endpoint.clone());
         }
-        let any = match address {
+        let unspecified = match address {
             SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
-        let socket = UdpSocket::bind((self.local_address.unwrap_or(any), 0))?;
-        tuning::enlarge(&socket)?;
-        let endpoint = Endpoint::new(tuning::endpoint(), None, socket, Arc::new(TokioRuntime))?;
-        Ok(place.insert(endpoint).clone())
+        let socket = UdpSocket::bind((self.local_address.unwrap_or(unspecified), 0))?;
+        tuning::enlarge_socket_buffers(&socket)?;
+        let endpoint =
+            Endpoint::new(tuning::endpoint_config(), None, socket, Arc::new(TokioRuntime))?;
+        Ok(slot.insert(endpoint).clone())
     }
 }
 

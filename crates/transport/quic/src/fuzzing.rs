@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use crate::wire::{Records, read_introduction, write_introduction};
+use crate::wire::{RecordDecoder, read_hello, write_hello};
 
 /// The frames of a lane before its first error.
-pub fn frames(chunks: &[&[u8]], bytes_max: usize) -> Vec<Bytes> {
-    let (mut records, mut frames) = (Records::new(bytes_max), Vec::new());
+pub fn decode_frames(chunks: &[&[u8]], bytes_max: usize) -> Vec<Bytes> {
+    let (mut decoder, mut frames) = (RecordDecoder::new(bytes_max), Vec::new());
     for chunk in chunks {
-        if records.take(Bytes::copy_from_slice(chunk), |frame| frames.push(frame)).is_err() {
+        if decoder.decode(Bytes::copy_from_slice(chunk), |frame| frames.push(frame)).is_err() {
             break;
         }
     }
@@ -16,8 +16,8 @@ pub fn frames(chunks: &[&[u8]], bytes_max: usize) -> Vec<Bytes> {
 }
 
 /// Reads the record of an introduction, and writes it again.
-pub fn rewritten_introduction(record: &[u8]) -> Option<Bytes> {
-    let (introduction, life) = read_introduction(Bytes::copy_from_slice(record)).ok()?;
+pub fn reencode_hello(record: &[u8]) -> Option<Bytes> {
+    let (hello, incarnation) = read_hello(Bytes::copy_from_slice(record)).ok()?;
     // The first byte is the kind of the stream.
-    frames(&[&write_introduction(&introduction, life)[1..]], usize::MAX).pop()
+    decode_frames(&[&write_hello(&hello, incarnation)[1..]], usize::MAX).pop()
 }

@@ -57,19 +57,19 @@
 
 mod congestion;
 mod dialer;
+mod error_text;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod lanes;
 mod link;
-mod question;
 mod reverse;
+mod rpc;
 mod service;
 mod snapshot;
 mod transport;
 mod tuning;
 mod tunnel;
 mod wire;
-mod words;
 
 pub use links::{CALL_TIMEOUT, CONNECT_TIMEOUT, Options, SNAPSHOT_BYTES_PER_SECOND};
 

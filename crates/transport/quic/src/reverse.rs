@@ -14,54 +14,56 @@ use tokio::time::sleep;
 use transport::Lane;
 use units::NodeId;
 
-use crate::dialer::{PeerLink, Peers};
-use crate::lanes::{fill, lanes, lost};
+use crate::dialer::{QuicLink, QuicPeers};
+use crate::lanes::{connection_lost, open_lanes, send_frames};
 use crate::tuning;
-use crate::wire::{self, Broken};
+use crate::wire::{self, StreamFailure};
 
 /// The pause before the connection is offered again, after the peer was unknown or got new URLs.
-const OFFER_PAUSE: Duration = Duration::from_secs(1);
+const OFFER_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Offers an accepted connection for the frames to its peer, until the task is dropped.
 pub(crate) async fn send(
-    peers: Arc<Peers>,
+    peers: Arc<QuicPeers>,
     connection: Connection,
     to: NodeId,
-) -> Result<(), Broken> {
-    let mut streams = lanes(&connection).await?;
+) -> Result<(), StreamFailure> {
+    let mut streams = open_lanes(&connection).await?;
     loop {
         let source = match connection.peer_identity() {
             Some(_) => ConnectionSource::Certified,
             None => ConnectionSource::Address(connection.remote_address().ip()),
         };
-        if let Some((_link, frames)) = peers.offer_inbound(to, source).await {
+        if let Some((_inbound, frames)) = peers.offer_inbound(to, source).await {
             // If the connection is lost, its owner reports that and drops this task.
-            join_all(streams.iter_mut().zip(frames).map(|(stream, frames)| fill(stream, frames)))
-                .await;
+            join_all(
+                streams.iter_mut().zip(frames).map(|(stream, frames)| send_frames(stream, frames)),
+            )
+            .await;
         }
-        sleep(OFFER_PAUSE).await;
+        sleep(OFFER_RETRY_DELAY).await;
     }
 }
 
 /// Delivers the frames that arrive on a dialed connection.
 pub(crate) async fn receive(
-    line: &PeerLink,
+    link: &QuicLink,
     connection: &Connection,
-) -> Result<Infallible, Broken> {
+) -> Result<Infallible, StreamFailure> {
     connection.set_max_concurrent_uni_streams(VarInt::from_u32(Lane::ALL.len() as u32));
     connection.set_receive_window(VarInt::from_u32(tuning::MEMBER_WINDOW_BYTES));
-    try_join_all(Lane::ALL.map(|_| receive_lane(line, connection))).await?;
-    Err(lost(connection.closed().await))
+    try_join_all(Lane::ALL.map(|_| receive_lane(link, connection))).await?;
+    Err(connection_lost(connection.closed().await))
 }
 
-async fn receive_lane(line: &PeerLink, connection: &Connection) -> Result<(), Broken> {
-    let mut stream = connection.accept_uni().await.map_err(lost)?;
+async fn receive_lane(link: &QuicLink, connection: &Connection) -> Result<(), StreamFailure> {
+    let mut stream = connection.accept_uni().await.map_err(connection_lost)?;
     let lane = wire::read_kind(&mut stream).await?;
-    let lane = wire::lane(lane).ok_or(Broken::Nonsense("unknown lane"))?;
-    let mut records = wire::Records::new(line.local.options.frame_bytes_max);
+    let lane = wire::parse_lane(lane).ok_or(StreamFailure::Violation("unknown lane"))?;
+    let mut decoder = wire::RecordDecoder::new(link.local.options.frame_bytes_max);
     while let Some(chunk) = stream.read_chunk(usize::MAX, true).await? {
-        line.meter.received(chunk.bytes.len());
-        records.take(chunk.bytes, |frame| line.local.sink.frame(line.peer.id, lane, frame))?;
+        link.meter.record_received(chunk.bytes.len());
+        decoder.decode(chunk.bytes, |frame| link.local.sink.frame(link.peer.id, lane, frame))?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use links::{IncomingSnapshots, Refusal};
+use links::{HelloRejection, IncomingSnapshots};
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{Connecting, VarInt};
 use quinn::{Connection, Endpoint, Incoming, RecvStream, SendStream, ServerConfig, TokioRuntime};
@@ -20,12 +20,12 @@ use tracing::{debug, warn};
 use transport::Lane;
 use units::NodeId;
 
-use crate::dialer::{Dialer, Peers, Way};
-use crate::lanes::lost;
+use crate::dialer::{QuicDialer, QuicLinkState, QuicPeers};
+use crate::error_text::describe_handshake_error;
+use crate::lanes::connection_lost;
 use crate::tunnel::QuicTunnel;
-use crate::wire::{self, Broken};
-use crate::words::handshake_in_words;
-use crate::{question, reverse, snapshot, tuning};
+use crate::wire::{self, StreamFailure};
+use crate::{reverse, rpc, snapshot, tuning};
 
 /// The most incoming connections at a time, including those whose handshake is not complete. Each
 /// peer and each tunnel needs one. The limit protects this member against a flood of connections.
@@ -33,36 +33,36 @@ const CONNECTIONS_MAX: usize = 256;
 
 /// Up to this many connections are accepted without a check of the client's address. Above it, a
 /// client must first prove that it receives packets at the address that it sends from.
-const TRUSTING_MAX: usize = CONNECTIONS_MAX / 8;
+const UNVALIDATED_MAX: usize = CONNECTIONS_MAX / 8;
 
 /// The most chunks that are read from a lane at once.
 const CHUNKS_MAX: usize = 16;
 
 /// How long a client may take to introduce itself after the handshake.
-const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a tunnel may last: longer than a member may take for an answer.
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The TLS handshake with a client that connects.
-type Handshake = tls::Handshake<tls::rustls::ServerConfig>;
+type ServerHandshake = tls::Handshake<tls::rustls::ServerConfig>;
 
 /// The state that all incoming connections share.
-pub(crate) struct Service {
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) arrivals: IncomingSnapshots<Dialer>,
+pub(crate) struct QuicServer {
+    pub(crate) peers: Arc<QuicPeers>,
+    pub(crate) snapshots: IncomingSnapshots<QuicDialer>,
     pub(crate) acceptor: Acceptor,
     /// Whether a client's certificate must be valid for the address that the client connects from.
     pub(crate) checks_addresses: bool,
     pub(crate) tunnels: mpsc::Sender<QuicTunnel>,
     /// This member's life, see `wire`.
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     /// One permit for each connection that may still be accepted.
-    pub(crate) places: Arc<Semaphore>,
+    pub(crate) connection_permits: Arc<Semaphore>,
 }
 
 /// The permits for [`CONNECTIONS_MAX`] connections.
-pub(crate) fn places() -> Arc<Semaphore> {
+pub(crate) fn connection_permits() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(CONNECTIONS_MAX))
 }
 
@@ -77,56 +77,61 @@ enum AcceptError {
     Connection(#[from] quinn::ConnectionError),
 }
 
-impl Service {
+impl QuicServer {
     /// Starts to listen on a socket. Must be called within a Tokio runtime.
     pub(crate) fn listen(&self, socket: UdpSocket) -> io::Result<Endpoint> {
         let address = socket.local_addr()?;
-        let listening = || {
-            tuning::enlarge(&socket)?;
-            // Each handshake gets its own configuration in `let_in`. This one makes `quinn` accept
+        let bind = || {
+            tuning::enlarge_socket_buffers(&socket)?;
+            // Each handshake gets its own configuration in `accept`. This one makes `quinn` accept
             // connections at all, and reports unusable certificate files at the start.
             let (config, _) = self.config().map_err(io::Error::other)?;
-            Endpoint::new(tuning::endpoint(), Some(config), socket, Arc::new(TokioRuntime))
+            Endpoint::new(tuning::endpoint_config(), Some(config), socket, Arc::new(TokioRuntime))
         };
-        listening()
+        bind()
             .map_err(|error| io::Error::new(error.kind(), format!("listen udp {address}: {error}")))
     }
 
     /// Accepts connections and serves them until the task is dropped.
     pub(crate) async fn run(self: Arc<Self>, endpoint: Endpoint) {
-        let _closing = Closing(endpoint.clone());
+        let _close_guard = EndpointGuard(endpoint.clone());
         let mut connections = JoinSet::new();
         while let Some(incoming) = endpoint.accept().await {
             // A `JoinSet` stores the results of ended tasks until they are taken.
             while connections.try_join_next().is_some() {}
-            if let Some((connecting, handshake, place)) = self.let_in(incoming) {
-                connections.spawn(Arc::clone(&self).attend(connecting, handshake, place));
+            if let Some((connecting, handshake, permit)) = self.accept(incoming) {
+                connections
+                    .spawn(Arc::clone(&self).serve_connection(connecting, handshake, permit));
             }
         }
     }
 
     /// The configuration for one handshake. Each handshake reads it again, because the certificate
     /// files may have been replaced.
-    fn config(&self) -> Result<(ServerConfig, Handshake), AcceptError> {
+    fn config(&self) -> Result<(ServerConfig, ServerHandshake), AcceptError> {
         let handshake = self.acceptor.handshake()?;
-        let secured = QuicServerConfig::try_from(handshake.config());
-        let secured = secured?;
-        let mut config = ServerConfig::with_crypto(Arc::new(secured));
-        config.transport_config(tuning::transport()).migration(true);
+        let crypto = QuicServerConfig::try_from(handshake.config());
+        let crypto = crypto?;
+        let mut config = ServerConfig::with_crypto(Arc::new(crypto));
+        config.transport_config(tuning::transport_config()).migration(true);
         Ok((config, handshake))
     }
 
     /// Begins a handshake if there are not too many connections. If there are many, the client must
     /// first answer at its address. A client with a forged address cannot do that.
-    fn let_in(&self, incoming: Incoming) -> Option<(Connecting, Handshake, OwnedSemaphorePermit)> {
-        let is_trusting = self.places.available_permits() + TRUSTING_MAX >= CONNECTIONS_MAX;
-        if !is_trusting && !incoming.remote_address_validated() {
+    fn accept(
+        &self,
+        incoming: Incoming,
+    ) -> Option<(Connecting, ServerHandshake, OwnedSemaphorePermit)> {
+        let skips_validation =
+            self.connection_permits.available_permits() + UNVALIDATED_MAX >= CONNECTIONS_MAX;
+        if !skips_validation && !incoming.remote_address_validated() {
             if let Err(error) = incoming.retry() {
                 error.into_incoming().refuse();
             }
             return None;
         }
-        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.connection_permits).try_acquire_owned() else {
             incoming.refuse();
             return None;
         };
@@ -141,59 +146,64 @@ impl Service {
                 Err(error)
             }
         };
-        let accepted = accepted.map_err(|error| complain(from, &error)).ok();
-        accepted.map(|(connecting, handshake)| (connecting, handshake, place))
+        let accepted = accepted.map_err(|error| log_rejection(from, &error)).ok();
+        accepted.map(|(connecting, handshake)| (connecting, handshake, permit))
     }
 
     /// Serves one connection, from its handshake to its end.
-    async fn attend(
+    async fn serve_connection(
         self: Arc<Self>,
         connecting: Connecting,
-        handshake: Handshake,
-        place: OwnedSemaphorePermit,
+        handshake: ServerHandshake,
+        permit: OwnedSemaphorePermit,
     ) {
         let from = connecting.remote_address();
         let connection = match time::timeout(HANDSHAKE_TIMEOUT, connecting).await {
             Ok(Ok(connection)) => connection,
             Ok(Err(error)) => {
-                return complain(from, handshake_in_words(&error, handshake.refused()));
+                return log_rejection(from, describe_handshake_error(&error, handshake.refused()));
             }
-            Err(_) => return complain(from, "i/o timeout"),
+            Err(_) => return log_rejection(from, "i/o timeout"),
         };
-        if let Err(error) = self.check(&connection).await {
-            complain(from, &error);
-            connection.close(wire::BROKEN, error.to_string().as_bytes());
+        if let Err(error) = self.check_certificate(&connection).await {
+            log_rejection(from, &error);
+            connection.close(wire::CLOSE_VIOLATION, error.to_string().as_bytes());
             return;
         }
-        let began = time::timeout(INTRODUCTION_TIMEOUT, self.begin(&connection)).await;
-        let late = || Err(Broken::Nonsense("the client did not introduce itself in time"));
-        let broken = match began.unwrap_or_else(|_| late()) {
+        let first_stream =
+            time::timeout(HELLO_TIMEOUT, self.accept_first_stream(&connection)).await;
+        let timed_out =
+            || Err(StreamFailure::Violation("the client did not introduce itself in time"));
+        let failure = match first_stream.unwrap_or_else(|_| timed_out()) {
             Ok(Some(member)) => {
-                let Err(broken) = self.receive(&connection, member).await;
-                broken
+                let Err(failure) = self.serve_member(&connection, member).await;
+                failure
             }
             Ok(None) => {
                 // The client closes the connection of a tunnel. If this side did, the end of the
                 // last answer could be lost.
-                let ended = time::timeout(TUNNEL_TIMEOUT, connection.closed()).await;
-                Broken::Lost(ended.map_or_else(|late| late.to_string(), |end| end.to_string()))
+                let result = time::timeout(TUNNEL_TIMEOUT, connection.closed()).await;
+                StreamFailure::Lost(
+                    result.map_or_else(|timed_out| timed_out.to_string(), |end| end.to_string()),
+                )
             }
-            Err(broken) => broken,
+            Err(failure) => failure,
         };
-        if let Broken::Nonsense(what) = broken {
-            complain(from, what);
-            connection.close(wire::BROKEN, what.as_bytes());
+        if let StreamFailure::Violation(reason) = failure {
+            log_rejection(from, reason);
+            connection.close(wire::CLOSE_VIOLATION, reason.as_bytes());
         }
         // This has no effect if the connection was closed above with another reason.
-        connection.close(wire::GONE, b"");
-        drop(place);
+        connection.close(wire::CLOSE_NORMAL, b"");
+        drop(permit);
     }
 
     /// Checks that the client's certificate is valid for the address that it connects from.
-    async fn check(&self, connection: &Connection) -> Result<(), tls::Refused> {
-        let shown = connection.peer_identity().filter(|_| self.checks_addresses);
-        let shown = shown.and_then(|shown| shown.downcast::<Vec<CertificateDer<'static>>>().ok());
-        let Some(certificate) = shown.as_ref().and_then(|shown| shown.first()) else {
+    async fn check_certificate(&self, connection: &Connection) -> Result<(), tls::Refused> {
+        let presented = connection.peer_identity().filter(|_| self.checks_addresses);
+        let presented = presented
+            .and_then(|presented| presented.downcast::<Vec<CertificateDer<'static>>>().ok());
+        let Some(certificate) = presented.as_ref().and_then(|presented| presented.first()) else {
             return Ok(());
         };
         let from = connection.remote_address().ip();
@@ -202,161 +212,166 @@ impl Service {
 
     /// Reads the first stream of a connection. Returns the member's id if it is an introduction
     /// that is accepted, and `None` if it is a tunnel or if the member is refused.
-    async fn begin(&self, connection: &Connection) -> Result<Option<NodeId>, Broken> {
-        let (mut send, mut recv) = connection.accept_bi().await.map_err(lost)?;
+    async fn accept_first_stream(
+        &self,
+        connection: &Connection,
+    ) -> Result<Option<NodeId>, StreamFailure> {
+        let (mut send, mut recv) = connection.accept_bi().await.map_err(connection_lost)?;
         match wire::read_kind(&mut recv).await? {
-            wire::INTRODUCTION => {}
+            wire::HELLO => {}
             wire::TUNNEL => {
-                let tunnel = QuicTunnel::from(connection.clone(), (send, recv));
+                let tunnel = QuicTunnel::accepted(connection.clone(), (send, recv));
                 if self.tunnels.try_send(tunnel).is_err() {
-                    connection.close(wire::BUSY, b"too many tunnels are waiting");
+                    connection.close(wire::CLOSE_BUSY, b"too many tunnels are waiting");
                 }
                 return Ok(None);
             }
-            _ => return Err(Broken::Nonsense("a stream has an unknown kind")),
+            _ => return Err(StreamFailure::Violation("a stream has an unknown kind")),
         }
-        let record = wire::read_record(&mut recv, wire::INTRODUCTION_BYTES_MAX).await?;
-        let (caller, life) = wire::read_introduction(record)?;
-        if let Err(refusal) = self.peers.admit(&caller) {
-            refuse(connection, refusal);
+        let record = wire::read_record(&mut recv, wire::HELLO_BYTES_MAX).await?;
+        let (caller, incarnation) = wire::read_hello(record)?;
+        if let Err(rejection) = self.peers.admit(&caller) {
+            reject(connection, rejection);
             return Ok(None);
         }
-        self.note(caller.from, life);
+        self.close_if_restarted(caller.from, incarnation);
         // Until here the client had the limits of a stranger, see `tuning`.
         connection.set_max_concurrent_uni_streams(VarInt::from_u32(Lane::ALL.len() as u32));
         connection.set_max_concurrent_bi_streams(VarInt::from_u32(tuning::MEMBER_STREAMS_MAX));
         connection.set_receive_window(VarInt::from_u32(tuning::MEMBER_WINDOW_BYTES));
-        send.write_all(&wire::write_welcome(self.life)).await?;
+        send.write_all(&wire::write_hello_ack(self.incarnation)).await?;
         Ok(Some(caller.from))
     }
 
     /// Closes this member's own connection to the peer if the peer has restarted since. Otherwise
     /// the idle timeout would end that connection only seconds later.
-    fn note(&self, from: NodeId, life: u64) {
-        let way = self.peers.get(from).map(|remote| remote.line.kept());
-        if let Some(Way::Open { connection, life: known }) = way
-            && known != life
+    fn close_if_restarted(&self, from: NodeId, incarnation: u64) {
+        let state = self.peers.get(from).map(|remote| remote.link.connection_state());
+        if let Some(QuicLinkState::Open { connection, incarnation: previous }) = state
+            && previous != incarnation
         {
-            connection.close(wire::ANEW, b"the peer has restarted");
+            connection.close(wire::CLOSE_RESTARTED, b"the peer has restarted");
         }
     }
 
     /// Receives everything that a member sends, until its connection ends.
-    async fn receive(
+    async fn serve_member(
         self: &Arc<Self>,
         connection: &Connection,
         from: NodeId,
-    ) -> Result<Infallible, Broken> {
-        let room = Arc::new(Semaphore::new(self.peers.local().options.frame_bytes_max));
-        let mut lanes = [false; Lane::ALL.len()];
-        let mut streams: JoinSet<Result<(), Broken>> = JoinSet::new();
+    ) -> Result<Infallible, StreamFailure> {
+        let read_budget = Arc::new(Semaphore::new(self.peers.local().options.frame_bytes_max));
+        let mut opened_lanes = [false; Lane::ALL.len()];
+        let mut streams: JoinSet<Result<(), StreamFailure>> = JoinSet::new();
         streams.spawn(reverse::send(Arc::clone(&self.peers), connection.clone(), from));
         loop {
             let opened = tokio::select! {
-                lane = connection.accept_uni() => Opened::Lane(lane.map_err(lost)?),
-                stream = connection.accept_bi() => Opened::Both(stream.map_err(lost)?),
-                Some(ended) = streams.join_next() => {
-                    match ended {
-                        Ok(Err(broken @ Broken::Nonsense(_))) => return Err(broken),
+                lane = connection.accept_uni() => MemberStream::Lane(lane.map_err(connection_lost)?),
+                stream = connection.accept_bi() => MemberStream::Bidirectional(stream.map_err(connection_lost)?),
+                Some(result) = streams.join_next() => {
+                    match result {
+                        Ok(Err(failure @ StreamFailure::Violation(_))) => return Err(failure),
                         // The other streams may be intact.
-                        Ok(Err(Broken::Lost(why))) => debug!("error" = why, "a stream ended"),
+                        Ok(Err(StreamFailure::Lost(reason))) => debug!("error" = reason, "a stream ended"),
                         Ok(Ok(())) => {}
-                        Err(error) => return Err(Broken::Lost(error.to_string())),
+                        Err(error) => return Err(StreamFailure::Lost(error.to_string())),
                     }
                     continue;
                 }
             };
             match opened {
-                Opened::Lane(mut stream) => {
+                MemberStream::Lane(mut stream) => {
                     let lane = wire::read_kind(&mut stream).await?;
-                    let lane = wire::lane(lane).ok_or(Broken::Nonsense("unknown lane"))?;
+                    let lane =
+                        wire::parse_lane(lane).ok_or(StreamFailure::Violation("unknown lane"))?;
                     // The frames of a lane have an order, and two streams for it would have none.
-                    if std::mem::replace(&mut lanes[lane as usize], true) {
-                        return Err(Broken::Nonsense("a lane was opened twice"));
+                    if std::mem::replace(&mut opened_lanes[lane as usize], true) {
+                        return Err(StreamFailure::Violation("a lane was opened twice"));
                     }
-                    let service = Arc::clone(self);
+                    let server = Arc::clone(self);
                     let connection = connection.clone();
                     streams.spawn(async move {
-                        let drained = service.drain(&connection, from, lane, stream).await;
-                        if drained.is_err() {
-                            service.peers.local().meters.of(from).broken();
+                        let lane_result =
+                            server.receive_lane(&connection, from, lane, stream).await;
+                        if lane_result.is_err() {
+                            server.peers.local().meters.for_peer(from).record_receive_failure();
                         }
-                        drained
+                        lane_result
                     });
                 }
-                Opened::Both(stream) => {
-                    let room = Arc::clone(&room);
-                    streams.spawn(Arc::clone(self).serve(from, room, stream));
+                MemberStream::Bidirectional(stream) => {
+                    let read_budget = Arc::clone(&read_budget);
+                    streams.spawn(Arc::clone(self).serve_stream(from, read_budget, stream));
                 }
             }
         }
     }
 
     /// Delivers a lane's frames.
-    async fn drain(
+    async fn receive_lane(
         &self,
         connection: &Connection,
         from: NodeId,
         lane: Lane,
         mut stream: RecvStream,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), StreamFailure> {
         let local = self.peers.local();
-        let mut records = wire::Records::new(local.options.frame_bytes_max);
+        let mut decoder = wire::RecordDecoder::new(local.options.frame_bytes_max);
         let mut chunks = [const { Bytes::new() }; CHUNKS_MAX];
-        let meter = local.meters.of(from);
+        let meter = local.meters.for_peer(from);
         while let Some(count) = stream.read_chunks(&mut chunks).await? {
             // The peer may have been removed after it connected.
             if self.peers.is_removed(from) {
-                refuse(connection, Refusal::Removed);
+                reject(connection, HelloRejection::Removed);
                 return Ok(());
             }
-            meter.received(chunks[..count].iter().map(Bytes::len).sum());
+            meter.record_received(chunks[..count].iter().map(Bytes::len).sum());
             for chunk in &mut chunks[..count] {
-                let give = |frame| local.sink.frame(from, lane, frame);
-                records.take(std::mem::take(chunk), give)?;
+                let deliver = |frame| local.sink.frame(from, lane, frame);
+                decoder.decode(std::mem::take(chunk), deliver)?;
             }
         }
         Ok(())
     }
 
     /// Serves a bidirectional stream: a request or a snapshot.
-    async fn serve(
+    async fn serve_stream(
         self: Arc<Self>,
         from: NodeId,
-        room: Arc<Semaphore>,
+        read_budget: Arc<Semaphore>,
         mut stream: (SendStream, RecvStream),
-    ) -> Result<(), Broken> {
+    ) -> Result<(), StreamFailure> {
         match wire::read_kind(&mut stream.1).await? {
-            wire::QUESTION => question::reply(&self.peers, from, &room, stream).await,
+            wire::RPC => rpc::serve(&self.peers, from, &read_budget, stream).await,
             wire::SNAPSHOT => {
                 let header_bytes_max = self.peers.local().options.frame_bytes_max;
-                snapshot::receive(&self.arrivals, from, header_bytes_max, stream).await
+                snapshot::receive(&self.snapshots, from, header_bytes_max, stream).await
             }
-            _ => Err(Broken::Nonsense("a stream has an unknown kind")),
+            _ => Err(StreamFailure::Violation("a stream has an unknown kind")),
         }
     }
 }
 
 /// A stream that a member has opened.
-enum Opened {
+enum MemberStream {
     Lane(RecvStream),
-    Both((SendStream, RecvStream)),
+    Bidirectional((SendStream, RecvStream)),
 }
 
 /// Closes all connections of an endpoint when dropped, so that peers notice at once.
-struct Closing(Endpoint);
+struct EndpointGuard(Endpoint);
 
-impl Drop for Closing {
+impl Drop for EndpointGuard {
     fn drop(&mut self) {
-        self.0.close(wire::GONE, b"");
+        self.0.close(wire::CLOSE_NORMAL, b"");
     }
 }
 
-fn refuse(connection: &Connection, refusal: Refusal) {
-    connection.close(wire::code(refusal), refusal.to_string().as_bytes());
+fn reject(connection: &Connection, rejection: HelloRejection) {
+    connection.close(wire::close_code(rejection), rejection.to_string().as_bytes());
 }
 
 /// Logs a rejected connection. The message is etcd's.
-fn complain(from: std::net::SocketAddr, why: impl std::fmt::Display) {
-    warn!("remote-addr" = %from, "error" = %why, "rejected connection on peer endpoint");
+fn log_rejection(from: std::net::SocketAddr, reason: impl std::fmt::Display) {
+    warn!("remote-addr" = %from, "error" = %reason, "rejected connection on peer endpoint");
 }

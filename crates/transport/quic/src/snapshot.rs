@@ -4,100 +4,103 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::stream;
-use links::{IncomingSnapshots, OutgoingSnapshot, Piece, SILENCE_MAX, TransferError};
+use links::{IncomingSnapshots, OutgoingSnapshot, STALL_TIMEOUT, SnapshotMessage, TransferError};
 use quinn::{RecvStream, SendStream};
 use tokio::sync::mpsc::Receiver;
 use tokio::time;
 use transport::UnreadableSnapshot;
 use units::NodeId;
 
-use crate::dialer::{Dialer, PeerLink};
+use crate::dialer::{QuicDialer, QuicLink};
 use crate::link::{self, SNAPSHOT_PRIORITY};
-use crate::wire::{self, Broken};
+use crate::wire::{self, StreamFailure};
 
 /// The first byte of the answer: whether the receiver accepted the snapshot.
-const REFUSED: u8 = 0;
-const TAKEN: u8 = 1;
+const REJECTED: u8 = 0;
+const ACCEPTED: u8 = 1;
 
 /// Sends a snapshot and waits for the peer's verdict. Returns the length of the content.
 pub(crate) async fn transmit(
-    line: Arc<PeerLink>,
-    departing: OutgoingSnapshot,
+    link: Arc<QuicLink>,
+    snapshot: OutgoingSnapshot,
 ) -> Result<u64, TransferError> {
-    let Some(connection) = link::connection(&line).await else {
+    let Some(connection) = link::current_connection(&link).await else {
         return Err(TransferError::Unreachable("the peer is not connected".to_owned()));
     };
-    let opened = connection.open_bi().await;
-    let opened = opened.map_err(|error| TransferError::Unreachable(error.to_string()))?;
-    departing.carry(&line.local, |pieces| carry(opened, pieces)).await
+    let stream = connection.open_bi().await;
+    let stream = stream.map_err(|error| TransferError::Unreachable(error.to_string()))?;
+    snapshot.send_with(&link.local, |messages| upload(stream, messages)).await
 }
 
-async fn carry(
+async fn upload(
     (mut send, mut recv): (SendStream, RecvStream),
-    mut pieces: Receiver<Piece>,
+    mut messages: Receiver<SnapshotMessage>,
 ) -> Result<(), TransferError> {
     send.set_priority(SNAPSHOT_PRIORITY).map_err(interrupted)?;
     let sending = async {
         send.write_all(&[wire::SNAPSHOT]).await?;
-        while let Some(piece) = pieces.recv().await {
+        while let Some(message) = messages.recv().await {
             // A peer whose disk hangs accepts no more data, but its connection stays alive.
-            time::timeout(SILENCE_MAX, send.write_all_chunks(&mut wire::write_piece(piece)))
-                .await
-                .map_err(|_| Broken::Lost("the peer accepts no data".to_owned()))??;
+            time::timeout(
+                STALL_TIMEOUT,
+                send.write_all_chunks(&mut wire::write_snapshot_message(message)),
+            )
+            .await
+            .map_err(|_| StreamFailure::Lost("the peer accepts no data".to_owned()))??;
         }
-        Ok::<_, Broken>(send.finish())
+        Ok::<_, StreamFailure>(send.finish())
     };
-    let silent = |_| {
-        Err(interrupted(format!("the peer sent no verdict within {} s", SILENCE_MAX.as_secs())))
+    let timed_out = |_| {
+        Err(interrupted(format!("the peer sent no verdict within {} s", STALL_TIMEOUT.as_secs())))
     };
-    let mut verdict = std::pin::pin!(read_verdict(&mut recv));
+    let mut response = std::pin::pin!(read_response(&mut recv));
     tokio::select! {
-        verdict = &mut verdict => return verdict,
+        response = &mut response => return response,
         // Sending may have failed because the peer rejected the snapshot. The verdict says why.
         _ = sending => {}
     }
-    let verdict = time::timeout(SILENCE_MAX, verdict).await;
-    verdict.unwrap_or_else(silent)
+    let response = time::timeout(STALL_TIMEOUT, response).await;
+    response.unwrap_or_else(timed_out)
 }
 
 fn interrupted(why: impl ToString) -> TransferError {
     TransferError::Interrupted(why.to_string())
 }
 
-async fn read_verdict(recv: &mut RecvStream) -> Result<(), TransferError> {
+async fn read_response(recv: &mut RecvStream) -> Result<(), TransferError> {
     let kind = wire::read_kind(recv).await.map_err(interrupted)?;
     let reason = wire::read_record(recv, wire::REASON_BYTES_MAX).await.map_err(interrupted)?;
     match kind {
-        TAKEN => Ok(()),
-        REFUSED => Err(TransferError::Rejected(String::from_utf8_lossy(&reason).into_owned())),
-        _ => Err(interrupted(Broken::Nonsense("a verdict has an unknown kind"))),
+        ACCEPTED => Ok(()),
+        REJECTED => Err(TransferError::Rejected(String::from_utf8_lossy(&reason).into_owned())),
+        _ => Err(interrupted(StreamFailure::Violation("a verdict has an unknown kind"))),
     }
 }
 
 /// Receives a snapshot and answers whether it was accepted.
 pub(crate) async fn receive(
-    arrivals: &IncomingSnapshots<Dialer>,
+    snapshots: &IncomingSnapshots<QuicDialer>,
     from: NodeId,
     header_bytes_max: usize,
     (mut send, recv): (SendStream, RecvStream),
-) -> Result<(), Broken> {
-    let pieces = stream::try_unfold(recv, move |mut recv| async move {
-        let piece = wire::read_piece(&mut recv, header_bytes_max).await;
-        let piece = piece.map_err(|broken| UnreadableSnapshot(broken.to_string()))?;
-        Ok(piece.map(|piece| (piece, recv)))
+) -> Result<(), StreamFailure> {
+    let messages = stream::try_unfold(recv, move |mut recv| async move {
+        let message = wire::read_snapshot_message(&mut recv, header_bytes_max).await;
+        let message = message.map_err(|failure| UnreadableSnapshot(failure.to_string()))?;
+        Ok(message.map(|message| (message, recv)))
     });
-    let verdict = match arrivals.receive(from, Box::pin(pieces)).await {
-        Ok(()) => verdict(TAKEN, ""),
-        Err(error) => verdict(REFUSED, &error.0),
+    let response = match snapshots.receive(from, Box::pin(messages)).await {
+        Ok(()) => encode_response(ACCEPTED, ""),
+        Err(error) => encode_response(REJECTED, &error.0),
     };
-    send.write_chunk(verdict).await?;
-    send.finish().map_err(|error| Broken::Lost(error.to_string()))
+    send.write_chunk(response).await?;
+    send.finish().map_err(|error| StreamFailure::Lost(error.to_string()))
 }
 
-fn verdict(kind: u8, reason: &str) -> Bytes {
-    let mut message = BytesMut::from(&[kind][..]);
+fn encode_response(kind: u8, reason: &str) -> Bytes {
+    let mut buffer = BytesMut::from(&[kind][..]);
     // The sender of the snapshot rejects a longer record, and would then not learn the reason.
     let end = reason.floor_char_boundary(wire::REASON_BYTES_MAX);
-    wire::put_record(&mut message, &reason.as_bytes()[..end]);
-    message.freeze()
+    wire::put_record(&mut buffer, &reason.as_bytes()[..end]);
+    buffer.freeze()
 }

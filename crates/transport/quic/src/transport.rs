@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use links::{IncomingSnapshots, LocalMember, Meters, Options};
+use links::{IncomingSnapshots, LocalMember, Options, TrafficMeters};
 use tls::{Acceptor, Settings};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -14,19 +14,19 @@ use tokio::task::JoinSet;
 use transport::{CallTicket, Lane, Peer, Sink, Source, Traffic, Transport};
 use units::NodeId;
 
-use crate::dialer::{Dialer, Peers};
-use crate::service::{self, Service};
+use crate::dialer::{QuicDialer, QuicPeers};
+use crate::service::{self, QuicServer};
 use crate::tunnel::QuicTunnel;
 use crate::wire::PROTOCOL;
-use crate::{link, question, snapshot};
+use crate::{link, rpc, snapshot};
 
 /// The most tunnels that wait for the HTTP server to accept them.
 const TUNNELS_MAX: usize = 16;
 
 /// Sends frames over QUIC. Its tasks run on the given Tokio runtime, and end when it is dropped.
 pub struct Quic {
-    peers: Arc<Peers>,
-    _listening: JoinSet<()>,
+    peers: Arc<QuicPeers>,
+    _listener_tasks: JoinSet<()>,
 }
 
 impl Quic {
@@ -44,39 +44,39 @@ impl Quic {
         runtime: Handle,
         sink: Arc<dyn Sink>,
     ) -> io::Result<(Self, mpsc::Receiver<QuicTunnel>)> {
-        let life = life();
-        let dialer = Dialer::new(settings, options.local_address)?;
-        let meters = Meters::default();
+        let incarnation = new_incarnation();
+        let dialer = QuicDialer::new(settings, options.local_address)?;
+        let meters = TrafficMeters::default();
         let local = LocalMember { options, dialer, runtime: runtime.clone(), sink, meters };
-        let peers = Arc::new(Peers::new(local, move |remote| {
-            remote.spawn(link::run(Arc::clone(&remote.line), life));
+        let peers = Arc::new(QuicPeers::new(local, move |remote| {
+            remote.spawn(link::run(Arc::clone(&remote.link), incarnation));
         }));
         let (tunnels, incoming) = mpsc::channel(TUNNELS_MAX);
-        let service = Arc::new(Service {
+        let server = Arc::new(QuicServer {
             peers: Arc::clone(&peers),
-            arrivals: IncomingSnapshots::new(Arc::clone(peers.local())),
+            snapshots: IncomingSnapshots::new(Arc::clone(peers.local())),
             acceptor: Acceptor::new(settings, &[PROTOCOL]),
             checks_addresses: settings.checks_addresses,
             tunnels,
-            life,
-            places: service::places(),
+            incarnation,
+            connection_permits: service::connection_permits(),
         });
-        let mut listening = JoinSet::new();
+        let mut listener_tasks = JoinSet::new();
         // The caller may run outside of Tokio, but `quinn` registers its sockets with the current
         // runtime.
-        let _within = runtime.enter();
+        let _runtime_guard = runtime.enter();
         for socket in sockets {
-            let endpoint = service.listen(socket)?;
-            listening.spawn(Arc::clone(&service).run(endpoint));
+            let endpoint = server.listen(socket)?;
+            listener_tasks.spawn(Arc::clone(&server).run(endpoint));
         }
-        Ok((Self { peers, _listening: listening }, incoming))
+        Ok((Self { peers, _listener_tasks: listener_tasks }, incoming))
     }
 }
 
 /// This member's life: the time at which it starts, in nanoseconds.
-fn life() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+fn new_incarnation() -> u64 {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX)
 }
 
 impl Drop for Quic {
@@ -91,7 +91,7 @@ impl Transport for Quic {
     }
 
     fn call(&self, to: NodeId, ticket: CallTicket, request: Bytes) {
-        self.peers.call(to, ticket, request, question::ask);
+        self.peers.call(to, ticket, request, rpc::send_rpc);
     }
 
     fn send_snapshot(&self, to: NodeId, header: Bytes, source: Box<dyn Source>) {
@@ -99,11 +99,11 @@ impl Transport for Quic {
     }
 
     fn set_peers(&self, peers: &[Peer]) {
-        self.peers.set(peers);
+        self.peers.set_peers(peers);
     }
 
     fn set_removed(&self, members: &[NodeId]) {
-        self.peers.remove(members);
+        self.peers.set_removed(members);
     }
 
     fn connected(&self, peer: NodeId) -> Option<Duration> {

@@ -10,13 +10,13 @@ use quinn::{
 };
 use rustix::net::sockopt;
 
-use crate::congestion::ByDistance;
+use crate::congestion::CubicOrBbrFactory;
 
 /// How long a connection may be silent before it counts as lost: etcd's five seconds.
 const IDLE_TIMEOUT_MS: u32 = 5_000;
 
 /// How often a silent connection is tested. It is only closed when four tests in a row were lost.
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Flow-control window of a stream, in bytes: a round trip of 32 ms at 1 Gbit/s.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
@@ -27,7 +27,7 @@ pub(crate) const MEMBER_WINDOW_BYTES: u32 = 16 * STREAM_WINDOW_BYTES;
 
 /// Flow-control window of a connection until the client has introduced itself, in bytes. An
 /// introduction or an HTTP request is shorter.
-const STRANGER_WINDOW_BYTES: u32 = 64 << 10;
+const PRE_HELLO_WINDOW_BYTES: u32 = 64 << 10;
 
 /// How many requests and snapshots a member may send at a time. More of them wait at the sender.
 pub(crate) const MEMBER_STREAMS_MAX: u32 = 64;
@@ -70,46 +70,46 @@ const ACK_DELAY: Duration = Duration::from_millis(5);
 
 /// The size of each kernel buffer of a socket, in bytes: a stream's window. The kernel may grant
 /// less.
-const SOCKET_BYTES: usize = STREAM_WINDOW_BYTES as usize;
+const SOCKET_BUFFER_BYTES: usize = STREAM_WINDOW_BYTES as usize;
 
 /// The configuration of connections, both incoming and outgoing.
-pub(crate) fn transport() -> Arc<TransportConfig> {
-    let mut discovery = MtuDiscoveryConfig::default();
-    discovery.upper_bound(DATAGRAM_BYTES_MAX);
-    let mut acknowledging = AckFrequencyConfig::default();
-    acknowledging.max_ack_delay(Some(ACK_DELAY));
+pub(crate) fn transport_config() -> Arc<TransportConfig> {
+    let mut mtu_discovery = MtuDiscoveryConfig::default();
+    mtu_discovery.upper_bound(DATAGRAM_BYTES_MAX);
+    let mut ack_frequency = AckFrequencyConfig::default();
+    ack_frequency.max_ack_delay(Some(ACK_DELAY));
     let mut config = TransportConfig::default();
     config
-        // A client needs one stream to introduce itself. `Service::begin` raises these limits for
+        // A client needs one stream to introduce itself. `Service::accept_first_stream` raises these limits for
         // members.
         .max_concurrent_bidi_streams(VarInt::from_u32(1))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_TIMEOUT_MS))))
-        .keep_alive_interval(Some(KEEP_ALIVE))
+        .keep_alive_interval(Some(KEEP_ALIVE_INTERVAL))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
-        .receive_window(VarInt::from_u32(STRANGER_WINDOW_BYTES))
+        .receive_window(VarInt::from_u32(PRE_HELLO_WINDOW_BYTES))
         .send_window(UNACKNOWLEDGED_BYTES_MAX)
         .initial_rtt(INITIAL_RTT)
-        .mtu_discovery_config(Some(discovery))
-        .ack_frequency_config(Some(acknowledging))
+        .mtu_discovery_config(Some(mtu_discovery))
+        .ack_frequency_config(Some(ack_frequency))
         .crypto_buffer_size(HANDSHAKE_BYTES_MAX)
-        .congestion_controller_factory(Arc::new(ByDistance::new(INITIAL_WINDOW_BYTES)))
+        .congestion_controller_factory(Arc::new(CubicOrBbrFactory::new(INITIAL_WINDOW_BYTES)))
         // Without a buffer, the other side must not send datagrams. This protocol has none.
         .datagram_receive_buffer_size(None);
     Arc::new(config)
 }
 
 /// The configuration of an endpoint.
-pub(crate) fn endpoint() -> EndpointConfig {
+pub(crate) fn endpoint_config() -> EndpointConfig {
     let mut config = EndpointConfig::default();
     config.max_udp_payload_size(DATAGRAM_BYTES_MAX).expect("it is above QUIC's least, 1200");
     config
 }
 
 /// Enlarges the kernel's buffers of a socket.
-pub(crate) fn enlarge(socket: &UdpSocket) -> io::Result<()> {
-    sockopt::set_socket_recv_buffer_size(socket, SOCKET_BYTES)?;
-    sockopt::set_socket_send_buffer_size(socket, SOCKET_BYTES)?;
+pub(crate) fn enlarge_socket_buffers(socket: &UdpSocket) -> io::Result<()> {
+    sockopt::set_socket_recv_buffer_size(socket, SOCKET_BUFFER_BYTES)?;
+    sockopt::set_socket_send_buffer_size(socket, SOCKET_BUFFER_BYTES)?;
     Ok(())
 }
 

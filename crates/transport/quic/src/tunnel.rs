@@ -10,7 +10,7 @@ use quinn::{Connection, RecvStream, SendStream};
 use tls::Settings;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::dialer::Dialer;
+use crate::dialer::QuicDialer;
 use crate::wire;
 
 /// A bidirectional stream of bytes, between a client and a member. The connection lasts until this
@@ -20,7 +20,7 @@ pub struct QuicTunnel {
     recv: RecvStream,
     connection: Connection,
     /// The client's sockets, which must exist as long as the connection. A member has none here.
-    _dialer: Option<Dialer>,
+    _dialer: Option<QuicDialer>,
 }
 
 /// Connects to the member that listens at this host and port, from `local_address` if there is
@@ -35,7 +35,7 @@ pub async fn open_tunnel(
     host: &str,
     port: u16,
 ) -> io::Result<QuicTunnel> {
-    let dialer = Dialer::new(settings, local_address)?;
+    let dialer = QuicDialer::new(settings, local_address)?;
     let connection = dialer.connect(host, port).await?;
     let (mut send, recv) = connection.open_bi().await?;
     send.write_all(&[wire::TUNNEL]).await?;
@@ -43,7 +43,7 @@ pub async fn open_tunnel(
 }
 
 impl QuicTunnel {
-    pub(crate) fn from(connection: Connection, (send, recv): (SendStream, RecvStream)) -> Self {
+    pub(crate) fn accepted(connection: Connection, (send, recv): (SendStream, RecvStream)) -> Self {
         Self { send, recv, connection, _dialer: None }
     }
 

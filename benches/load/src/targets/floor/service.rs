@@ -13,7 +13,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame};
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Request, Response};
-use listen::{Bound, Keepalive, Options, Ports, Workers, for_all_clients};
+use listen::{BoundSockets, ConnectionThreads, Keepalive, Options, PortSharing, for_all_clients};
 use proto::etcdserverpb::response_op::Response::ResponsePut;
 use proto::etcdserverpb::{PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse};
 use proto::mvccpb::KeyValue;
@@ -41,12 +41,14 @@ pub(super) fn serve(replica: FloorMember, report: impl FnOnce(SocketAddr)) -> io
     let service = for_all_clients(FloorService(Arc::new(Methods::new(replica))));
     Builder::new_current_thread().enable_all().build()?.block_on(async {
         let urls = Urls::parse_list("http://127.0.0.1:0").expect("the URL is valid");
-        let bound = Bound::bind(&urls, Ports::Exclusive).await;
-        let listening = bound.and_then(Bound::listen).map_err(io::Error::other)?;
+        let bound = BoundSockets::bind(&urls, PortSharing::Exclusive).await;
+        let listening = bound.and_then(BoundSockets::listen).map_err(io::Error::other)?;
         report(listening.address().expect("the URL is one for TCP"));
         let options = Options::clients(u32::MAX, KEEPALIVE, None);
         let (_running, stop) = watch::channel(false);
-        listening.serve(service, Workers::threads(), options, stop, Duration::ZERO).await;
+        listening
+            .serve(service, ConnectionThreads::per_core(), options, stop, Duration::ZERO)
+            .await;
         Err(io::Error::other("the listener has ended"))
     })
 }

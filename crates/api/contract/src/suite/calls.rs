@@ -52,7 +52,7 @@ pub(super) fn revision(header: Option<ResponseHeader>) -> i64 {
 }
 
 /// Records as `name=value`, separated by spaces. A name is the last level of a key.
-pub(super) fn shown<'a>(records: impl IntoIterator<Item = &'a KeyValue>) -> String {
+pub(super) fn format_records<'a>(records: impl IntoIterator<Item = &'a KeyValue>) -> String {
     let show = |record: &KeyValue| {
         let key = String::from_utf8_lossy(&record.key);
         assert!(key.starts_with("suite/"), "{key} is a key of the suite");
@@ -63,9 +63,9 @@ pub(super) fn shown<'a>(records: impl IntoIterator<Item = &'a KeyValue>) -> Stri
 }
 
 #[track_caller]
-pub(super) fn assert_refused<T>(answer: Result<T, Status>, reason: Reason) {
-    let (found, expected) = (answer.err().expect("the call is refused"), status(reason));
-    assert_eq!((found.code(), found.message()), (expected.code(), expected.message()));
+pub(super) fn assert_rejected<T>(result: Result<T, Status>, reason: Reason) {
+    let (actual, expected) = (result.err().expect("the call is refused"), status(reason));
+    assert_eq!((actual.code(), actual.message()), (expected.code(), expected.message()));
 }
 
 /// Reads a range in both forms, which must agree.
@@ -98,7 +98,7 @@ pub(super) async fn grant(services: &Services, id: i64) -> i64 {
 }
 
 /// A stream of requests. A test sends only a few.
-pub(super) fn requests<T: Send + 'static>() -> (mpsc::UnboundedSender<T>, Messages<T>) {
+pub(super) fn request_channel<T: Send + 'static>() -> (mpsc::UnboundedSender<T>, Messages<T>) {
     let (sender, mut receiver) = mpsc::unbounded_channel();
     (sender, stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok).boxed())
 }

@@ -7,7 +7,7 @@ use proto::etcdserverpb::{
     LeaseTimeToLiveRequest, PutRequest, RangeRequest,
 };
 
-use super::calls::{TTL_S, assert_refused, bytes, grant, put, range, read, write};
+use super::calls::{TTL_S, assert_rejected, bytes, grant, put, range, read, write};
 use crate::{Caller, Services};
 
 const KEY: &str = "suite/leases/a";
@@ -16,10 +16,10 @@ pub(super) async fn check(services: &Services) {
     let (lease, caller) = (&services.lease, &Caller::default());
     let (id, other) = (grant(services, 0).await, grant(services, 0).await);
     let again = lease.lease_grant(caller, LeaseGrantRequest { ttl: TTL_S, id }).await;
-    assert_refused(again, Reason::LeaseExists);
+    assert_rejected(again, Reason::LeaseExists);
     write(services, PutRequest { lease: id, ..put(KEY, "1") }).await;
-    let cached = RangeRequest { serializable: true, ..range(KEY, "") };
-    assert_eq!(read(services, cached.clone()).await.count, 1);
+    let serializable_read = RangeRequest { serializable: true, ..range(KEY, "") };
+    assert_eq!(read(services, serializable_read.clone()).await.count, 1);
 
     let time_to_live = || LeaseTimeToLiveRequest { id, keys: true };
     let found = lease.lease_time_to_live(caller, time_to_live()).await.expect("it is answered");
@@ -28,15 +28,15 @@ pub(super) async fn check(services: &Services) {
     assert!(listed.leases.iter().any(|listed| listed.id == id));
 
     lease.lease_revoke(caller, LeaseRevokeRequest { id }).await.expect("the lease exists");
-    assert_eq!(read(services, cached).await.count, 0);
+    assert_eq!(read(services, serializable_read).await.count, 0);
     let again = lease.lease_revoke(caller, LeaseRevokeRequest { id }).await;
-    assert_refused(again, Reason::LeaseNotFound);
+    assert_rejected(again, Reason::LeaseNotFound);
     let found = lease.lease_time_to_live(caller, time_to_live()).await.expect("it is answered");
     assert_eq!(found.ttl, -1);
 
     let requests = stream::iter([other, other, id, other].map(|id| LeaseKeepAliveRequest { id }));
-    let answers = lease.lease_keep_alive(caller, requests.map(Ok).boxed()).await;
-    let answers: Vec<_> = answers.expect("it opens").try_collect().await.expect("it ends well");
-    let answers: Vec<_> = answers.iter().map(|answer| (answer.id, answer.ttl)).collect();
-    assert_eq!(answers, [(other, TTL_S), (other, TTL_S), (id, 0), (other, TTL_S)]);
+    let responses = lease.lease_keep_alive(caller, requests.map(Ok).boxed()).await;
+    let responses: Vec<_> = responses.expect("it opens").try_collect().await.expect("it ends well");
+    let responses: Vec<_> = responses.iter().map(|response| (response.id, response.ttl)).collect();
+    assert_eq!(responses, [(other, TTL_S), (other, TTL_S), (id, 0), (other, TTL_S)]);
 }

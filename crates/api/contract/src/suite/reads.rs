@@ -11,8 +11,8 @@ use proto::etcdserverpb::{
 };
 
 use super::calls::{
-    assert_refused, bytes, compact, delete, grant, operation, operation_txn, put, range, read,
-    revision, shown, txn, write,
+    assert_rejected, bytes, compact, delete, format_records, grant, operation, operation_txn, put,
+    range, read, revision, txn, write,
 };
 use crate::{Caller, Services, recoded};
 
@@ -27,7 +27,7 @@ pub(super) enum Nesting {
     Nested,
 }
 
-fn all() -> RangeRequest {
+fn all_keys() -> RangeRequest {
     range("suite/data/", "suite/data0")
 }
 
@@ -46,41 +46,41 @@ pub(super) async fn fill(services: &Services) {
 
 /// Reads the data of [`fill`], and returns the current revision.
 pub(super) async fn check(services: &Services) -> i64 {
-    let whole = read(services, all()).await;
-    assert_eq!(shown(&whole.kvs), "a=3 b=2 c=1");
-    let first = whole.kvs[1].create_revision;
-    let facts = whole.kvs.iter().map(|it| (it.mod_revision - first, it.version, it.lease));
-    assert_eq!(facts.collect::<Vec<_>>(), [(1, 1, 0), (4, 2, 0), (2, 1, LEASE)]);
-    let current = revision(whole.header);
+    let full_range = read(services, all_keys()).await;
+    assert_eq!(format_records(&full_range.kvs), "a=3 b=2 c=1");
+    let first = full_range.kvs[1].create_revision;
+    let metadata = full_range.kvs.iter().map(|it| (it.mod_revision - first, it.version, it.lease));
+    assert_eq!(metadata.collect::<Vec<_>>(), [(1, 1, 0), (4, 2, 0), (2, 1, LEASE)]);
+    let current = revision(full_range.header);
     assert!(current >= first + 5, "the header has the current revision");
-    options(services, first).await;
-    errors(services, first, current).await;
-    streams(services, &whole).await;
+    check_options(services, first).await;
+    check_errors(services, first, current).await;
+    check_streams(services, &full_range).await;
     transactions(services, Nesting::Flat).await;
     current
 }
 
-async fn options(services: &Services, first: i64) {
+async fn check_options(services: &Services, first: i64) {
     let sorted = |order: SortOrder, target: SortTarget| RangeRequest {
         sort_order: order.into(),
         sort_target: target.into(),
-        ..all()
+        ..all_keys()
     };
     let cases = [
         (range("suite/data/b", ""), "b=2", 1),
         (range("suite/data/d", ""), "", 0),
         (range("suite/data/a", "suite/data/c"), "a=3 b=2", 2),
         (range("suite/data/c", "suite/data/a"), "", 0),
-        (RangeRequest { serializable: true, ..all() }, "a=3 b=2 c=1", 3),
-        (RangeRequest { limit: 2, ..all() }, "a=3 b=2", 3),
-        (RangeRequest { keys_only: true, ..all() }, "a= b= c=", 3),
-        (RangeRequest { count_only: true, ..all() }, "", 3),
-        (RangeRequest { revision: first + 1, ..all() }, "a=3 b=old", 2),
-        (RangeRequest { revision: first + 3, ..all() }, "a=3 b=old c=1 d=gone", 4),
-        (RangeRequest { min_mod_revision: first + 2, ..all() }, "b=2 c=1", 3),
-        (RangeRequest { max_mod_revision: first + 2, ..all() }, "a=3 c=1", 3),
-        (RangeRequest { min_create_revision: first + 1, ..all() }, "a=3 c=1", 3),
-        (RangeRequest { max_create_revision: first + 1, ..all() }, "a=3 b=2", 3),
+        (RangeRequest { serializable: true, ..all_keys() }, "a=3 b=2 c=1", 3),
+        (RangeRequest { limit: 2, ..all_keys() }, "a=3 b=2", 3),
+        (RangeRequest { keys_only: true, ..all_keys() }, "a= b= c=", 3),
+        (RangeRequest { count_only: true, ..all_keys() }, "", 3),
+        (RangeRequest { revision: first + 1, ..all_keys() }, "a=3 b=old", 2),
+        (RangeRequest { revision: first + 3, ..all_keys() }, "a=3 b=old c=1 d=gone", 4),
+        (RangeRequest { min_mod_revision: first + 2, ..all_keys() }, "b=2 c=1", 3),
+        (RangeRequest { max_mod_revision: first + 2, ..all_keys() }, "a=3 c=1", 3),
+        (RangeRequest { min_create_revision: first + 1, ..all_keys() }, "a=3 c=1", 3),
+        (RangeRequest { max_create_revision: first + 1, ..all_keys() }, "a=3 b=2", 3),
         (sorted(SortOrder::Descend, SortTarget::Key), "c=1 b=2 a=3", 3),
         (sorted(SortOrder::Ascend, SortTarget::Value), "c=1 b=2 a=3", 3),
         (sorted(SortOrder::Ascend, SortTarget::Create), "b=2 a=3 c=1", 3),
@@ -90,36 +90,36 @@ async fn options(services: &Services, first: i64) {
     for (request, records, count) in cases {
         let found = read(services, request.clone()).await;
         let expected = (records.to_owned(), count, request.limit > 0);
-        assert_eq!((shown(&found.kvs), found.count, found.more), expected, "{request:?}");
+        assert_eq!((format_records(&found.kvs), found.count, found.more), expected, "{request:?}");
     }
-    let endless = read(services, RangeRequest { limit: 2, ..range("suite/data/b", "\0") }).await;
-    assert_eq!(shown(&endless.kvs), "b=2 c=1");
+    let open_ended = read(services, RangeRequest { limit: 2, ..range("suite/data/b", "\0") }).await;
+    assert_eq!(format_records(&open_ended.kvs), "b=2 c=1");
 }
 
-async fn errors(services: &Services, first: i64, current: i64) {
+async fn check_errors(services: &Services, first: i64, current: i64) {
     let caller = Caller::default();
     for (request, reason) in [
         (range("", ""), Reason::EmptyKey),
-        (RangeRequest { revision: first, ..all() }, Reason::Compacted),
-        (RangeRequest { revision: current + 1, ..all() }, Reason::FutureRevision),
+        (RangeRequest { revision: first, ..all_keys() }, Reason::Compacted),
+        (RangeRequest { revision: current + 1, ..all_keys() }, Reason::FutureRevision),
     ] {
-        assert_refused(services.kv.range(&caller, request.clone()).await, reason);
-        assert_refused(services.kv.range_spliced(&caller, request).await, reason);
+        assert_rejected(services.kv.range(&caller, request.clone()).await, reason);
+        assert_rejected(services.kv.range_spliced(&caller, request).await, reason);
     }
 }
 
-async fn streams(services: &Services, whole: &RangeResponse) {
+async fn check_streams(services: &Services, full_range: &RangeResponse) {
     let caller = Caller::default();
-    let plain = services.kv.range_stream(&caller, all()).await.expect("the range is valid");
+    let plain = services.kv.range_stream(&caller, all_keys()).await.expect("the range is valid");
     let plain: Vec<RangeStreamResponse> = plain.try_collect().await.expect("it has no error");
-    let spliced = services.kv.range_stream_spliced(&caller, all()).await.expect("it is valid");
+    let spliced = services.kv.range_stream_spliced(&caller, all_keys()).await.expect("it is valid");
     let spliced: Vec<_> = spliced.try_collect().await.expect("it has no error");
     let spliced = spliced.iter().map(|chunk| recoded(chunk).expect("it is well-formed")).collect();
     for chunks in [plain, spliced] {
         let chunks: Vec<_> = chunks.into_iter().filter_map(|chunk| chunk.range_response).collect();
-        assert!(chunks.iter().flat_map(|chunk| &chunk.kvs).eq(&whole.kvs), "{chunks:?}");
+        assert!(chunks.iter().flat_map(|chunk| &chunk.kvs).eq(&full_range.kvs), "{chunks:?}");
         let (last, others) = chunks.split_last().expect("a stream has a chunk");
-        assert_eq!((revision(last.header), last.count), (revision(whole.header), 3));
+        assert_eq!((revision(last.header), last.count), (revision(full_range.header), 3));
         assert!(others.iter().all(|chunk| chunk.header.is_none()));
     }
 }
@@ -131,8 +131,8 @@ pub(super) async fn transactions(services: &Services, nesting: Nesting) {
         let compare = Compare {
             result: CompareResult::Greater.into(),
             target: CompareTarget::Value.into(),
-            key: all().key,
-            range_end: all().range_end,
+            key: all_keys().key,
+            range_end: all_keys().range_end,
             target_union: Some(TargetUnion::Value(bytes(value))),
         };
         let (success, failure) = (get("suite/data/a"), get("suite/data/b"));
@@ -142,16 +142,19 @@ pub(super) async fn transactions(services: &Services, nesting: Nesting) {
         }
         let plain = services.kv.txn(&caller, request.clone()).await.expect("it is valid");
         let spliced = services.kv.txn_spliced(&caller, request).await.expect("it is valid");
-        for answer in [plain, recoded::<TxnResponse>(&spliced).expect("it is well-formed")] {
-            let compared = match (nesting, &answer.responses[0].response) {
-                (Nesting::Flat, _) => &answer,
+        for response in [plain, recoded::<TxnResponse>(&spliced).expect("it is well-formed")] {
+            let compared = match (nesting, &response.responses[0].response) {
+                (Nesting::Flat, _) => &response,
                 (Nesting::Nested, Some(Response::ResponseTxn(nested))) => nested,
-                (Nesting::Nested, _) => panic!("{answer:?} has no nested transaction"),
+                (Nesting::Nested, _) => panic!("{response:?} has no nested transaction"),
             };
             let Some(Response::ResponseRange(found)) = &compared.responses[0].response else {
-                panic!("{answer:?} has no range");
+                panic!("{response:?} has no range");
             };
-            assert_eq!((compared.succeeded, shown(&found.kvs).as_str()), (succeeded, expected));
+            assert_eq!(
+                (compared.succeeded, format_records(&found.kvs).as_str()),
+                (succeeded, expected)
+            );
         }
     }
 }

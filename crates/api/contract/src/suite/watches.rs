@@ -10,7 +10,8 @@ use proto::mvccpb::Event;
 use tokio::sync::mpsc;
 
 use super::calls::{
-    bytes, compact, delete, operation_put, put, requests, revision, shown, txn, write,
+    bytes, compact, delete, format_records, operation_put, put, request_channel, revision, txn,
+    write,
 };
 use crate::{Caller, Messages, Services, joined};
 
@@ -18,41 +19,42 @@ const A: &str = "suite/watches/a";
 const B: &str = "suite/watches/b";
 
 #[derive(Clone, Copy)]
-enum Form {
+enum ResponseFormat {
     Plain,
     Spliced,
 }
 
 pub(super) async fn check(services: &Services) {
-    for form in [Form::Plain, Form::Spliced] {
-        live_events(services, form).await;
-        past_and_future(services, form).await;
-        ids_and_refusals(services, form).await;
+    for format in [ResponseFormat::Plain, ResponseFormat::Spliced] {
+        live_events(services, format).await;
+        past_and_future_revisions(services, format).await;
+        ids_and_rejections(services, format).await;
     }
 }
 
-fn all() -> WatchCreateRequest {
+fn watch_all() -> WatchCreateRequest {
     let (key, range_end) = (bytes("suite/watches/"), bytes("suite/watches0"));
     WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() }
 }
 
-fn from(start_revision: i64) -> WatchCreateRequest {
-    WatchCreateRequest { start_revision, ..all() }
+fn watch_from(start_revision: i64) -> WatchCreateRequest {
+    WatchCreateRequest { start_revision, ..watch_all() }
 }
 
-async fn live_events(services: &Services, form: Form) {
+async fn live_events(services: &Services, format: ResponseFormat) {
     let caller = Caller::default();
     let before = write(services, put(A, "1")).await;
-    let without = |filter: FilterType| WatchCreateRequest { filters: vec![filter.into()], ..all() };
+    let without =
+        |filter: FilterType| WatchCreateRequest { filters: vec![filter.into()], ..watch_all() };
     let mut watches = Vec::new();
     for (request, expected) in [
-        (all(), vec!["b=2", "a=3", "a="]),
-        (WatchCreateRequest { prev_kv: true, ..all() }, vec!["b=2", "a=3 a=1", "a= a=3"]),
+        (watch_all(), vec!["b=2", "a=3", "a="]),
+        (WatchCreateRequest { prev_kv: true, ..watch_all() }, vec!["b=2", "a=3 a=1", "a= a=3"]),
         (without(FilterType::Noput), vec!["a="]),
         (without(FilterType::Nodelete), vec!["b=2", "a=3"]),
-        (WatchCreateRequest { key: bytes(B), range_end: bytes(""), ..all() }, vec!["b=2"]),
+        (WatchCreateRequest { key: bytes(B), range_end: bytes(""), ..watch_all() }, vec!["b=2"]),
     ] {
-        let (watch, created) = WatchCall::open(services, form, request).await;
+        let (watch, created) = WatchCall::open(services, format, request).await;
         assert_eq!((created.watch_id, revision(created.header)), (0, before));
         watches.push((watch, expected));
     }
@@ -69,13 +71,13 @@ async fn live_events(services: &Services, form: Form) {
     services.kv.delete_range(&caller, delete(B, "")).await.expect("a deletion succeeds");
 }
 
-async fn past_and_future(services: &Services, form: Form) {
-    let (mut live, _) = WatchCall::open(services, form, all()).await;
+async fn past_and_future_revisions(services: &Services, format: ResponseFormat) {
+    let (mut live, _) = WatchCall::open(services, format, watch_all()).await;
     let first = write(services, put(A, "1")).await;
     write(services, put(A, "2")).await;
-    let (mut past, created) = WatchCall::open(services, form, from(first)).await;
+    let (mut past, created) = WatchCall::open(services, format, watch_from(first)).await;
     assert_eq!(revision(created.header), first + 1);
-    let (mut future, _) = WatchCall::open(services, form, from(first + 3)).await;
+    let (mut future, _) = WatchCall::open(services, format, watch_from(first + 3)).await;
     // The end of the requests does not end the watchers.
     future.requests = None;
     write(services, put(A, "3")).await;
@@ -85,43 +87,47 @@ async fn past_and_future(services: &Services, form: Form) {
     assert_eq!(future.events(1).await, ["a=4"]);
 
     compact(services, first + 2).await;
-    let (mut late, _) = WatchCall::open(services, form, from(first + 1)).await;
+    let (mut late, _) = WatchCall::open(services, format, watch_from(first + 1)).await;
     let canceled = late.next().await;
     assert_eq!((canceled.canceled, canceled.compact_revision), (true, first + 2));
-    let (mut oldest, _) = WatchCall::open(services, form, from(first + 2)).await;
+    let (mut oldest, _) = WatchCall::open(services, format, watch_from(first + 2)).await;
     assert_eq!(oldest.events(2).await, ["a=3", "a=4"]);
 }
 
-async fn ids_and_refusals(services: &Services, form: Form) {
-    let named = |watch_id| WatchCreateRequest { watch_id, ..all() };
-    let (mut watch, created) = WatchCall::open(services, form, named(1)).await;
+async fn ids_and_rejections(services: &Services, format: ResponseFormat) {
+    let with_id = |watch_id| WatchCreateRequest { watch_id, ..watch_all() };
+    let (mut watch, created) = WatchCall::open(services, format, with_id(1)).await;
     assert_eq!(created.watch_id, 1);
     let cases = [
-        (all(), 0, ""),
-        (named(1), -1, "mvcc: duplicate watch ID provided on the WatchStream"),
-        (WatchCreateRequest { range_end: all().key, ..all() }, -1, "mvcc: watcher range is empty"),
-        (all(), 2, ""),
+        (watch_all(), 0, ""),
+        (with_id(1), -1, "mvcc: duplicate watch ID provided on the WatchStream"),
+        (
+            WatchCreateRequest { range_end: watch_all().key, ..watch_all() },
+            -1,
+            "mvcc: watcher range is empty",
+        ),
+        (watch_all(), 2, ""),
     ];
     for (request, ..) in &cases {
         watch.send(RequestUnion::CreateRequest(request.clone()));
     }
     for (_, id, reason) in cases {
-        let answer = watch.next().await;
-        assert_eq!((answer.watch_id, answer.cancel_reason.as_str()), (id, reason));
-        assert_eq!((answer.created, answer.canceled), (true, id < 0));
+        let response = watch.next().await;
+        assert_eq!((response.watch_id, response.cancel_reason.as_str()), (id, reason));
+        assert_eq!((response.created, response.canceled), (true, id < 0));
     }
     // An unknown id gets no answer.
     for watch_id in [9, 0, 1] {
         watch.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
     }
     for id in [0, 1] {
-        let answer = watch.next().await;
-        assert_eq!((answer.watch_id, answer.canceled), (id, true));
+        let response = watch.next().await;
+        assert_eq!((response.watch_id, response.canceled), (id, true));
     }
     for value in ["1", "2"] {
         write(services, put(A, value)).await;
-        let answer = watch.next().await;
-        assert_eq!((answer.watch_id, answer.events.len()), (2, 1));
+        let response = watch.next().await;
+        assert_eq!((response.watch_id, response.events.len()), (2, 1));
     }
 }
 
@@ -135,16 +141,18 @@ impl WatchCall {
     /// Opens a stream with one watcher, and returns the answer to its creation.
     async fn open(
         services: &Services,
-        form: Form,
+        format: ResponseFormat,
         first: WatchCreateRequest,
     ) -> (Self, WatchResponse) {
-        let (caller, (sender, requests)) = (Caller::default(), requests::<WatchRequest>());
+        let (caller, (sender, requests)) = (Caller::default(), request_channel::<WatchRequest>());
         // etcd accepts the call only with its first response.
         let request_union = Some(RequestUnion::CreateRequest(first));
         sender.send(WatchRequest { request_union }).expect("the receiver exists");
-        let responses = match form {
-            Form::Plain => services.watch.watch(&caller, requests).await,
-            Form::Spliced => services.watch.watch_spliced(&caller, requests).await.map(joined),
+        let responses = match format {
+            ResponseFormat::Plain => services.watch.watch(&caller, requests).await,
+            ResponseFormat::Spliced => {
+                services.watch.watch_spliced(&caller, requests).await.map(joined)
+            }
         };
         let mut call = Self { requests: Some(sender), responses: responses.expect("it opens") };
         let created = call.next().await;
@@ -163,7 +171,7 @@ impl WatchCall {
 
     /// Reads at least so many events, each with its previous value.
     async fn events(&mut self, count: usize) -> Vec<String> {
-        let show = |event: &Event| shown(event.kv.iter().chain(&event.prev_kv));
+        let show = |event: &Event| format_records(event.kv.iter().chain(&event.prev_kv));
         let mut events = Vec::new();
         while events.len() < count {
             let response = self.next().await;

@@ -12,8 +12,8 @@ use proto::mvccpb::{Event, KeyValue};
 use super::*;
 
 /// The JSON text of a message, and the value that the library makes of it.
-fn written(method: Method, message: &impl Message) -> (String, Value) {
-    let (kind, bytes) = (described(method).output(), message.encode_to_vec());
+fn convert_both_ways(method: Method, message: &impl Message) -> (String, Value) {
+    let (kind, bytes) = (method_descriptor(method).output(), message.encode_to_vec());
     let text = write(&kind, &bytes).expect("the message is well-formed");
     let dynamic = DynamicMessage::decode(kind, &*bytes).expect("the message is well-formed");
     let options = SerializeOptions::new().use_proto_field_name(true);
@@ -22,7 +22,7 @@ fn written(method: Method, message: &impl Message) -> (String, Value) {
 }
 
 #[test]
-fn answers_are_written_as_the_library_writes_them() {
+fn json_output_matches_prost_reflect() {
     let header = Some(ResponseHeader { cluster_id: u64::MAX, revision: -3, ..Default::default() });
     let kv =
         |key: &'static str| KeyValue { key: key.into(), lease: i64::MIN, ..Default::default() };
@@ -40,17 +40,20 @@ fn answers_are_written_as_the_library_writes_them() {
         [0, 1, 7].map(|r#type| Event { r#type, kv: Some(kv("a")), prev_kv: None }).to_vec();
     let errors = vec!["a \"quoted\"\n\u{1} text".to_owned(), String::new()];
     for (text, value) in [
-        written(Method::KvRange, &range),
-        written(Method::KvRange, &RangeResponse::default()),
-        written(Method::KvTxn, &txn),
-        written(
+        convert_both_ways(Method::KvRange, &range),
+        convert_both_ways(Method::KvRange, &RangeResponse::default()),
+        convert_both_ways(Method::KvTxn, &txn),
+        convert_both_ways(
             Method::MaintenanceAlarm,
             &AlarmResponse { header, alarms: vec![alarm(1), alarm(2)] },
         ),
-        written(Method::MaintenanceHash, &HashResponse { header: None, hash: u32::MAX }),
-        written(Method::MaintenanceStatus, &StatusResponse { errors, ..Default::default() }),
-        written(Method::WatchWatch, &WatchResponse { events, ..Default::default() }),
-        written(
+        convert_both_ways(Method::MaintenanceHash, &HashResponse { header: None, hash: u32::MAX }),
+        convert_both_ways(
+            Method::MaintenanceStatus,
+            &StatusResponse { errors, ..Default::default() },
+        ),
+        convert_both_ways(Method::WatchWatch, &WatchResponse { events, ..Default::default() }),
+        convert_both_ways(
             Method::LeaseLeaseTimeToLive,
             &LeaseTimeToLiveResponse {
                 id: 1,
@@ -60,16 +63,17 @@ fn answers_are_written_as_the_library_writes_them() {
             },
         ),
     ] {
-        let read: Value = serde_json::from_str(&text).unwrap_or_else(|why| panic!("{text}: {why}"));
+        let read: Value =
+            serde_json::from_str(&text).unwrap_or_else(|error| panic!("{text}: {error}"));
         assert_eq!(read, value);
     }
 }
 
 /// `write_value` has no other types, and a list of numbers would be encoded as one value.
 #[test]
-fn no_answer_has_a_field_of_another_type() {
+fn responses_use_only_supported_field_types() {
     let mut kinds: Vec<_> =
-        Method::gateway_paths().map(|(_, method)| described(method).output()).collect();
+        Method::gateway_paths().map(|(_, method)| method_descriptor(method).output()).collect();
     let mut seen = BTreeSet::new();
     while let Some(kind) = kinds.pop() {
         if !seen.insert(kind.full_name().to_owned()) {
@@ -93,8 +97,8 @@ fn no_answer_has_a_field_of_another_type() {
 }
 
 #[test]
-fn a_malformed_answer_is_an_error() {
-    let kind = described(Method::KvRange).output();
+fn a_malformed_response_is_an_error() {
+    let kind = method_descriptor(Method::KvRange).output();
     let message = RangeResponse { kvs: vec![KeyValue::default()], ..Default::default() };
     let message = message.encode_to_vec();
     assert!(write(&kind, &message).is_ok());

@@ -6,11 +6,11 @@ use proto::Method;
 use proto::etcdserverpb::{LeaseRevokeRequest, PutRequest, RangeRequest, TxnRequest};
 
 use super::*;
-use crate::json::described;
+use crate::json::method_descriptor;
 
 fn read<M: Message + Default>(method: Method, text: &str) -> Result<M, String> {
-    let encoded =
-        encode(&described(method).input(), text.as_bytes()).map_err(|error| error.to_string())?;
+    let encoded = encode(&method_descriptor(method).input(), text.as_bytes())
+        .map_err(|error| error.to_string())?;
     Ok(M::decode(&*encoded).expect("the encoding is well-formed"))
 }
 
@@ -59,7 +59,7 @@ fn base64_can_have_line_breaks() {
 }
 
 #[test]
-fn transactions_are_nested_as_deep_as_in_grpc() {
+fn transactions_have_the_same_nesting_limit_as_in_grpc() {
     let nested = |levels| {
         let (begin, end) = (r#"{"success":[{"request_txn":"#.repeat(levels), "}]}".repeat(levels));
         let text = format!(r#"{begin}{{"success":[{{"request_put":{{"key":"YQ=="}}}}]}}{end}"#);
@@ -67,14 +67,14 @@ fn transactions_are_nested_as_deep_as_in_grpc() {
     };
     assert_eq!(nested(NESTING_MAX), Ok(()));
     for levels in [NESTING_MAX + 1, 100_000] {
-        assert!(nested(levels).is_err_and(|why| why.contains("nested too deep")));
+        assert!(nested(levels).is_err_and(|error| error.contains("nested too deep")));
     }
     let unknown = format!(r#"{{"x":{}{}}}"#, "[".repeat(100_000), "]".repeat(100_000));
     assert_eq!(read(Method::KvTxn, &unknown), Ok(TxnRequest::default()));
 }
 
 #[test]
-fn requests_are_encoded_as_the_library_encodes_them() {
+fn encoding_matches_prost_reflect() {
     let long = "YWJj".repeat(6_000);
     let txn = format!(
         r#"{{ "compare" : [ {{"target":"MOD","key":"YQ==","mod_revision":0}} , {{}} ],
@@ -87,7 +87,7 @@ fn requests_are_encoded_as_the_library_encodes_them() {
         (Method::ClusterMemberUpdate, r#"{"ID":"18446744073709551615","peerURLs":["","\u00e9"]}"#),
         (Method::AuthUserAdd, r#"{"name":"a\"b","password":null,"options":{}}"#),
     ] {
-        let kind = described(method).input();
+        let kind = method_descriptor(method).input();
         let expected = DynamicMessage::deserialize(kind.clone(), &mut Deserializer::from_str(text));
         let expected = expected.expect("the text is valid").encode_to_vec();
         assert_eq!(encode(&kind, text.as_bytes()), Ok(expected), "{method:?}");
@@ -103,11 +103,11 @@ fn requests_are_encoded_as_the_library_encodes_them() {
 #[test]
 fn every_field_of_a_request_can_be_read() {
     let mut kinds: Vec<_> =
-        Method::gateway_paths().map(|(_, method)| described(method).input()).collect();
+        Method::gateway_paths().map(|(_, method)| method_descriptor(method).input()).collect();
     let mut seen = BTreeSet::new();
     while let Some(kind) = kinds.pop() {
         for field in kind.fields().filter(|field| seen.insert(field.full_name().to_owned())) {
-            let reads = |value: &[u8]| scalar(&field.kind(), value).is_some();
+            let reads = |value: &[u8]| parse_scalar(&field.kind(), value).is_some();
             match field.kind() {
                 Kind::Message(inner) if !field.is_map() => kinds.push(inner),
                 _ => assert!(reads(b"\"1000\"") || reads(b"true"), "{}", field.full_name()),

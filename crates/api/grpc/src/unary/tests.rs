@@ -12,7 +12,10 @@ use proto::spliced::RangeResponse;
 use services::ConnectionBudget;
 use tonic::{Code, Status};
 
-use super::{Arriving, WHOLE_BYTES_MAX, check_encoding, decode, range, request, response};
+use super::{
+    COPIED_RANGE_BYTES_MAX, MessageAssembler, check_encoding, decode, range_response, read_message,
+    response,
+};
 
 const BYTES_MAX: usize = 100;
 
@@ -34,7 +37,7 @@ fn framed(message: &impl Message) -> Vec<u8> {
 
 fn read(frames: &[&[u8]]) -> Result<PutRequest, (Code, String)> {
     let budget = ConnectionBudget::default();
-    let read = request(body(frames), BYTES_MAX, &budget).now_or_never();
+    let read = read_message(body(frames), BYTES_MAX, &budget).now_or_never();
     let read = read.expect("all frames are there").and_then(|(message, _)| decode(message));
     read.map_err(|status: Status| (status.code(), status.message().to_owned()))
 }
@@ -54,18 +57,18 @@ fn a_message_is_read_from_any_number_of_frames() {
 
 #[test]
 fn bytes_after_a_message_are_not_stored() {
-    let mut message = Arriving::default();
+    let mut message = MessageAssembler::default();
     let whole = framed(&put());
-    message.add(whole.clone().into(), BYTES_MAX).expect("it is short");
+    message.push(whole.clone().into(), BYTES_MAX).expect("it is short");
     for _ in 0..3 {
-        message.add(vec![0; BYTES_MAX].into(), BYTES_MAX).expect("it is not part of the message");
+        message.push(vec![0; BYTES_MAX].into(), BYTES_MAX).expect("it is not part of the message");
     }
     assert_eq!(message.bytes, whole);
     assert_eq!(read(&[&whole, &whole]), Ok(put()));
 }
 
 #[test]
-fn a_body_without_a_whole_message_is_refused() {
+fn a_body_without_a_complete_message_is_rejected() {
     let refused = |frame: &[u8]| read(&[frame]).expect_err("it is refused");
     let whole = framed(&put());
     assert_eq!(refused(b""), (Code::Internal, "Missing request message.".to_owned()));
@@ -84,7 +87,7 @@ fn a_body_without_a_whole_message_is_refused() {
 /// Decoding deep nesting would overflow the stack. Less deep transactions are accepted here; their
 /// operations are counted later.
 #[test]
-fn a_transaction_that_is_nested_too_deep_is_refused() {
+fn a_too_deeply_nested_transaction_is_rejected() {
     let embed = |tag: u32, message: &Vec<u8>| {
         let mut bytes = Vec::new();
         prost::encoding::bytes::encode(tag, message, &mut bytes);
@@ -95,7 +98,7 @@ fn a_transaction_that_is_nested_too_deep_is_refused() {
         let length = u32::try_from(txn.len()).expect("it is short");
         let frame = [&[0][..], &length.to_be_bytes(), &txn].concat();
         let budget = ConnectionBudget::default();
-        let read = request(body(&[&frame]), usize::MAX, &budget);
+        let read = read_message(body(&[&frame]), usize::MAX, &budget);
         let read = read.now_or_never().expect("all frames are there");
         let read = read.and_then(|(message, _)| decode::<TxnRequest>(message));
         read.map_err(|status: Status| (status.code(), status.message().to_owned()))
@@ -109,7 +112,7 @@ fn a_transaction_that_is_nested_too_deep_is_refused() {
 }
 
 #[test]
-fn a_message_that_is_too_large_is_refused_by_its_length_alone() {
+fn an_oversized_message_is_rejected_from_its_prefix_alone() {
     let (code, text) = read(&[&[0, 0xff, 0xff, 0xff, 0xff]]).expect_err("it is too large");
     assert_eq!(code, Code::ResourceExhausted);
     assert_eq!(text, "grpc: received message larger than max (4294967295 vs. 100)");
@@ -119,7 +122,7 @@ fn a_message_that_is_too_large_is_refused_by_its_length_alone() {
 }
 
 #[test]
-fn an_answer_is_one_message_and_that_it_went_well() {
+fn a_response_is_one_message_followed_by_an_ok_status() {
     let response = response(&put()).expect("it is short");
     assert_eq!(response.headers()["content-type"], "application/grpc");
     assert!(!response.body().is_end_stream());
@@ -130,24 +133,24 @@ fn an_answer_is_one_message_and_that_it_went_well() {
 }
 
 #[test]
-fn a_range_is_the_same_in_pieces() {
+fn a_chunked_range_has_the_same_encoding() {
     for records in [0, 1, 40, 60, 5000] {
         let kvs = (0..records).map(|at| vec![7; 300 + at % 100]).collect();
         let header = Some(ResponseHeader { revision: 300, ..ResponseHeader::default() });
-        let answer = RangeResponse { header, kvs, more: true, count: 1 << 40 };
-        let wanted = framed(&answer);
-        assert_eq!(wanted.len() > WHOLE_BYTES_MAX, records >= 60, "{records}");
-        let collected = range(answer).expect("it is short").into_body().collect();
+        let message = RangeResponse { header, kvs, more: true, count: 1 << 40 };
+        let expected = framed(&message);
+        assert_eq!(expected.len() > COPIED_RANGE_BYTES_MAX, records >= 60, "{records}");
+        let collected = range_response(message).expect("it is short").into_body().collect();
         let collected = collected.now_or_never().expect("it is all there");
-        assert_eq!(collected.expect("it does not fail").to_bytes(), wanted);
+        assert_eq!(collected.expect("it does not fail").to_bytes(), expected);
     }
 }
 
 /// A message that is longer than an answer may be.
 #[derive(Debug)]
-struct Endless;
+struct OversizedMessage;
 
-impl Message for Endless {
+impl Message for OversizedMessage {
     fn encode_raw(&self, _: &mut impl BufMut) {
         panic!("it is not to be encoded");
     }
@@ -170,15 +173,15 @@ impl Message for Endless {
 }
 
 #[test]
-fn an_answer_above_the_size_limit_is_refused() {
-    let refused = response(&Endless).err().expect("it is too long");
+fn an_oversized_response_is_rejected() {
+    let refused = response(&OversizedMessage).err().expect("it is too long");
     assert_eq!(refused.code(), Code::ResourceExhausted);
     let text = "grpc: trying to send message larger than max (2147483648 vs. 2147483647)";
     assert_eq!(refused.message(), text);
 }
 
 #[test]
-fn compressed_requests_are_refused() {
+fn compressed_requests_are_rejected() {
     let headers = |encoding: &str| {
         let encoding = encoding.parse().expect("it is a header's value");
         HeaderMap::from_iter([(HeaderName::from_static("grpc-encoding"), encoding)])

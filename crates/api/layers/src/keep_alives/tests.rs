@@ -9,18 +9,22 @@ use super::merge_keep_alives;
 use crate::scripted::scripted;
 
 /// A client that renews these leases, and returns the TTL or the error of each answer.
-fn client(services: &Services, token: &str, ids: Vec<i64>) -> JoinHandle<Vec<Result<i64, Code>>> {
+fn spawn_client(
+    services: &Services,
+    token: &str,
+    ids: Vec<i64>,
+) -> JoinHandle<Vec<Result<i64, Code>>> {
     let (lease, mut caller) = (services.lease.clone(), Caller::default());
     caller.token = Some(token.into());
     let requests = ids.into_iter().map(|id| Ok::<_, Status>(LeaseKeepAliveRequest { id }));
     let requests = stream::iter(requests).boxed();
     tokio::spawn(async move {
-        let mut answers = lease.lease_keep_alive(&caller, requests).await.unwrap();
-        let mut found = Vec::new();
-        while let Some(answer) = answers.next().await {
-            found.push(answer.map(|answer| answer.ttl).map_err(|status| status.code()));
+        let mut responses = lease.lease_keep_alive(&caller, requests).await.unwrap();
+        let mut results = Vec::new();
+        while let Some(response) = responses.next().await {
+            results.push(response.map(|response| response.ttl).map_err(|status| status.code()));
         }
-        found
+        results
     })
 }
 
@@ -32,37 +36,37 @@ fn renewed(id: i64, ttl: i64) -> Result<LeaseKeepAliveResponse, Status> {
 async fn renewals_that_arrive_after_a_request_share_the_next_one() {
     let (upstream, services) = scripted();
     let services = merge_keep_alives(services);
-    let first = client(&services, "a", vec![1]);
+    let first = spawn_client(&services, "a", vec![1]);
     let mut call = upstream.keep_alives.accept().await;
     assert_eq!(call.request().await.id, 1);
-    let second = client(&services, "a", vec![1, 1, 2]);
+    let second = spawn_client(&services, "a", vec![1, 1, 2]);
     assert_eq!(call.request().await.id, 2);
-    call.answer(renewed(1, 10));
-    call.answer(renewed(2, 20));
+    call.respond(renewed(1, 10));
+    call.respond(renewed(2, 20));
     assert_eq!(call.request().await.id, 1);
-    call.answer(renewed(1, 11));
+    call.respond(renewed(1, 11));
     assert_eq!(soon(first).await.unwrap(), [Ok(10)]);
     assert_eq!(soon(second).await.unwrap(), [Ok(11), Ok(11), Ok(20)]);
-    call.dropped().await;
+    call.wait_until_dropped().await;
 }
 
 #[tokio::test]
-async fn a_refusal_reaches_only_its_lease_and_its_credentials() {
+async fn a_permission_error_affects_no_other_lease_or_user() {
     let (upstream, services) = scripted();
     let services = merge_keep_alives(services);
-    let refused = client(&services, "a", vec![1]);
+    let denied = spawn_client(&services, "a", vec![1]);
     let mut call = upstream.keep_alives.accept().await;
     assert_eq!(call.request().await.id, 1);
-    let stranger = client(&services, "b", vec![1]);
-    let of_stranger = upstream.keep_alives.accept().await;
-    let neighbor = client(&services, "a", vec![2]);
+    let other_user = spawn_client(&services, "b", vec![1]);
+    let other_user_call = upstream.keep_alives.accept().await;
+    let same_user = spawn_client(&services, "a", vec![2]);
     assert_eq!(call.request().await.id, 2);
-    call.answer(Err(status(Reason::PermissionDenied)));
-    assert_eq!(soon(refused).await.unwrap(), [Err(Code::PermissionDenied)]);
-    let mut again = upstream.keep_alives.accept().await;
-    assert_eq!(again.request().await.id, 2);
-    again.answer(renewed(2, 20));
-    assert_eq!(soon(neighbor).await.unwrap(), [Ok(20)]);
-    drop(of_stranger);
-    assert_eq!(soon(stranger).await.unwrap(), [Err(Code::Unavailable)]);
+    call.respond(Err(status(Reason::PermissionDenied)));
+    assert_eq!(soon(denied).await.unwrap(), [Err(Code::PermissionDenied)]);
+    let mut reopened = upstream.keep_alives.accept().await;
+    assert_eq!(reopened.request().await.id, 2);
+    reopened.respond(renewed(2, 20));
+    assert_eq!(soon(same_user).await.unwrap(), [Ok(20)]);
+    drop(other_user_call);
+    assert_eq!(soon(other_user).await.unwrap(), [Err(Code::Unavailable)]);
 }

@@ -22,7 +22,7 @@ const BYTES_MAX: usize = 64 << 20;
 
 /// How long records are answered after a successful renewal was sent. It is a third of the
 /// session's TTL, so clocks may differ much in their speed.
-pub(super) const TRUSTED: Duration = Duration::from_secs(5);
+pub(super) const RENEWAL_VALIDITY: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct OwnedKeys {
@@ -46,7 +46,7 @@ struct OwnedTable {
 struct OwnedKey {
     record: KeyValue,
     /// The revision that has created the leasing key.
-    acquired: i64,
+    acquired_revision: i64,
     was_read: bool,
 }
 
@@ -61,12 +61,12 @@ impl ClockReading {
     }
 
     fn is_recent(self) -> bool {
-        Instant::now() < self.0 + TRUSTED && SystemTime::now() < self.1 + TRUSTED
+        Instant::now() < self.0 + RENEWAL_VALIDITY && SystemTime::now() < self.1 + RENEWAL_VALIDITY
     }
 }
 
 impl OwnedKeys {
-    pub(super) fn answer(&self, key: &[u8]) -> Option<RangeResponse> {
+    pub(super) fn cached_response(&self, key: &[u8]) -> Option<RangeResponse> {
         let mut table = self.table.lock();
         table.renewed.filter(|renewed| renewed.is_recent())?;
         let header = Some(table.header);
@@ -75,27 +75,31 @@ impl OwnedKeys {
         Some(RangeResponse { header, kvs: vec![owned.record.clone()], more: false, count: 1 })
     }
 
-    pub(super) fn may_acquire(&self, key: &[u8]) -> bool {
+    pub(super) fn can_acquire(&self, key: &[u8]) -> bool {
         let table = self.table.lock();
-        let has_room = table.keys.len() < KEYS_MAX && table.bytes < BYTES_MAX;
-        has_room && !table.keys.contains_key(key) && Arc::strong_count(&self.waiting_writes) == 1
+        let has_capacity = table.keys.len() < KEYS_MAX && table.bytes < BYTES_MAX;
+        has_capacity
+            && !table.keys.contains_key(key)
+            && Arc::strong_count(&self.waiting_writes) == 1
     }
 
     /// Stores a copy of the record, because it can be a small part of a large buffer.
     pub(super) fn insert(&self, record: &KeyValue, header: ResponseHeader) {
-        self.advance(Some(header));
+        self.advance_header(Some(header));
         let key = Bytes::copy_from_slice(&record.key);
         let value = Bytes::copy_from_slice(&record.value);
         let record = KeyValue { key: key.clone(), value, ..*record };
         let mut table = self.table.lock();
         table.bytes += record.value.len();
-        table.keys.insert(key, OwnedKey { record, acquired: header.revision, was_read: true });
+        table
+            .keys
+            .insert(key, OwnedKey { record, acquired_revision: header.revision, was_read: true });
     }
 
     /// Removes a key that was acquired before this revision, and returns whether there was one.
     pub(super) fn remove(&self, key: &[u8], revision: i64) -> bool {
         let mut table = self.table.lock();
-        let is_older = table.keys.get(key).is_some_and(|owned| owned.acquired < revision);
+        let is_older = table.keys.get(key).is_some_and(|owned| owned.acquired_revision < revision);
         if is_older && let Some(owned) = table.keys.remove(key) {
             table.bytes -= owned.record.value.len();
         }
@@ -116,7 +120,7 @@ impl OwnedKeys {
         unread
     }
 
-    pub(super) fn advance(&self, header: Option<ResponseHeader>) {
+    pub(super) fn advance_header(&self, header: Option<ResponseHeader>) {
         let mut table = self.table.lock();
         if let Some(header) = header.filter(|header| header.revision >= table.header.revision) {
             table.header = header;
@@ -143,26 +147,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn either_clock_ends_the_trust_in_a_renewal() {
-        let (owned, far) = (OwnedKeys::default(), 1_000 * TRUSTED);
+    async fn a_renewal_expires_by_either_clock() {
+        let (owned, far) = (OwnedKeys::default(), 1_000 * RENEWAL_VALIDITY);
         insert(&owned, "a", 1);
-        assert!(owned.answer(b"a").is_none());
+        assert!(owned.cached_response(b"a").is_none());
         owned.record_renewal(ClockReading(Instant::now(), SystemTime::now() - far));
-        assert!(owned.answer(b"a").is_none());
+        assert!(owned.cached_response(b"a").is_none());
         owned.record_renewal(ClockReading(Instant::now(), SystemTime::now() + far));
-        assert!(owned.answer(b"a").is_some());
-        tokio::time::advance(TRUSTED).await;
-        assert!(owned.answer(b"a").is_none());
+        assert!(owned.cached_response(b"a").is_some());
+        tokio::time::advance(RENEWAL_VALIDITY).await;
+        assert!(owned.cached_response(b"a").is_none());
     }
 
     #[test]
-    fn a_full_table_acquires_nothing_until_unread_keys_leave() {
+    fn a_full_table_acquires_nothing_until_unread_keys_are_evicted() {
         for (count, value_bytes) in [(KEYS_MAX, 0), (1, BYTES_MAX)] {
             let owned = OwnedKeys::default();
             (0..count).for_each(|number| insert(&owned, &number.to_string(), value_bytes));
-            assert!(owned.remove_unread().is_empty() && !owned.may_acquire(b"a"));
+            assert!(owned.remove_unread().is_empty() && !owned.can_acquire(b"a"));
             assert_eq!(owned.remove_unread().len(), count);
-            assert!(owned.may_acquire(b"a"));
+            assert!(owned.can_acquire(b"a"));
         }
     }
 

@@ -19,41 +19,41 @@ use services::{Caller, Services, Status, status};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, sleep, timeout};
 
-use super::owned::{ClockReading, KEY_BYTES_MAX, KEYS_MAX, OwnedKeys, TRUSTED};
+use super::owned::{ClockReading, KEY_BYTES_MAX, KEYS_MAX, OwnedKeys, RENEWAL_VALIDITY};
 use super::requests::{BATCH_MAX, REVOKE, delete, equals, only_if, operation, watch_after};
 use crate::keys::KeyRange;
-use crate::namespace::Prefix;
-use crate::upstream::{check_read, ended};
+use crate::namespace::KeyPrefix;
+use crate::upstream::{check_read, stream_ended};
 
 /// The TTL of a session. Writes of its keys wait so long after the owner has crashed.
-const TTL_S: i64 = 3 * TRUSTED.as_secs() as i64;
+const TTL_S: i64 = 3 * RENEWAL_VALIDITY.as_secs() as i64;
 
 /// The pause between renewals. Each one also notices that authentication has been enabled.
-const RENEWING: Duration = Duration::from_secs(1);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a key is not acquired after a writer or another owner has needed it. etcd's value.
 const BACKOFF: Duration = Duration::from_secs(2);
 
 /// A key that is not read for so long makes room for others.
-const UNREAD: Duration = Duration::from_secs(60);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Acquires the keys that are read through [`leasing()`](crate::leasing()), and gives them up.
 pub struct KeyOwner {
-    session: SessionCalls,
-    wanted: mpsc::Receiver<Bytes>,
+    session: LeasingSession,
+    acquire_queue: mpsc::Receiver<Bytes>,
 }
 
 impl KeyOwner {
     pub(super) fn new(
         upstream: Services,
-        prefix: Prefix,
+        prefix: KeyPrefix,
         owned: Arc<OwnedKeys>,
-        wanted: mpsc::Receiver<Bytes>,
+        acquire_queue: mpsc::Receiver<Bytes>,
     ) -> Self {
         let mut caller = Caller::default();
         // A member without a leader would not send the requests of writers.
         caller.requires_leader = true;
-        Self { session: SessionCalls { upstream, prefix, owned, caller }, wanted }
+        Self { session: LeasingSession { upstream, prefix, owned, caller }, acquire_queue }
     }
 
     /// Owns keys until `stop` completes, and then gives all of them up. It has no credentials.
@@ -68,32 +68,33 @@ impl KeyOwner {
         // The future of a former session may have been dropped.
         session.owned.clear();
         let (id, revision) = tokio::select! {
-            begun = limited(session.begin()) => begun?,
+            granted = with_timeout(session.grant_lease()) => granted?,
             () = &mut stop => return Ok(()),
         };
         let outcome = tokio::select! {
             failed = session.keep_alive(id) => failed.map(drop),
-            failed = session.own_keys(id, revision, &mut self.wanted) => failed.map(drop),
+            failed = session.own_keys(id, revision, &mut self.acquire_queue) => failed.map(drop),
             () = &mut stop => Ok(()),
         };
         session.owned.clear();
         let request = pb::LeaseRevokeRequest { id };
-        let revoked = limited(session.upstream.lease.lease_revoke(&session.caller, request)).await;
+        let revoked =
+            with_timeout(session.upstream.lease.lease_revoke(&session.caller, request)).await;
         outcome.and(revoked.map(drop))
     }
 }
 
 /// What the calls of a session share.
-struct SessionCalls {
+struct LeasingSession {
     upstream: Services,
-    prefix: Prefix,
+    prefix: KeyPrefix,
     owned: Arc<OwnedKeys>,
     caller: Caller,
 }
 
-impl SessionCalls {
+impl LeasingSession {
     /// Returns a new lease, and a revision before its first leasing key.
-    async fn begin(&self) -> Result<(i64, i64), Status> {
+    async fn grant_lease(&self) -> Result<(i64, i64), Status> {
         let revision = self.check_access().await?.revision;
         let request = pb::LeaseGrantRequest { ttl: TTL_S, id: 0 };
         Ok((self.upstream.lease.lease_grant(&self.caller, request).await?.id, revision))
@@ -108,46 +109,46 @@ impl SessionCalls {
     async fn keep_alive(&self, id: i64) -> Result<Infallible, Status> {
         loop {
             let sent = ClockReading::now();
-            limited(self.renew(id)).await?;
-            self.owned.advance(Some(limited(self.check_access()).await?));
+            with_timeout(self.renew(id)).await?;
+            self.owned.advance_header(Some(with_timeout(self.check_access()).await?));
             self.owned.record_renewal(sent);
-            sleep(RENEWING).await;
+            sleep(RENEWAL_INTERVAL).await;
         }
     }
 
     async fn renew(&self, id: i64) -> Result<(), Status> {
         let requests = stream::iter([Ok::<_, Status>(pb::LeaseKeepAliveRequest { id })]).boxed();
-        let mut answers = self.upstream.lease.lease_keep_alive(&self.caller, requests).await?;
-        let answer = answers.try_next().await?.ok_or_else(ended)?;
-        if answer.ttl < TTL_S { Err(status(Reason::LeaseNotFound)) } else { Ok(()) }
+        let mut responses = self.upstream.lease.lease_keep_alive(&self.caller, requests).await?;
+        let response = responses.try_next().await?.ok_or_else(stream_ended)?;
+        if response.ttl < TTL_S { Err(status(Reason::LeaseNotFound)) } else { Ok(()) }
     }
 
     async fn own_keys(
         &self,
         id: i64,
         revision: i64,
-        wanted: &mut mpsc::Receiver<Bytes>,
+        acquire_queue: &mut mpsc::Receiver<Bytes>,
     ) -> Result<Infallible, Status> {
         let watching = watch_after(&self.upstream, &self.caller, self.prefix.0.clone(), revision);
-        let mut responses = limited(watching).await?;
-        let (mut contended, mut sweeps) = (ContendedKeys::default(), interval(UNREAD));
+        let mut responses = with_timeout(watching).await?;
+        let (mut contended, mut sweeps) = (ContendedKeys::default(), interval(SWEEP_INTERVAL));
         loop {
             let removed = tokio::select! {
                 biased;
                 response = responses.try_next() => {
-                    self.remove_changed(response?.ok_or_else(ended)?, &mut contended)?
+                    self.remove_changed(response?.ok_or_else(stream_ended)?, &mut contended)?
                 }
                 _ = sweeps.tick() => self.owned.remove_unread(),
-                Some(key) = wanted.recv() => {
-                    let is_free = !contended.contains(&key) && self.owned.may_acquire(&key);
-                    if is_free && !limited(self.acquire(id, &key)).await? {
+                Some(key) = acquire_queue.recv() => {
+                    let is_free = !contended.contains(&key) && self.owned.can_acquire(&key);
+                    if is_free && !with_timeout(self.acquire(id, &key)).await? {
                         contended.insert(&key);
                     }
                     Vec::new()
                 }
             };
             for keys in removed.chunks(BATCH_MAX) {
-                limited(self.release(id, keys)).await?;
+                with_timeout(self.release(id, keys)).await?;
             }
         }
     }
@@ -166,7 +167,7 @@ impl SessionCalls {
         }
         let mut removed = Vec::new();
         for record in response.events.into_iter().filter_map(|event| event.kv) {
-            let Some(key) = self.prefix.removed(&record.key) else { continue };
+            let Some(key) = self.prefix.stripped(&record.key) else { continue };
             if record.value == REVOKE {
                 contended.insert(&key);
             }
@@ -183,28 +184,29 @@ impl SessionCalls {
         if key.starts_with(&self.prefix.0.key) {
             return Ok(false);
         }
-        let (leasing_key, own) = (self.leasing_key(key), KeyRange::new(key, &[]));
-        let mut exists = equals(own.clone(), TargetUnion::Version(0));
+        let (leasing_key, key_range) = (self.leasing_key(key), KeyRange::new(key, &[]));
+        let mut exists = equals(key_range.clone(), TargetUnion::Version(0));
         exists.result = pb::compare::CompareResult::Greater.into();
         let is_free = equals(KeyRange::new(&leasing_key, &[]), TargetUnion::CreateRevision(0));
         let get = pb::RangeRequest { key: key.clone(), ..Default::default() };
         let put = pb::PutRequest { key: leasing_key, lease: id, ..Default::default() };
         let request = pb::TxnRequest {
-            compare: vec![is_free, exists, equals(own, TargetUnion::Lease(0))],
+            compare: vec![is_free, exists, equals(key_range, TargetUnion::Lease(0))],
             success: [Request::RequestRange(get), Request::RequestPut(put)].map(operation).into(),
             failure: Vec::new(),
         };
-        let answer = self.upstream.kv.txn(&self.caller, request).await?;
-        if answer.succeeded {
-            let record = match answer.responses.first().and_then(|first| first.response.as_ref()) {
+        let response = self.upstream.kv.txn(&self.caller, request).await?;
+        if response.succeeded {
+            let record = match response.responses.first().and_then(|first| first.response.as_ref())
+            {
                 Some(Response::ResponseRange(range)) => range.kvs.first(),
                 _ => None,
             };
-            let lacking = || Status::internal("the cluster's answer lacks the acquired key");
-            let (record, header) = record.zip(answer.header).ok_or_else(lacking)?;
+            let missing_key = || Status::internal("the cluster's answer lacks the acquired key");
+            let (record, header) = record.zip(response.header).ok_or_else(missing_key)?;
             self.owned.insert(record, header);
         }
-        Ok(answer.succeeded)
+        Ok(response.succeeded)
     }
 
     /// Deletes the leasing keys of these keys, unless they belong to another session.
@@ -244,7 +246,8 @@ impl ContendedKeys {
 }
 
 /// Fails a call that takes longer than a renewal is trusted.
-async fn limited<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    let late = |_| Status::unavailable("the cluster has not answered the leasing session in time");
-    timeout(TRUSTED, call).await.map_err(late)?
+async fn with_timeout<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let timed_out =
+        |_| Status::unavailable("the cluster has not answered the leasing session in time");
+    timeout(RENEWAL_VALIDITY, call).await.map_err(timed_out)?
 }

@@ -17,19 +17,19 @@ use tokio::time::{Instant, timeout};
 use super::owned::OwnedKeys;
 use super::requests::{BATCH_MAX, REVOKE, delete, equals, only_if, operation, watch_after};
 use crate::keys::KeyRange;
-use crate::namespace::Prefix;
-use crate::upstream::ended;
+use crate::namespace::KeyPrefix;
+use crate::upstream::stream_ended;
 
 /// How long a write waits for owners. The session of a crashed proxy of etcd lasts for 60 seconds.
-const WAITING_MAX: Duration = Duration::from_secs(90);
+const OWNER_WAIT_MAX: Duration = Duration::from_secs(90);
 
 /// When a write asks an owner again. An owner of etcd misses a request if it acquires the key a
 /// second time meanwhile.
-const ASKING_AGAIN: Duration = Duration::from_secs(1);
+const REVOKE_RETRY: Duration = Duration::from_secs(1);
 
 pub(super) struct GuardedWrites {
     pub(super) upstream: Services,
-    pub(super) prefix: Prefix,
+    pub(super) prefix: KeyPrefix,
     pub(super) owned: Arc<OwnedKeys>,
 }
 
@@ -44,9 +44,10 @@ impl GuardedWrites {
     ) -> Result<(Option<pb::ResponseHeader>, Option<Response>), Status> {
         let mut guards =
             written.iter().map(|range| self.leasing_keys(range)).collect::<Result<Vec<_>, _>>()?;
-        let (deadline, mut waiting) = (Instant::now() + WAITING_MAX, None);
+        let (deadline, mut waiting) = (Instant::now() + OWNER_WAIT_MAX, None);
         while Instant::now() < deadline {
-            let answer = match self.upstream.kv.txn(caller, guarded(&request, &guards)).await {
+            let response = match self.upstream.kv.txn(caller, guarded_txn(&request, &guards)).await
+            {
                 // The guards count as operations. A single one for all keys may still fit.
                 Err(status)
                     if guards.len() > 1
@@ -55,15 +56,15 @@ impl GuardedWrites {
                     guards = vec![self.prefix.0.clone()];
                     continue;
                 }
-                answer => answer?,
+                response => response?,
             };
-            if answer.succeeded {
-                self.owned.advance(answer.header);
-                let first = answer.responses.into_iter().next();
-                return Ok((answer.header, first.and_then(|first| first.response)));
+            if response.succeeded {
+                self.owned.advance_header(response.header);
+                let first = response.responses.into_iter().next();
+                return Ok((response.header, first.and_then(|first| first.response)));
             }
             waiting.get_or_insert_with(|| Arc::clone(&self.owned.waiting_writes));
-            self.revoke(caller, answer).await?;
+            self.revoke(caller, response).await?;
         }
         Err(Status::unavailable("the owner of a leasing key has not given it up"))
     }
@@ -84,24 +85,31 @@ impl GuardedWrites {
 
     /// Asks for some of the leasing keys that a failed attempt has read, and waits for the last.
     async fn revoke(&self, caller: &Caller, attempt: pb::TxnResponse) -> Result<(), Status> {
-        let mut held = BTreeMap::new();
+        let mut leasing_keys = BTreeMap::new();
         for operation in attempt.responses {
             if let Some(Response::ResponseRange(range)) = operation.response {
-                held.extend(range.kvs.into_iter().map(|record| (record.key.clone(), record)));
+                leasing_keys
+                    .extend(range.kvs.into_iter().map(|record| (record.key.clone(), record)));
             }
         }
-        let held: Vec<KeyValue> = held.into_values().take(BATCH_MAX).collect();
-        let (Some(last), Some(header)) = (held.last(), attempt.header) else {
+        let leasing_keys: Vec<KeyValue> = leasing_keys.into_values().take(BATCH_MAX).collect();
+        let (Some(last), Some(header)) = (leasing_keys.last(), attempt.header) else {
             return Err(Status::internal("the cluster's answer has no leasing key"));
         };
-        let success = held.iter().map(revocation).collect();
+        let success = leasing_keys.iter().map(revoke_operation).collect();
         self.upstream.kv.txn(caller, pb::TxnRequest { success, ..Default::default() }).await?;
-        let deleted = self.deletion(caller, KeyRange::new(&last.key, &[]), header.revision);
-        timeout(ASKING_AGAIN, deleted).await.unwrap_or(Ok(()))
+        let deleted =
+            self.wait_for_deletion(caller, KeyRange::new(&last.key, &[]), header.revision);
+        timeout(REVOKE_RETRY, deleted).await.unwrap_or(Ok(()))
     }
 
     /// Waits until a key is deleted after this revision, or the revision is compacted.
-    async fn deletion(&self, caller: &Caller, key: KeyRange, revision: i64) -> Result<(), Status> {
+    async fn wait_for_deletion(
+        &self,
+        caller: &Caller,
+        key: KeyRange,
+        revision: i64,
+    ) -> Result<(), Status> {
         let mut responses = watch_after(&self.upstream, caller, key, revision).await?;
         while let Some(response) = responses.try_next().await? {
             let mut kinds = response.events.iter().map(|event| event.r#type);
@@ -109,12 +117,12 @@ impl GuardedWrites {
                 return Ok(());
             }
         }
-        Err(ended())
+        Err(stream_ended())
     }
 }
 
 /// Executes the request if no key exists in the ranges. Otherwise reads some of those that exist.
-fn guarded(request: &Request, guards: &[KeyRange]) -> pb::TxnRequest {
+fn guarded_txn(request: &Request, guards: &[KeyRange]) -> pb::TxnRequest {
     let is_free = |range: &KeyRange| equals(range.clone(), TargetUnion::CreateRevision(0));
     let read = |range: &KeyRange| {
         operation(Request::RequestRange(pb::RangeRequest {
@@ -133,13 +141,13 @@ fn guarded(request: &Request, guards: &[KeyRange]) -> pb::TxnRequest {
 
 /// Asks the owner of a leasing key to delete it. One without a lease, such as a mirror's copy, has
 /// no owner.
-fn revocation(held: &KeyValue) -> pb::RequestOp {
-    let key = held.key.clone();
-    let request = if held.lease == 0 {
+fn revoke_operation(leasing_key: &KeyValue) -> pb::RequestOp {
+    let key = leasing_key.key.clone();
+    let request = if leasing_key.lease == 0 {
         delete(key)
     } else {
         let put = pb::PutRequest { key, value: REVOKE, ignore_lease: true, ..Default::default() };
         Request::RequestPut(put)
     };
-    only_if(&held.key, TargetUnion::CreateRevision(held.create_revision), request)
+    only_if(&leasing_key.key, TargetUnion::CreateRevision(leasing_key.create_revision), request)
 }

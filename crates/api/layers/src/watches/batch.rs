@@ -27,8 +27,8 @@ const FILTERED_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 pub(super) struct EventBatch {
     header: ResponseHeader,
     events: Vec<EncodedEvent>,
-    pub(super) first: i64,
-    pub(super) last: i64,
+    pub(super) first_revision: i64,
+    pub(super) last_revision: i64,
     pub(super) bytes: usize,
     is_sent: AtomicBool,
 }
@@ -36,28 +36,35 @@ pub(super) struct EventBatch {
 struct EncodedEvent {
     revision: i64,
     is_put: bool,
-    with_previous: Bytes,
-    /// The beginning of `with_previous`, because `prev_kv` is the last field of an event.
-    plain: Bytes,
+    with_prev_kv: Bytes,
+    /// The beginning of `with_prev_kv`, because `prev_kv` is the last field of an event.
+    without_prev_kv: Bytes,
 }
 
 impl EventBatch {
     /// Returns `None` if there are no events.
     pub(super) fn new(header: ResponseHeader, events: Vec<mvccpb::Event>) -> Option<Self> {
         let encode = |mut event: mvccpb::Event| {
-            let with_previous = Bytes::from(event.encode_to_vec());
+            let with_prev_kv = Bytes::from(event.encode_to_vec());
             event.prev_kv = None;
             EncodedEvent {
                 revision: event.kv.as_ref().map_or(0, |kv| kv.mod_revision),
                 is_put: event.r#type == i32::from(EventType::Put),
-                plain: with_previous.slice(..event.encoded_len()),
-                with_previous,
+                without_prev_kv: with_prev_kv.slice(..event.encoded_len()),
+                with_prev_kv,
             }
         };
         let events: Vec<_> = events.into_iter().map(encode).collect();
-        let (first, last) = (events.first()?.revision, events.last()?.revision);
-        let bytes = events.iter().map(|it| it.with_previous.len() + EVENT_OVERHEAD_BYTES).sum();
-        Some(Self { header, events, first, last, bytes, is_sent: AtomicBool::new(false) })
+        let (first_revision, last_revision) = (events.first()?.revision, events.last()?.revision);
+        let bytes = events.iter().map(|it| it.with_prev_kv.len() + EVENT_OVERHEAD_BYTES).sum();
+        Some(Self {
+            header,
+            events,
+            first_revision,
+            last_revision,
+            bytes,
+            is_sent: AtomicBool::new(false),
+        })
     }
 
     /// Records that a watcher gets this batch, and returns whether another one has got it before.
@@ -69,14 +76,14 @@ impl EventBatch {
 /// A watcher of a client.
 pub(super) struct ClientWatcher {
     /// The watcher needs no event before this revision.
-    pub(super) next: i64,
+    pub(super) next_revision: i64,
     /// The revision in its request. As in etcd, it gets no progress before that one.
-    pub(super) start: i64,
-    puts: bool,
-    deletes: bool,
-    previous: bool,
-    fragment: bool,
-    progress: bool,
+    pub(super) start_revision: i64,
+    wants_puts: bool,
+    wants_deletes: bool,
+    wants_prev_kv: bool,
+    wants_fragments: bool,
+    wants_progress: bool,
     last_response: Instant,
 }
 
@@ -84,42 +91,46 @@ impl ClientWatcher {
     pub(super) fn new(request: &WatchCreateRequest, next: i64) -> Self {
         let passes = |filter: FilterType| !request.filters.contains(&i32::from(filter));
         Self {
-            next,
-            start: request.start_revision,
-            puts: passes(FilterType::Noput),
-            deletes: passes(FilterType::Nodelete),
-            previous: request.prev_kv,
-            fragment: request.fragment,
-            progress: request.progress_notify,
+            next_revision: next,
+            start_revision: request.start_revision,
+            wants_puts: passes(FilterType::Noput),
+            wants_deletes: passes(FilterType::Nodelete),
+            wants_prev_kv: request.prev_kv,
+            wants_fragments: request.fragment,
+            wants_progress: request.progress_notify,
             last_response: Instant::now(),
         }
     }
 
     /// Queues the events that this watcher needs, and returns whether there are any.
-    pub(super) fn send(
+    pub(super) fn queue_events(
         &mut self,
         id: i64,
         batch: &EventBatch,
         now: Instant,
         out: &mut VecDeque<WatchResponse>,
     ) -> bool {
-        if batch.last < self.next {
+        if batch.last_revision < self.next_revision {
             return false;
         }
-        let next = mem::replace(&mut self.next, batch.last + 1);
-        let mut response = envelope(id, batch.header);
-        let overhead = || WatchResponse { fragment: true, ..envelope(id, batch.header) };
-        let overhead = if self.fragment { overhead().encoded_len() } else { 0 };
+        let next = mem::replace(&mut self.next_revision, batch.last_revision + 1);
+        let mut response = empty_response(id, batch.header);
+        let overhead = || WatchResponse { fragment: true, ..empty_response(id, batch.header) };
+        let overhead = if self.wants_fragments { overhead().encoded_len() } else { 0 };
         let mut bytes = overhead;
         for event in &batch.events {
-            let passes = if event.is_put { self.puts } else { self.deletes };
+            let passes = if event.is_put { self.wants_puts } else { self.wants_deletes };
             if event.revision < next || !passes {
                 continue;
             }
-            let encoded = if self.previous { &event.with_previous } else { &event.plain };
+            let encoded =
+                if self.wants_prev_kv { &event.with_prev_kv } else { &event.without_prev_kv };
             let field = Records::encoded_len_of(encoded.len());
-            if self.fragment && !response.events.is_empty() && bytes + field >= FRAGMENT_BYTES_MAX {
-                let full = mem::replace(&mut response, envelope(id, batch.header));
+            if self.wants_fragments
+                && !response.events.is_empty()
+                && bytes + field >= FRAGMENT_BYTES_MAX
+            {
+                let full = mem::replace(&mut response, empty_response(id, batch.header));
                 out.push_back(WatchResponse { fragment: true, ..full });
                 bytes = overhead;
             }
@@ -131,27 +142,33 @@ impl ClientWatcher {
             out.push_back(response);
             self.last_response = now;
         } else if now.duration_since(self.last_response) >= FILTERED_PROGRESS_INTERVAL {
-            self.report(id, ResponseHeader { revision: batch.last, ..batch.header }, now, out);
+            self.queue_progress(
+                id,
+                ResponseHeader { revision: batch.last_revision, ..batch.header },
+                now,
+                out,
+            );
         }
         has_events
     }
 
     /// Queues a progress response if the watcher wants one, and has begun by that revision.
-    pub(super) fn report(
+    pub(super) fn queue_progress(
         &mut self,
         id: i64,
         header: ResponseHeader,
         now: Instant,
         out: &mut VecDeque<WatchResponse>,
     ) {
-        if self.progress && self.start.max(self.next - 1) <= header.revision {
-            out.push_back(envelope(id, header));
+        if self.wants_progress && self.start_revision.max(self.next_revision - 1) <= header.revision
+        {
+            out.push_back(empty_response(id, header));
             self.last_response = now;
         }
     }
 }
 
 /// A response without events.
-pub(super) fn envelope(watch_id: i64, header: ResponseHeader) -> WatchResponse {
+pub(super) fn empty_response(watch_id: i64, header: ResponseHeader) -> WatchResponse {
     WatchResponse { header: Some(header), watch_id, ..WatchResponse::default() }
 }

@@ -16,20 +16,20 @@ use crate::counters::Counters;
 use crate::keys::KeyRange;
 
 /// All feeds of a layer.
-pub(super) struct Feeds {
+pub(super) struct FeedTable {
     pub(super) upstream: Services,
     pub(super) counters: Arc<Counters>,
     /// The feeds of each topic, the oldest first. Lock this before a ring.
-    listed: Mutex<HashMap<Topic, Vec<Listed>>>,
+    by_topic: Mutex<HashMap<FeedTopic, Vec<FeedEntry>>>,
     /// Numbers feeds and streams.
-    count: AtomicU64,
+    next_id: AtomicU64,
     /// The size of all rings.
     ring_bytes: Arc<AtomicUsize>,
 }
 
 /// What the watchers of a feed have in common.
 #[derive(Clone, Eq, Hash, PartialEq)]
-struct Topic {
+struct FeedTopic {
     range: KeyRange,
     requires_leader: bool,
     /// Whether the upstream watcher leaves a member that cannot serve. Its token may have expired
@@ -40,31 +40,31 @@ struct Topic {
 }
 
 /// The ring can be examined without the feed, which must not be dropped while the list is locked.
-struct Listed {
+struct FeedEntry {
     id: u64,
     ring: Arc<Mutex<EventRing>>,
-    feed: Weak<Feed>,
+    feed: Weak<WatchFeed>,
 }
 
 /// Where a watcher starts.
 #[derive(Clone, Copy)]
-pub(super) enum Start {
+pub(super) enum WatchStart {
     /// After this revision of the cluster, or after any later one.
     After(i64),
     /// At revision `next`. The cluster has reached revision `known`.
-    At { next: i64, known: i64 },
+    At { next: i64, cluster_revision: i64 },
     /// At a revision that is compacted. A ring may have it, but the watcher must be canceled.
     Compacted(i64),
 }
 
 /// One watcher of the upstream. Dropping it cancels the watcher.
-pub(super) struct Feed {
+pub(super) struct WatchFeed {
     pub(super) id: u64,
     pub(super) ring: Arc<Mutex<EventRing>>,
-    feeds: Arc<Feeds>,
-    topic: Topic,
+    feeds: Arc<FeedTable>,
+    topic: FeedTopic,
     /// Makes the task send a progress request.
-    asked: Arc<Notify>,
+    progress_requested: Arc<Notify>,
     /// Its sender is dropped when the upstream has created the watcher, or has failed.
     opening: watch::Receiver<()>,
     /// Whether the topic may have an older feed. It saves locking the list for each event.
@@ -72,46 +72,46 @@ pub(super) struct Feed {
     task: AbortHandle,
 }
 
-impl Feeds {
+impl FeedTable {
     pub(super) fn new(upstream: Services, counters: Arc<Counters>) -> Self {
         Self {
             upstream,
             counters,
-            listed: Mutex::default(),
-            count: AtomicU64::new(0),
+            by_topic: Mutex::default(),
+            next_id: AtomicU64::new(0),
             ring_bytes: Arc::default(),
         }
     }
 
-    pub(super) fn number(&self) -> u64 {
-        self.count.fetch_add(1, Ordering::Relaxed)
+    pub(super) fn allocate_id(&self) -> u64 {
+        self.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Finds or opens a feed, and returns it with the first revision of the watcher. The caller
     /// must be permitted to read the range.
-    pub(super) fn find(
+    pub(super) fn find_or_open(
         self: &Arc<Self>,
         caller: &Caller,
         range: &KeyRange,
-        start: Start,
-    ) -> (Arc<Feed>, i64) {
-        let topic = Topic {
+        start: WatchStart,
+    ) -> (Arc<WatchFeed>, i64) {
+        let topic = FeedTopic {
             range: range.clone(),
             requires_leader: caller.requires_leader,
             moves_with_token: caller.moves_streams && caller.token.is_some(),
-            is_compacted: matches!(start, Start::Compacted(_)),
+            is_compacted: matches!(start, WatchStart::Compacted(_)),
         };
-        let (next, known) = match start {
-            Start::After(revision) => (revision + 1, revision),
-            Start::At { next, known } => (next, known),
-            Start::Compacted(next) => (next, next),
+        let (next, cluster_revision) = match start {
+            WatchStart::After(revision) => (revision + 1, revision),
+            WatchStart::At { next, cluster_revision } => (next, cluster_revision),
+            WatchStart::Compacted(next) => (next, next),
         };
-        let mut listed = self.listed.lock();
-        let others = listed.entry(topic.clone()).or_default();
-        let is_live = next > known;
+        let mut by_topic = self.by_topic.lock();
+        let others = by_topic.entry(topic.clone()).or_default();
+        let is_live = next > cluster_revision;
         for other in others.iter() {
-            let next = match (other.floor(is_live), start) {
-                (Some(floor), Start::After(_)) => next.max(floor + 1),
+            let next = match (other.floor_if_joinable(is_live), start) {
+                (Some(floor), WatchStart::After(_)) => next.max(floor + 1),
                 (Some(floor), _) if floor < next => next,
                 _ => continue,
             };
@@ -119,89 +119,89 @@ impl Feeds {
                 return (feed, next);
             }
         }
-        let (id, floor) = (self.number(), known.min(next - 1));
-        let ring = EventRing::new(id, floor, known, Arc::clone(&self.ring_bytes));
+        let (id, floor) = (self.allocate_id(), cluster_revision.min(next - 1));
+        let ring = EventRing::new(id, floor, cluster_revision, Arc::clone(&self.ring_bytes));
         let ring = Arc::new(Mutex::new(ring));
-        let (asked, (opened, opening)) = (Arc::new(Notify::new()), watch::channel(()));
+        let (progress_requested, (opened, opening)) = (Arc::new(Notify::new()), watch::channel(()));
         let task = FeedTask {
             ring: Arc::clone(&ring),
-            asked: Arc::clone(&asked),
+            progress_requested: Arc::clone(&progress_requested),
             opened: Some(opened),
-            newest: floor,
-            answers_overtake: false,
+            last_revision: floor,
+            progress_can_overtake: false,
         };
         let create = WatchCreateRequest {
             key: range.key.clone(),
             range_end: range.end.clone(),
             // A watcher that names the next revision gets no progress until the cluster has it.
-            start_revision: if floor == known { 0 } else { floor + 1 },
+            start_revision: if floor == cluster_revision { 0 } else { floor + 1 },
             prev_kv: true,
             progress_notify: true,
             ..WatchCreateRequest::default()
         };
         let task = tokio::spawn(task.run(self.upstream.clone(), caller.clone(), create));
-        let feed = Arc::new(Feed {
+        let feed = Arc::new(WatchFeed {
             id,
             ring: Arc::clone(&ring),
             feeds: Arc::clone(self),
             topic,
-            asked,
+            progress_requested,
             opening,
             has_older: AtomicBool::new(!others.is_empty()),
             task: task.abort_handle(),
         });
-        others.push(Listed { id, ring, feed: Arc::downgrade(&feed) });
+        others.push(FeedEntry { id, ring, feed: Arc::downgrade(&feed) });
         self.counters.feeds.add(1);
         (feed, next)
     }
 }
 
-impl Listed {
+impl FeedEntry {
     /// The floor of the ring; `None` if the feed does not admit the watcher.
-    fn floor(&self, is_live: bool) -> Option<i64> {
+    fn floor_if_joinable(&self, is_live: bool) -> Option<i64> {
         let ring = self.ring.lock();
-        ring.admits(is_live).then_some(ring.floor)
+        ring.can_join(is_live).then_some(ring.floor)
     }
 }
 
-impl Feed {
+impl WatchFeed {
     pub(super) fn range(&self) -> &KeyRange {
         &self.topic.range
     }
 
     /// Waits until the upstream has created the watcher, or has failed.
-    pub(super) async fn opened(&self) {
+    pub(super) async fn wait_until_open(&self) {
         let mut opening = self.opening.clone();
         while opening.changed().await.is_ok() {}
     }
 
     /// Wakes a stream, and again until the ring has all events up to this revision.
-    pub(super) fn want(&self, stream: u64, revision: i64) {
-        if self.ring.lock().want(stream, revision) {
-            self.asked.notify_one();
+    pub(super) fn notify_until(&self, stream: u64, revision: i64) {
+        if self.ring.lock().notify_until(stream, revision) {
+            self.progress_requested.notify_one();
         }
     }
 
     pub(super) fn request_progress(&self) {
-        self.asked.notify_one();
+        self.progress_requested.notify_one();
     }
 
     /// An older feed of the topic that has all events after this revision. This feed must have
     /// received all events up to it.
-    pub(super) fn older(&self, revision: i64) -> Option<Arc<Self>> {
+    pub(super) fn find_older(&self, revision: i64) -> Option<Arc<Self>> {
         if !self.has_older.load(Ordering::Relaxed) {
             return None;
         }
         let (newest, is_live) = {
             let ring = self.ring.lock();
-            (ring.newest(), !ring.began_in_past)
+            (ring.last_event_revision(), !ring.started_in_past)
         };
-        let listed = self.feeds.listed.lock();
-        let all = listed.get(&self.topic)?;
+        let by_topic = self.feeds.by_topic.lock();
+        let all = by_topic.get(&self.topic)?;
         self.has_older.store(all[0].id != self.id, Ordering::Relaxed);
         all.iter().take_while(|other| other.id != self.id).find_map(|other| {
             let mut ring = other.ring.lock();
-            if !ring.admits(is_live) || ring.floor > revision {
+            if !ring.can_join(is_live) || ring.floor > revision {
                 return None;
             }
             // The range has no event from `newest` to the floor, so watchers that start there need
@@ -212,15 +212,15 @@ impl Feed {
     }
 }
 
-impl Drop for Feed {
+impl Drop for WatchFeed {
     fn drop(&mut self) {
         self.task.abort();
         self.feeds.counters.feeds.subtract(1);
-        let mut listed = self.feeds.listed.lock();
-        if let Some(all) = listed.get_mut(&self.topic) {
+        let mut by_topic = self.feeds.by_topic.lock();
+        if let Some(all) = by_topic.get_mut(&self.topic) {
             all.retain(|other| other.id != self.id);
             if all.is_empty() {
-                listed.remove(&self.topic);
+                by_topic.remove(&self.topic);
             }
         }
     }

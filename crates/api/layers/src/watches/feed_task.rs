@@ -21,7 +21,7 @@ use tracing::debug;
 
 use super::batch::EventBatch;
 use super::ring::{EventRing, FeedEnd};
-use crate::upstream::{broken, check_read, ended};
+use crate::upstream::{check_read, retryable_status, stream_ended};
 
 /// etcd ignores a progress request while a watcher catches up, which it does at this interval.
 const PROGRESS_RETRY: Duration = Duration::from_millis(100);
@@ -32,27 +32,27 @@ pub(super) const RESUME_PAUSE: Duration = Duration::from_millis(100);
 /// Reads an upstream watcher into a ring. It never waits for a client.
 pub(super) struct FeedTask {
     pub(super) ring: Arc<Mutex<EventRing>>,
-    pub(super) asked: Arc<Notify>,
+    pub(super) progress_requested: Arc<Notify>,
     pub(super) opened: Option<watch::Sender<()>>,
     /// The ring needs no event up to this revision.
-    pub(super) newest: i64,
+    pub(super) last_revision: i64,
     /// Whether the upstream's answers to progress requests can overtake events.
-    pub(super) answers_overtake: bool,
+    pub(super) progress_can_overtake: bool,
 }
 
 /// The sender of a stream's progress requests, and its responses.
 type UpstreamWatcher = (mpsc::Sender<()>, Messages<WatchResponse>);
 
 /// Why an upstream watcher has ended.
-enum Interruption {
+enum FeedInterruption {
     /// Its member or its connection is gone, so it can resume.
     Unavailable(Status),
-    Final(FeedEnd),
+    Fatal(FeedEnd),
 }
 
-impl From<FeedEnd> for Interruption {
+impl From<FeedEnd> for FeedInterruption {
     fn from(end: FeedEnd) -> Self {
-        Self::Final(end)
+        Self::Fatal(end)
     }
 }
 
@@ -70,20 +70,20 @@ impl FeedTask {
             let (end, may_resume) = match self.open(&upstream, &caller, create.clone()).await {
                 Ok(stream) => {
                     self.opened = None;
-                    let Err(end) = self.follow(stream).await;
+                    let Err(end) = self.receive_loop(stream).await;
                     (end, true)
                 }
                 Err(end) => (end, self.opened.is_none()),
             };
             match end {
-                Interruption::Unavailable(status) if may_resume => {
+                FeedInterruption::Unavailable(status) if may_resume => {
                     debug!("error" = status.message(), "resuming an upstream watcher");
                     sleep(RESUME_PAUSE).await;
                 }
-                Interruption::Unavailable(status) => break FeedEnd::Broken(status),
-                Interruption::Final(end) => break end,
+                FeedInterruption::Unavailable(status) => break FeedEnd::Broken(status),
+                FeedInterruption::Fatal(end) => break end,
             }
-            self.newest = self.newest.max(self.ring.lock().confirmed);
+            self.last_revision = self.last_revision.max(self.ring.lock().confirmed);
             create.start_revision = 0;
         };
         self.ring.lock().close(end);
@@ -94,84 +94,86 @@ impl FeedTask {
         upstream: &Services,
         caller: &Caller,
         mut create: WatchCreateRequest,
-    ) -> Result<UpstreamWatcher, Interruption> {
+    ) -> Result<UpstreamWatcher, FeedInterruption> {
         // A client that requires a leader wants to know if no member can be reached.
-        let unreached = |status| match caller.requires_leader {
-            true => FeedEnd::Broken(broken(status)).into(),
-            false => failed(status),
+        let connect_error = |status| match caller.requires_leader {
+            true => FeedEnd::Broken(retryable_status(status)).into(),
+            false => classify_error(status),
         };
         // A second attempt names its revision, and is the last one.
         loop {
-            let (ask, requests) = requests(create.clone());
-            let mut responses = upstream.watch.watch(caller, requests).await.map_err(unreached)?;
-            let header = self.created(&mut responses).await?;
-            if self.opened.is_none() && !self.ring.lock().continues_at(header) {
+            let (progress_sender, requests) = request_stream(create.clone());
+            let mut responses =
+                upstream.watch.watch(caller, requests).await.map_err(connect_error)?;
+            let header = self.wait_for_creation(&mut responses).await?;
+            if self.opened.is_none() && !self.ring.lock().can_resume_from(header) {
                 // The member may only be behind, which a linearizable read shows.
                 let (key, range_end) = (create.key.clone(), create.range_end.clone());
                 let range = RangeRequest { key, range_end, ..RangeRequest::default() };
-                let newest = check_read(&*upstream.kv, caller, range).await.map_err(failed)?;
-                if !self.ring.lock().continues_at(newest) {
+                let newest =
+                    check_read(&*upstream.kv, caller, range).await.map_err(classify_error)?;
+                if !self.ring.lock().can_resume_from(newest) {
                     let status = Status::unavailable("the cluster was restored or replaced");
                     return Err(FeedEnd::Broken(status).into());
                 }
             }
-            if create.start_revision != 0 || header.revision <= self.newest {
-                self.ring.lock().open(header);
-                return Ok((ask, responses));
+            if create.start_revision != 0 || header.revision <= self.last_revision {
+                self.ring.lock().record_created(header);
+                return Ok((progress_sender, responses));
             }
-            create.start_revision = self.newest + 1;
+            create.start_revision = self.last_revision + 1;
         }
     }
 
-    async fn follow(
+    async fn receive_loop(
         &mut self,
-        (ask, mut responses): UpstreamWatcher,
-    ) -> Result<Infallible, Interruption> {
+        (progress_sender, mut responses): UpstreamWatcher,
+    ) -> Result<Infallible, FeedInterruption> {
         let mut retry = Instant::now();
         loop {
-            let lacks_progress = self.ring.lock().lacks_progress();
+            let lacks_progress = self.ring.lock().needs_progress();
             let response = tokio::select! {
                 response = responses.next() => Some(response),
-                () = self.asked.notified() => None,
+                () = self.progress_requested.notified() => None,
                 () = sleep_until(retry), if lacks_progress => None,
             };
             if let Some(response) = response {
-                let response = Self::checked(response)?;
+                let response = Self::check_response(response)?;
                 self.receive(response)?;
                 // The streams must get a turn before a burst fills the ring.
                 yield_now().await;
             } else {
                 // If the channel is full, a request is about to be sent. If it is closed, the
                 // responses report the reason.
-                ask.try_send(()).ok();
+                progress_sender.try_send(()).ok();
                 retry = Instant::now() + PROGRESS_RETRY;
             }
         }
     }
 
     /// Waits until the upstream has created the watcher, and returns the header of that response.
-    async fn created(
+    async fn wait_for_creation(
         &mut self,
         responses: &mut Messages<WatchResponse>,
-    ) -> Result<ResponseHeader, Interruption> {
+    ) -> Result<ResponseHeader, FeedInterruption> {
         let first = responses.next().await;
-        let mut response = Self::checked(first)?;
-        self.answers_overtake = !response.created;
-        if self.answers_overtake {
+        let mut response = Self::check_response(first)?;
+        self.progress_can_overtake = !response.created;
+        if self.progress_can_overtake {
             let second = responses.next().await;
-            response = Self::checked(second)?;
+            response = Self::check_response(second)?;
         }
         if !response.created {
-            return Err(failed(Status::internal("a watcher was not created")));
+            return Err(classify_error(Status::internal("a watcher was not created")));
         }
         Ok(response.header.unwrap_or_default())
     }
 
     /// The response, unless it ends the feed.
-    fn checked(
+    fn check_response(
         response: Option<Result<WatchResponse, Status>>,
-    ) -> Result<WatchResponse, Interruption> {
-        let response = response.unwrap_or_else(|| Err(ended())).map_err(failed)?;
+    ) -> Result<WatchResponse, FeedInterruption> {
+        let response = response.unwrap_or_else(|| Err(stream_ended())).map_err(classify_error)?;
         if response.compact_revision > 0 {
             return Err(FeedEnd::Compacted(response.compact_revision).into());
         }
@@ -186,43 +188,46 @@ impl FeedTask {
         let (header, mut events) = (response.header.unwrap_or_default(), response.events);
         let is_progress = events.is_empty();
         // A member that is behind begins with earlier events.
-        events.retain(|event| event.kv.as_ref().is_some_and(|kv| kv.mod_revision > self.newest));
+        events.retain(|event| {
+            event.kv.as_ref().is_some_and(|kv| kv.mod_revision > self.last_revision)
+        });
         let batch = EventBatch::new(header, events);
         let mut ring = self.ring.lock();
-        ring.describe(header);
+        ring.update_header(header);
         match batch {
             Some(batch) => {
-                self.newest = batch.last;
+                self.last_revision = batch.last_revision;
                 ring.publish(batch)?;
             }
             None if !is_progress => {}
             None if response.watch_id == NO_WATCHER => {
-                ring.advance(header.revision);
-                if !self.answers_overtake {
+                ring.record_progress_response(header.revision);
+                if !self.progress_can_overtake {
                     ring.confirm(header.revision);
                 }
             }
-            None => ring.report(header.revision),
+            None => ring.record_progress_notify(header.revision),
         }
         Ok(())
     }
 }
 
-fn failed(status: Status) -> Interruption {
+fn classify_error(status: Status) -> FeedInterruption {
     let has_no_leader = status.message() == services::status(Reason::NoLeader).message();
     if status.code() == Code::Unavailable && !has_no_leader {
-        Interruption::Unavailable(status)
+        FeedInterruption::Unavailable(status)
     } else {
-        FeedEnd::Broken(broken(status)).into()
+        FeedEnd::Broken(retryable_status(status)).into()
     }
 }
 
 /// The requests of a feed: a progress request that only an upstream whose answers overtake events
 /// answers, the request that creates the watcher, and a progress request for each message.
-fn requests(create: WatchCreateRequest) -> (mpsc::Sender<()>, Messages<WatchRequest>) {
-    let (ask, mut asked) = mpsc::channel(1);
+fn request_stream(create: WatchCreateRequest) -> (mpsc::Sender<()>, Messages<WatchRequest>) {
+    let (progress_sender, mut progress_requested) = mpsc::channel(1);
     let progress = || RequestUnion::ProgressRequest(WatchProgressRequest {});
-    let later = stream::poll_fn(move |context| asked.poll_recv(context)).map(move |()| progress());
+    let later = stream::poll_fn(move |context| progress_requested.poll_recv(context))
+        .map(move |()| progress());
     let all = stream::iter([progress(), RequestUnion::CreateRequest(create)]).chain(later);
-    (ask, all.map(|request| Ok(WatchRequest { request_union: Some(request) })).boxed())
+    (progress_sender, all.map(|request| Ok(WatchRequest { request_union: Some(request) })).boxed())
 }

@@ -11,36 +11,38 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use super::batch::ClientWatcher;
-use super::feed::{Feed, Feeds, Start};
+use super::feed::{FeedTable, WatchFeed, WatchStart};
 use super::feed_task::RESUME_PAUSE;
 use crate::keys::KeyRange;
-use crate::upstream::{broken, check_read};
+use crate::upstream::{check_read, retryable_status};
 
 /// A request that a stream can execute without waiting.
-pub(super) enum Prepared {
-    Create { id: i64, watcher: ClientWatcher, feed: Arc<Feed>, header: ResponseHeader },
-    Refuse { reason: String, header: Option<ResponseHeader> },
+pub(super) enum PreparedRequest {
+    Create { id: i64, watcher: ClientWatcher, feed: Arc<WatchFeed>, header: ResponseHeader },
+    Reject { reason: String, header: Option<ResponseHeader> },
     Cancel(i64),
     Progress,
-    Nothing,
+    Empty,
 }
 
 pub(super) async fn prepare(
-    feeds: Arc<Feeds>,
+    feeds: Arc<FeedTable>,
     caller: Caller,
     request: WatchRequest,
-) -> Result<Prepared, Status> {
+) -> Result<PreparedRequest, Status> {
     match request.request_union {
-        Some(RequestUnion::CreateRequest(request)) => create(&feeds, &caller, request).await,
-        Some(RequestUnion::CancelRequest(request)) => Ok(Prepared::Cancel(request.watch_id)),
-        Some(RequestUnion::ProgressRequest(_)) => Ok(Prepared::Progress),
-        None => Ok(Prepared::Nothing),
+        Some(RequestUnion::CreateRequest(request)) => {
+            prepare_create(&feeds, &caller, request).await
+        }
+        Some(RequestUnion::CancelRequest(request)) => Ok(PreparedRequest::Cancel(request.watch_id)),
+        Some(RequestUnion::ProgressRequest(_)) => Ok(PreparedRequest::Progress),
+        None => Ok(PreparedRequest::Empty),
     }
 }
 
 /// Checks that the caller may read a range at a revision, and returns the cluster's revision.
-pub(super) async fn check(
-    feeds: &Feeds,
+pub(super) async fn check_access(
+    feeds: &FeedTable,
     caller: &Caller,
     range: &KeyRange,
     revision: i64,
@@ -63,58 +65,58 @@ pub(super) async fn check(
 }
 
 /// Makes the checks in the order of etcd's members.
-async fn create(
-    feeds: &Arc<Feeds>,
+async fn prepare_create(
+    feeds: &Arc<FeedTable>,
     caller: &Caller,
     request: WatchCreateRequest,
-) -> Result<Prepared, Status> {
+) -> Result<PreparedRequest, Status> {
     // An empty key stands for the lowest one.
     let key = if request.key.is_empty() { &[0][..] } else { &request.key[..] };
     let range = KeyRange::new(key, &request.range_end);
-    let checked = check(feeds, caller, &range, 0).await;
+    let checked = check_access(feeds, caller, &range, 0).await;
     if request.start_revision < 0 {
         let reason = status(Reason::Compacted).message().to_owned();
-        return Ok(Prepared::Refuse { reason, header: checked.ok() });
+        return Ok(PreparedRequest::Reject { reason, header: checked.ok() });
     }
     let mut header = match checked {
         Ok(header) => header,
-        Err(status) => return denied(status),
+        Err(status) => return reject_or_fail(status),
     };
     if range.is_empty() {
         let reason = refusal::EMPTY_RANGE.to_owned();
-        return Ok(Prepared::Refuse { reason, header: Some(header) });
+        return Ok(PreparedRequest::Reject { reason, header: Some(header) });
     }
-    let known = header.revision;
+    let cluster_revision = header.revision;
     let start = match request.start_revision {
-        0 => Start::After(known),
-        next if next >= known => Start::At { next, known },
-        next => match check(feeds, caller, &range, next).await {
-            Ok(_) => Start::At { next, known },
+        0 => WatchStart::After(cluster_revision),
+        next if next >= cluster_revision => WatchStart::At { next, cluster_revision },
+        next => match check_access(feeds, caller, &range, next).await {
+            Ok(_) => WatchStart::At { next, cluster_revision },
             Err(status) if Reason::of(status.message()) == Reason::Compacted => {
-                Start::Compacted(next)
+                WatchStart::Compacted(next)
             }
-            Err(status) => return denied(status),
+            Err(status) => return reject_or_fail(status),
         },
     };
-    let (feed, next) = feeds.find(caller, &range, start);
+    let (feed, next) = feeds.find_or_open(caller, &range, start);
     if request.start_revision == 0 {
         header.revision = next - 1;
     }
     // Otherwise a compaction after the client's next writes could cancel the watcher.
-    feed.opened().await;
+    feed.wait_until_open().await;
     let watcher = ClientWatcher::new(&request, next);
-    Ok(Prepared::Create { id: request.watch_id, watcher, feed, header })
+    Ok(PreparedRequest::Create { id: request.watch_id, watcher, feed, header })
 }
 
 /// An error about the caller refuses one watcher. Any other error ends the stream.
-fn denied(status: Status) -> Result<Prepared, Status> {
+fn reject_or_fail(status: Status) -> Result<PreparedRequest, Status> {
     match Reason::of(status.message()) {
         Reason::AuthOldRevision
         | Reason::InvalidAuthToken
         | Reason::PermissionDenied
         | Reason::UserEmpty => {
-            Ok(Prepared::Refuse { reason: refusal::denied(&status), header: None })
+            Ok(PreparedRequest::Reject { reason: refusal::denied(&status), header: None })
         }
-        _ => Err(broken(status)),
+        _ => Err(retryable_status(status)),
     }
 }

@@ -17,15 +17,15 @@ use super::batch::EventBatch;
 pub(super) const RING_BYTES_MAX: usize = 8 << 20;
 
 /// While all rings of a layer together are larger, a ring that gets events treats
-/// [`READ_BYTES_MAX`] as its limit. Its slow streams then get their events from the upstream again.
+/// [`RETAINED_BYTES_MAX`] as its limit. Its slow streams then get their events from the upstream again.
 pub(super) const ALL_RINGS_BYTES_MAX: usize = 256 << 20;
 
 /// A ring keeps this much of the events that all streams have read, for watchers that start a
 /// moment ago. It is little, because each of many thousand ranges has a ring.
-const READ_BYTES_MAX: usize = 32 << 10;
+const RETAINED_BYTES_MAX: usize = 32 << 10;
 
 /// A stream takes no further batch at once beyond this size. A slow client keeps these batches.
-const TAKEN_BYTES_MAX: usize = 16 << 10;
+const UPDATE_BYTES_MAX: usize = 16 << 10;
 
 /// The feeds that have news for a stream, each at most once.
 #[derive(Default)]
@@ -65,14 +65,14 @@ pub(super) enum FeedEnd {
 }
 
 /// What a stream takes from a ring.
-pub(super) struct News {
+pub(super) struct FeedUpdate {
     pub(super) batches: Vec<Arc<EventBatch>>,
     /// With these batches, the stream has all events up to the revision in this header.
     pub(super) reached: ResponseHeader,
     /// The ring has all events up to this revision, also if the upstream's answers overtake events.
     pub(super) confirmed: i64,
     /// Whether watchers with `progress_notify` get a response after the batches.
-    pub(super) reports: bool,
+    pub(super) has_progress_notify: bool,
     pub(super) end: Option<FeedEnd>,
 }
 
@@ -81,7 +81,7 @@ pub(super) struct EventRing {
     batches: VecDeque<Arc<EventBatch>>,
     bytes: usize,
     /// The bytes of all rings of the layer.
-    all_bytes: Arc<AtomicUsize>,
+    total_bytes: Arc<AtomicUsize>,
     /// The ring has all events after this revision. The cluster has reached it.
     pub(super) floor: i64,
     /// The upstream has sent all events up to the revision in this header.
@@ -89,10 +89,10 @@ pub(super) struct EventRing {
     /// The position without answers that can overtake events.
     pub(super) confirmed: i64,
     /// The cluster's revision when the feed began. The feed catches up until it is confirmed.
-    began: i64,
-    pub(super) began_in_past: bool,
+    catch_up_revision: i64,
+    pub(super) started_in_past: bool,
     /// The highest revision that a stream needs for a progress request.
-    wanted: i64,
+    awaited_revision: i64,
     pub(super) end: Option<FeedEnd>,
     readers: HashMap<u64, RingReader>,
 }
@@ -101,9 +101,9 @@ pub(super) struct EventRing {
 struct RingReader {
     inbox: Arc<FeedInbox>,
     /// The watchers of the stream have all events before this revision. `None` if they have all.
-    unread: Option<i64>,
-    wanted: i64,
-    reports: bool,
+    first_unread: Option<i64>,
+    awaited_revision: i64,
+    has_progress_notify: bool,
     is_woken: bool,
 }
 
@@ -116,18 +116,23 @@ impl RingReader {
 }
 
 impl EventRing {
-    pub(super) fn new(feed: u64, floor: i64, began: i64, all_bytes: Arc<AtomicUsize>) -> Self {
+    pub(super) fn new(
+        feed: u64,
+        floor: i64,
+        catch_up_revision: i64,
+        total_bytes: Arc<AtomicUsize>,
+    ) -> Self {
         Self {
             feed,
             batches: VecDeque::new(),
             bytes: 0,
-            all_bytes,
+            total_bytes,
             floor,
             position: ResponseHeader { revision: floor, ..ResponseHeader::default() },
             confirmed: floor,
-            began,
-            began_in_past: floor < began,
-            wanted: 0,
+            catch_up_revision,
+            started_in_past: floor < catch_up_revision,
+            awaited_revision: 0,
             end: None,
             readers: HashMap::new(),
         }
@@ -136,25 +141,25 @@ impl EventRing {
     /// Adds events. The error means that the ring is full of events that no stream has read. The
     /// feed must end then: an upstream stream that is not read would block its whole connection.
     pub(super) fn publish(&mut self, batch: EventBatch) -> Result<(), FeedEnd> {
-        let (mut slowest, mut fastest) = (batch.first, 0_i64);
+        let (mut slowest, mut fastest) = (batch.first_revision, 0_i64);
         for reader in self.readers.values_mut() {
-            let unread = *reader.unread.get_or_insert(batch.first);
-            (slowest, fastest) = (slowest.min(unread), fastest.max(unread));
+            let first_unread = *reader.first_unread.get_or_insert(batch.first_revision);
+            (slowest, fastest) = (slowest.min(first_unread), fastest.max(first_unread));
             reader.wake(self.feed);
         }
         // Without a reader, the first watcher has not joined yet, and needs everything.
         let slowest = slowest.min(fastest);
-        let next = batch.last + 1;
-        self.position.revision = self.position.revision.max(batch.last);
-        self.confirm(batch.last);
+        let next = batch.last_revision + 1;
+        self.position.revision = self.position.revision.max(batch.last_revision);
+        self.confirm(batch.last_revision);
         self.bytes += batch.bytes;
-        let all_bytes = self.all_bytes.fetch_add(batch.bytes, Ordering::Relaxed) + batch.bytes;
-        let is_scarce = all_bytes > ALL_RINGS_BYTES_MAX;
+        let total_bytes = self.total_bytes.fetch_add(batch.bytes, Ordering::Relaxed) + batch.bytes;
+        let is_over_budget = total_bytes > ALL_RINGS_BYTES_MAX;
         self.batches.push_back(Arc::new(batch));
         while self.batches.len() > 1 {
-            let (last, bytes) = (self.batches[0].last, self.batches[0].bytes);
+            let (last, bytes) = (self.batches[0].last_revision, self.batches[0].bytes);
             let bytes_max =
-                if is_scarce || last < slowest { READ_BYTES_MAX } else { RING_BYTES_MAX };
+                if is_over_budget || last < slowest { RETAINED_BYTES_MAX } else { RING_BYTES_MAX };
             if self.bytes <= bytes_max {
                 break;
             }
@@ -163,36 +168,38 @@ impl EventRing {
             }
             self.batches.pop_front();
             (self.floor, self.bytes) = (last, self.bytes - bytes);
-            self.all_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.total_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
         Ok(())
     }
 
     /// The revision up to which a stream has taken all events.
-    pub(super) fn taken_by(&self, stream: u64) -> i64 {
-        self.readers[&stream].unread.map_or(self.confirmed, |next| self.confirmed.min(next - 1))
+    pub(super) fn delivered_revision(&self, stream: u64) -> i64 {
+        self.readers[&stream]
+            .first_unread
+            .map_or(self.confirmed, |next| self.confirmed.min(next - 1))
     }
 
     /// Records the cluster, the member and the term of the upstream.
-    pub(super) fn describe(&mut self, header: ResponseHeader) {
+    pub(super) fn update_header(&mut self, header: ResponseHeader) {
         self.position = ResponseHeader { revision: self.position.revision, ..header };
     }
 
     /// Whether an upstream with this header can have all events that the ring has received.
-    pub(super) fn continues_at(&self, header: ResponseHeader) -> bool {
+    pub(super) fn can_resume_from(&self, header: ResponseHeader) -> bool {
         header.cluster_id == self.position.cluster_id && header.revision >= self.confirmed
     }
 
     /// Records the response with which the upstream has created its watcher.
-    pub(super) fn open(&mut self, header: ResponseHeader) {
-        self.describe(header);
-        self.began = self.began.max(header.revision);
+    pub(super) fn record_created(&mut self, header: ResponseHeader) {
+        self.update_header(header);
+        self.catch_up_revision = self.catch_up_revision.max(header.revision);
     }
 
     /// Records that no event up to this revision follows. Streams learn when the feed has caught
     /// up, so that they can leave it for an older one.
     pub(super) fn confirm(&mut self, revision: i64) {
-        if self.confirmed < self.began && self.began <= revision {
+        if self.confirmed < self.catch_up_revision && self.catch_up_revision <= revision {
             self.readers.values_mut().for_each(|reader| reader.wake(self.feed));
         }
         self.confirmed = self.confirmed.max(revision);
@@ -200,31 +207,31 @@ impl EventRing {
 
     /// Whether a watcher may join. One that needs no past events (`is_live`) stays away from a feed
     /// that still reads the past, because a compaction can end that feed.
-    pub(super) fn admits(&self, is_live: bool) -> bool {
-        let reads_past = self.began_in_past && self.confirmed < self.began;
-        self.end.is_none() && !(is_live && reads_past)
+    pub(super) fn can_join(&self, is_live: bool) -> bool {
+        let is_catching_up = self.started_in_past && self.confirmed < self.catch_up_revision;
+        self.end.is_none() && !(is_live && is_catching_up)
     }
 
     /// The range has no known event after this revision.
-    pub(super) fn newest(&self) -> i64 {
-        self.batches.back().map_or(self.floor, |batch| batch.last)
+    pub(super) fn last_event_revision(&self) -> i64 {
+        self.batches.back().map_or(self.floor, |batch| batch.last_revision)
     }
 
     /// Records the answer to a progress request.
-    pub(super) fn advance(&mut self, revision: i64) {
+    pub(super) fn record_progress_response(&mut self, revision: i64) {
         let before = self.position.revision;
         self.position.revision = before.max(revision);
-        for reader in self.readers.values_mut().filter(|reader| reader.wanted > before) {
+        for reader in self.readers.values_mut().filter(|reader| reader.awaited_revision > before) {
             reader.wake(self.feed);
         }
     }
 
     /// Passes a periodic progress response on.
-    pub(super) fn report(&mut self, revision: i64) {
+    pub(super) fn record_progress_notify(&mut self, revision: i64) {
         self.position.revision = self.position.revision.max(revision);
         self.confirm(revision);
         for reader in self.readers.values_mut() {
-            reader.reports = true;
+            reader.has_progress_notify = true;
             reader.wake(self.feed);
         }
     }
@@ -237,25 +244,26 @@ impl EventRing {
     }
 
     /// Whether the feed or a stream waits for a revision that the upstream has not reported.
-    pub(super) fn lacks_progress(&self) -> bool {
-        self.wanted.max(self.began) > self.position.revision
+    pub(super) fn needs_progress(&self) -> bool {
+        self.awaited_revision.max(self.catch_up_revision) > self.position.revision
     }
 
     /// Lets a stream read from revision `next` on, besides what it reads already.
     pub(super) fn join(&mut self, stream: u64, inbox: &Arc<FeedInbox>, next: i64) {
-        let (newest, is_new) = (self.newest(), !self.readers.contains_key(&stream));
+        let (newest, is_new) = (self.last_event_revision(), !self.readers.contains_key(&stream));
         let reader = self.readers.entry(stream).or_insert_with(|| RingReader {
             inbox: Arc::clone(inbox),
-            unread: None,
-            wanted: 0,
-            reports: false,
+            first_unread: None,
+            awaited_revision: 0,
+            has_progress_notify: false,
             is_woken: false,
         });
         if next <= newest {
-            reader.unread = Some(reader.unread.map_or(next, |unread| unread.min(next)));
+            reader.first_unread =
+                Some(reader.first_unread.map_or(next, |first_unread| first_unread.min(next)));
         }
         // The feed may have caught up or ended before the stream joins.
-        if is_new || reader.unread.is_some() {
+        if is_new || reader.first_unread.is_some() {
             reader.wake(self.feed);
         }
     }
@@ -266,54 +274,64 @@ impl EventRing {
 
     /// Wakes a stream, and again with each progress up to this revision. Returns whether the
     /// upstream must be asked for that.
-    pub(super) fn want(&mut self, stream: u64, revision: i64) -> bool {
+    pub(super) fn notify_until(&mut self, stream: u64, revision: i64) -> bool {
         if let Some(reader) = self.readers.get_mut(&stream) {
-            reader.wanted = revision;
+            reader.awaited_revision = revision;
             reader.wake(self.feed);
         }
-        let is_new = revision > self.wanted;
-        self.wanted = self.wanted.max(revision);
-        is_new && self.lacks_progress()
+        let is_new = revision > self.awaited_revision;
+        self.awaited_revision = self.awaited_revision.max(revision);
+        is_new && self.needs_progress()
     }
 
     /// Takes the next batches of a stream that begin at revision `limit` or before.
-    pub(super) fn take(&mut self, stream: u64, limit: i64) -> News {
+    pub(super) fn take(&mut self, stream: u64, limit: i64) -> FeedUpdate {
         let reader = self.readers.get_mut(&stream).expect("the stream has joined");
         reader.is_woken = false;
         let (reached, confirmed) = (self.position, self.confirmed);
-        let mut news = News { batches: Vec::new(), reached, confirmed, reports: false, end: None };
-        if let Some(unread) = reader.unread.take() {
-            if unread <= self.floor {
-                news.reached.revision = unread - 1;
-                news.end = Some(match self.end {
+        let mut update = FeedUpdate {
+            batches: Vec::new(),
+            reached,
+            confirmed,
+            has_progress_notify: false,
+            end: None,
+        };
+        if let Some(first_unread) = reader.first_unread.take() {
+            if first_unread <= self.floor {
+                update.reached.revision = first_unread - 1;
+                update.end = Some(match self.end {
                     Some(FeedEnd::Compacted(revision)) => FeedEnd::Compacted(revision),
-                    _ => FeedEnd::Behind(unread),
+                    _ => FeedEnd::Behind(first_unread),
                 });
-                return news;
+                return update;
             }
             let mut bytes = 0;
-            for batch in self.batches.range(self.batches.partition_point(|it| it.last < unread)..) {
-                if batch.first > limit || bytes >= TAKEN_BYTES_MAX {
-                    let unread = batch.first.max(unread);
-                    reader.unread = Some(unread);
-                    news.reached.revision = unread - 1;
-                    if batch.first <= limit {
+            for batch in self
+                .batches
+                .range(self.batches.partition_point(|it| it.last_revision < first_unread)..)
+            {
+                if batch.first_revision > limit || bytes >= UPDATE_BYTES_MAX {
+                    let first_unread = batch.first_revision.max(first_unread);
+                    reader.first_unread = Some(first_unread);
+                    update.reached.revision = first_unread - 1;
+                    if batch.first_revision <= limit {
                         reader.wake(self.feed);
                     }
-                    return news;
+                    return update;
                 }
                 bytes += batch.bytes;
-                news.batches.push(Arc::clone(batch));
+                update.batches.push(Arc::clone(batch));
             }
         }
-        news.reports = self.position.revision <= limit && mem::take(&mut reader.reports);
-        news.end.clone_from(&self.end);
-        news
+        update.has_progress_notify =
+            self.position.revision <= limit && mem::take(&mut reader.has_progress_notify);
+        update.end.clone_from(&self.end);
+        update
     }
 }
 
 impl Drop for EventRing {
     fn drop(&mut self) {
-        self.all_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.total_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

@@ -16,11 +16,11 @@ use services::{Caller, Messages, Status, WatchPiece};
 use tokio::time::{Sleep, sleep};
 use tracing::debug;
 
-use super::batch::envelope;
-use super::feed::Feeds;
-use super::request::{Prepared, check, prepare};
-use super::subscriptions::{RESPONSES_MAX, Subscriptions};
-use crate::upstream::{broken, ended};
+use super::batch::empty_response;
+use super::feed::FeedTable;
+use super::request::{PreparedRequest, check_access, prepare};
+use super::subscriptions::{RESPONSES_MAX, StreamSubscriptions};
+use crate::upstream::{retryable_status, stream_ended};
 
 /// Requests of a stream that are prepared at once, and executed between two rounds. A client that
 /// reconnects asks for all of its watchers. Further requests wait in its flow control.
@@ -31,21 +31,21 @@ const STEPS_MAX: usize = 16;
 
 /// How long a progress request holds events back for a watcher that is behind. Events then pass
 /// for the same time, before the next attempt. It allows for several retries of a feed.
-const HOLD: Duration = Duration::from_millis(500);
+const BARRIER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A stream that has no watchers for this time gets an upstream stream, if its client requires a
 /// leader. Most streams get a watcher at once, and members take longer to report a lost leader.
-const IDLE: Duration = Duration::from_secs(1);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The responses for one client.
-pub(super) struct ClientStream {
+pub(super) struct ClientWatchStream {
     /// `None` when the client sends no more, which does not end the stream.
-    requests: Option<Messages<Prepared>>,
-    watchers: Subscriptions,
-    progress: ProgressStep,
+    requests: Option<Messages<PreparedRequest>>,
+    watchers: StreamSubscriptions,
+    progress: ProgressState,
     /// The progress requests that `progress` answers, and those that have arrived later.
-    answering: usize,
-    asked: usize,
+    active_progress_requests: usize,
+    queued_progress_requests: usize,
     /// Reports the loss of the leader while no feed does.
     leader_loss: Option<BoxFuture<'static, Status>>,
     /// The error that follows the queued responses.
@@ -53,26 +53,30 @@ pub(super) struct ClientStream {
     has_ended: bool,
 }
 
-enum ProgressStep {
+enum ProgressState {
     Idle,
     /// Reads the cluster's revision.
-    Reading(BoxFuture<'static, Result<ResponseHeader, Status>>),
-    Holding(Pin<Box<Sleep>>),
-    Pausing(Pin<Box<Sleep>>),
+    ReadingRevision(BoxFuture<'static, Result<ResponseHeader, Status>>),
+    AtBarrier(Pin<Box<Sleep>>),
+    BackingOff(Pin<Box<Sleep>>),
 }
 
-impl ClientStream {
-    pub(super) fn new(feeds: Arc<Feeds>, caller: Caller, requests: Messages<WatchRequest>) -> Self {
-        let watchers = Subscriptions::new(Arc::clone(&feeds), caller.clone());
+impl ClientWatchStream {
+    pub(super) fn new(
+        feeds: Arc<FeedTable>,
+        caller: Caller,
+        requests: Messages<WatchRequest>,
+    ) -> Self {
+        let watchers = StreamSubscriptions::new(Arc::clone(&feeds), caller.clone());
         // Boxed, because the queue of a stream keeps room for one such future.
         let prepared = requests
             .map_ok(move |request| Box::pin(prepare(Arc::clone(&feeds), caller.clone(), request)));
         Self {
             requests: Some(prepared.try_buffered(REQUESTS_MAX).boxed()),
             watchers,
-            progress: ProgressStep::Idle,
-            answering: 0,
-            asked: 0,
+            progress: ProgressState::Idle,
+            active_progress_requests: 0,
+            queued_progress_requests: 0,
             leader_loss: None,
             error: None,
             has_ended: false,
@@ -85,7 +89,7 @@ impl ClientStream {
         if !self.watchers.is_in_round() {
             is_busy = self.execute_requests(context)?;
             self.check_leader(context)?;
-            is_busy |= self.answer_progress(context)?;
+            is_busy |= self.poll_progress(context)?;
             is_busy |= self.watchers.begin_round(context.waker());
         }
         self.watchers.continue_round()?;
@@ -104,100 +108,102 @@ impl ClientStream {
         Ok(true)
     }
 
-    fn execute(&mut self, request: Prepared) {
+    fn execute(&mut self, request: PreparedRequest) {
         let watchers = &mut self.watchers;
         let response = match request {
-            Prepared::Create { id, watcher, feed, header } => {
-                watchers.learn(header);
+            PreparedRequest::Create { id, watcher, feed, header } => {
+                watchers.advance_header(header);
                 match watchers.add(id, watcher, &feed) {
-                    Some(id) => WatchResponse { created: true, ..envelope(id, header) },
-                    None => refusal(DUPLICATE_ID.to_owned(), header),
+                    Some(id) => WatchResponse { created: true, ..empty_response(id, header) },
+                    None => rejection(DUPLICATE_ID.to_owned(), header),
                 }
             }
-            Prepared::Refuse { reason, header } => {
-                refusal(reason, header.unwrap_or(watchers.header))
+            PreparedRequest::Reject { reason, header } => {
+                rejection(reason, header.unwrap_or(watchers.header))
             }
-            Prepared::Cancel(id) => {
+            PreparedRequest::Cancel(id) => {
                 if !watchers.remove(id) {
                     return;
                 }
-                WatchResponse { canceled: true, ..envelope(id, watchers.header) }
+                WatchResponse { canceled: true, ..empty_response(id, watchers.header) }
             }
-            Prepared::Progress => {
+            PreparedRequest::Progress => {
                 // etcd also drops progress responses for which its queue has no room.
-                self.asked = RESPONSES_MAX.min(self.asked + 1);
+                self.queued_progress_requests =
+                    RESPONSES_MAX.min(self.queued_progress_requests + 1);
                 return;
             }
-            Prepared::Nothing => return,
+            PreparedRequest::Empty => return,
         };
         watchers.out.push_back(response);
     }
 
     fn check_leader(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
-        let Subscriptions { feeds, caller, .. } = &self.watchers;
+        let StreamSubscriptions { feeds, caller, .. } = &self.watchers;
         if !caller.requires_leader || !self.watchers.is_empty() {
             self.leader_loss = None;
             return Ok(());
         }
-        let begin = || end_of_idle_stream(Arc::clone(feeds), caller.clone()).boxed();
-        match self.leader_loss.get_or_insert_with(begin).poll_unpin(context) {
+        let start_check = || wait_for_leader_loss(Arc::clone(feeds), caller.clone()).boxed();
+        match self.leader_loss.get_or_insert_with(start_check).poll_unpin(context) {
             Poll::Ready(status) => Err(status),
             Poll::Pending => Ok(()),
         }
     }
 
     /// Takes one step towards the answer to progress requests, and returns whether it could.
-    fn answer_progress(&mut self, context: &mut Context<'_>) -> Result<bool, Status> {
+    fn poll_progress(&mut self, context: &mut Context<'_>) -> Result<bool, Status> {
         let watchers = &mut self.watchers;
         self.progress = match &mut self.progress {
-            ProgressStep::Idle if self.asked == 0 => return Ok(false),
-            ProgressStep::Idle => {
-                self.answering = mem::take(&mut self.asked);
+            ProgressState::Idle if self.queued_progress_requests == 0 => return Ok(false),
+            ProgressState::Idle => {
+                self.active_progress_requests = mem::take(&mut self.queued_progress_requests);
                 let Some(range) = watchers.any_range() else { return Ok(false) };
                 let (feeds, caller) = (Arc::clone(&watchers.feeds), watchers.caller.clone());
-                ProgressStep::Reading(
-                    async move { check(&feeds, &caller, &range, 0).await }.boxed(),
+                ProgressState::ReadingRevision(
+                    async move { check_access(&feeds, &caller, &range, 0).await }.boxed(),
                 )
             }
-            ProgressStep::Reading(read) => {
+            ProgressState::ReadingRevision(read) => {
                 let Poll::Ready(header) = read.poll_unpin(context) else { return Ok(false) };
                 match header {
-                    Ok(header) => watchers.learn(header),
+                    Ok(header) => watchers.advance_header(header),
                     // A member also answers without a leader or a valid token.
                     Err(status) => {
                         debug!("error" = status.message(), "reporting the last known progress");
-                        watchers.learn_from_feeds();
+                        watchers.advance_header_from_feeds();
                     }
                 }
-                ProgressStep::Holding(Box::pin(sleep(HOLD)))
+                ProgressState::AtBarrier(Box::pin(sleep(BARRIER_TIMEOUT)))
             }
-            ProgressStep::Holding(timer) => {
-                if watchers.hold() {
+            ProgressState::AtBarrier(timer) => {
+                if watchers.hold_at_barrier() {
                     // As in etcd, there is no answer while a watcher starts in the future.
-                    let count = if watchers.have_all_begun() { self.answering } else { 0 };
-                    let answer = envelope(NO_WATCHER, watchers.header);
-                    watchers.out.extend(std::iter::repeat_n(answer, count));
-                    watchers.release();
-                    ProgressStep::Idle
+                    let count =
+                        if watchers.have_all_started() { self.active_progress_requests } else { 0 };
+                    let response = empty_response(NO_WATCHER, watchers.header);
+                    watchers.out.extend(std::iter::repeat_n(response, count));
+                    watchers.release_barrier();
+                    ProgressState::Idle
                 } else if timer.poll_unpin(context).is_ready() {
-                    watchers.release();
-                    ProgressStep::Pausing(Box::pin(sleep(HOLD)))
+                    watchers.release_barrier();
+                    ProgressState::BackingOff(Box::pin(sleep(BARRIER_TIMEOUT)))
                 } else {
                     return Ok(false);
                 }
             }
-            ProgressStep::Pausing(timer) => {
+            ProgressState::BackingOff(timer) => {
                 if timer.poll_unpin(context).is_pending() {
                     return Ok(false);
                 }
-                ProgressStep::Holding(Box::pin(sleep(HOLD)))
+                ProgressState::AtBarrier(Box::pin(sleep(BARRIER_TIMEOUT)))
             }
         };
         Ok(true)
     }
 }
 
-impl Stream for ClientStream {
+impl Stream for ClientWatchStream {
     type Item = Result<WatchPiece, Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -224,17 +230,22 @@ impl Stream for ClientStream {
 }
 
 /// Opens an upstream stream without watchers, and returns the error that ends it.
-async fn end_of_idle_stream(feeds: Arc<Feeds>, caller: Caller) -> Status {
-    sleep(IDLE).await;
+async fn wait_for_leader_loss(feeds: Arc<FeedTable>, caller: Caller) -> Status {
+    sleep(IDLE_TIMEOUT).await;
     let requests: Messages<WatchRequest> = Box::pin(pending());
     let opened = feeds.upstream.watch.watch(&caller, requests).await;
     let error = match opened {
         Ok(mut responses) => responses.next().await.and_then(Result::err),
         Err(status) => Some(status),
     };
-    error.map_or_else(ended, broken)
+    error.map_or_else(stream_ended, retryable_status)
 }
 
-fn refusal(cancel_reason: String, header: ResponseHeader) -> WatchResponse {
-    WatchResponse { created: true, canceled: true, cancel_reason, ..envelope(NO_WATCHER, header) }
+fn rejection(cancel_reason: String, header: ResponseHeader) -> WatchResponse {
+    WatchResponse {
+        created: true,
+        canceled: true,
+        cancel_reason,
+        ..empty_response(NO_WATCHER, header)
+    }
 }

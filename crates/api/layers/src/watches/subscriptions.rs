@@ -10,60 +10,60 @@ use proto::spliced::WatchResponse;
 use services::{Caller, Status};
 use tokio::time::Instant;
 
-use super::batch::{ClientWatcher, envelope};
-use super::feed::{Feed, Feeds, Start};
-use super::ring::{FeedEnd, FeedInbox, News};
+use super::batch::{ClientWatcher, empty_response};
+use super::feed::{FeedTable, WatchFeed, WatchStart};
+use super::ring::{FeedEnd, FeedInbox, FeedUpdate};
 use crate::keys::KeyRange;
 
 /// No further watcher gets its responses while so many wait for the client. More would save
 /// nothing, because a step costs as much as one response.
 pub(super) const RESPONSES_MAX: usize = 64;
 
-pub(super) struct Subscriptions {
-    pub(super) feeds: Arc<Feeds>,
+pub(super) struct StreamSubscriptions {
+    pub(super) feeds: Arc<FeedTable>,
     pub(super) caller: Caller,
     /// The responses that wait for the client.
     pub(super) out: VecDeque<WatchResponse>,
     /// The newest revision that the stream has learned or sent.
     pub(super) header: ResponseHeader,
-    stream: u64,
+    stream_id: u64,
     inbox: Arc<FeedInbox>,
-    by_feed: HashMap<u64, Subscription>,
+    by_feed: HashMap<u64, FeedSubscription>,
     /// The feed of each id in use. As in etcd, a compacted watcher keeps its id until the client
     /// cancels it.
     ids: HashMap<i64, Option<u64>>,
     next_id: i64,
     /// While it exists, no watcher is added or removed.
     round: Option<DeliveryRound>,
-    barrier: Option<Barrier>,
+    barrier: Option<ProgressBarrier>,
 }
 
-struct Subscription {
-    feed: Arc<Feed>,
+struct FeedSubscription {
+    feed: Arc<WatchFeed>,
     watchers: BTreeMap<i64, ClientWatcher>,
 }
 
 /// The delivery of news to all watchers of one feed.
 struct DeliveryRound {
     feed: u64,
-    news: News,
+    update: FeedUpdate,
     /// The watchers that have not got the news.
-    rest: Bound<i64>,
-    began: Instant,
+    next_watcher: Bound<i64>,
+    started_at: Instant,
 }
 
 /// Holds later events back until all watchers have those up to one revision. A client resumes from
 /// the revision of a progress response, so it must not be older than an event that was sent.
-struct Barrier {
+struct ProgressBarrier {
     revision: i64,
     /// The feeds that have not reached the revision.
-    behind: HashSet<u64>,
+    lagging_feeds: HashSet<u64>,
 }
 
-impl Subscriptions {
-    pub(super) fn new(feeds: Arc<Feeds>, caller: Caller) -> Self {
+impl StreamSubscriptions {
+    pub(super) fn new(feeds: Arc<FeedTable>, caller: Caller) -> Self {
         Self {
-            stream: feeds.number(),
+            stream_id: feeds.allocate_id(),
             feeds,
             caller,
             out: VecDeque::new(),
@@ -77,22 +77,27 @@ impl Subscriptions {
         }
     }
 
-    pub(super) fn learn(&mut self, header: ResponseHeader) {
+    pub(super) fn advance_header(&mut self, header: ResponseHeader) {
         if header.revision >= self.header.revision {
             self.header = header;
         }
     }
 
     /// Learns the newest revision of the feeds, and asks them for a newer one for the next time.
-    pub(super) fn learn_from_feeds(&mut self) {
-        for Subscription { feed, .. } in self.by_feed.values() {
+    pub(super) fn advance_header_from_feeds(&mut self) {
+        for FeedSubscription { feed, .. } in self.by_feed.values() {
             self.header.revision = self.header.revision.max(feed.ring.lock().confirmed);
             feed.request_progress();
         }
     }
 
     /// Adds a watcher with this id, or with a free one for 0. Returns `None` if the id is in use.
-    pub(super) fn add(&mut self, id: i64, watcher: ClientWatcher, feed: &Arc<Feed>) -> Option<i64> {
+    pub(super) fn add(
+        &mut self,
+        id: i64,
+        watcher: ClientWatcher,
+        feed: &Arc<WatchFeed>,
+    ) -> Option<i64> {
         let id = match id {
             0 => {
                 let free = (self.next_id..i64::MAX).find(|id| !self.ids.contains_key(id))?;
@@ -131,27 +136,27 @@ impl Subscriptions {
     }
 
     /// Whether there are watchers, and none of them starts in the future.
-    pub(super) fn have_all_begun(&self) -> bool {
+    pub(super) fn have_all_started(&self) -> bool {
         let mut watchers = self.by_feed.values().flat_map(|it| it.watchers.values());
-        !self.is_empty() && watchers.all(|it| it.start <= self.header.revision)
+        !self.is_empty() && watchers.all(|it| it.start_revision <= self.header.revision)
     }
 
     /// Holds back the events after the revision of the stream, and returns whether all watchers
     /// have the events up to it.
-    pub(super) fn hold(&mut self) -> bool {
+    pub(super) fn hold_at_barrier(&mut self) -> bool {
         let revision = self.header.revision;
         if self.barrier.as_ref().is_none_or(|barrier| barrier.revision < revision) {
-            self.by_feed.values().for_each(|it| it.feed.want(self.stream, revision));
-            let behind = self.by_feed.keys().copied().collect();
-            self.barrier = Some(Barrier { revision, behind });
+            self.by_feed.values().for_each(|it| it.feed.notify_until(self.stream_id, revision));
+            let lagging_feeds = self.by_feed.keys().copied().collect();
+            self.barrier = Some(ProgressBarrier { revision, lagging_feeds });
         }
-        self.barrier.as_ref().is_some_and(|barrier| barrier.behind.is_empty())
+        self.barrier.as_ref().is_some_and(|barrier| barrier.lagging_feeds.is_empty())
     }
 
     /// Lets the events pass that were held back.
-    pub(super) fn release(&mut self) {
+    pub(super) fn release_barrier(&mut self) {
         self.barrier = None;
-        self.by_feed.values().for_each(|it| it.feed.want(self.stream, 0));
+        self.by_feed.values().for_each(|it| it.feed.notify_until(self.stream_id, 0));
     }
 
     /// Tells each watcher where it can resume, if the client wants that. No round may be open.
@@ -159,12 +164,12 @@ impl Subscriptions {
         if !self.caller.wants_resume_points && !self.caller.moves_streams {
             return;
         }
-        for Subscription { feed, watchers } in self.by_feed.values() {
-            let revision = feed.ring.lock().taken_by(self.stream);
-            let begun = watchers.iter().filter(|(_, watcher)| watcher.next <= revision);
-            self.out.extend(begun.map(|(id, _)| WatchResponse {
+        for FeedSubscription { feed, watchers } in self.by_feed.values() {
+            let revision = feed.ring.lock().delivered_revision(self.stream_id);
+            let started = watchers.iter().filter(|(_, watcher)| watcher.next_revision <= revision);
+            self.out.extend(started.map(|(id, _)| WatchResponse {
                 cancel_reason: proto::RESUME_POINT.to_owned(),
-                ..envelope(*id, ResponseHeader { revision, ..self.header })
+                ..empty_response(*id, ResponseHeader { revision, ..self.header })
             }));
         }
     }
@@ -178,13 +183,15 @@ impl Subscriptions {
         let limit = self.barrier.as_ref().map_or(i64::MAX, |barrier| barrier.revision);
         while let Some(feed) = self.inbox.pop(waker) {
             if let Some(subscription) = self.by_feed.get(&feed) {
-                let news = subscription.feed.ring.lock().take(self.stream, limit);
-                let sent = news.batches.last().map(|batch| batch.last);
-                if let Some(revision) = news.reports.then_some(news.reached.revision).or(sent) {
-                    self.learn(ResponseHeader { revision, ..news.reached });
+                let update = subscription.feed.ring.lock().take(self.stream_id, limit);
+                let sent = update.batches.last().map(|batch| batch.last_revision);
+                if let Some(revision) =
+                    update.has_progress_notify.then_some(update.reached.revision).or(sent)
+                {
+                    self.advance_header(ResponseHeader { revision, ..update.reached });
                 }
-                let (rest, began) = (Bound::Unbounded, Instant::now());
-                self.round = Some(DeliveryRound { feed, news, rest, began });
+                let (next_watcher, started_at) = (Bound::Unbounded, Instant::now());
+                self.round = Some(DeliveryRound { feed, update, next_watcher, started_at });
                 return true;
             }
         }
@@ -200,42 +207,44 @@ impl Subscriptions {
         let Some(mut round) = self.round.take() else { return Ok(()) };
         let subscription = self.by_feed.get_mut(&round.feed).expect("no watcher was removed");
         let (mut shared, mut is_complete) = (0, true);
-        for (&id, watcher) in subscription.watchers.range_mut((round.rest, Bound::Unbounded)) {
+        for (&id, watcher) in
+            subscription.watchers.range_mut((round.next_watcher, Bound::Unbounded))
+        {
             if self.out.len() >= RESPONSES_MAX {
-                (round.rest, is_complete) = (Bound::Included(id), false);
+                (round.next_watcher, is_complete) = (Bound::Included(id), false);
                 break;
             }
-            for batch in &round.news.batches {
-                let is_sent = watcher.send(id, batch, round.began, &mut self.out);
+            for batch in &round.update.batches {
+                let is_sent = watcher.queue_events(id, batch, round.started_at, &mut self.out);
                 shared += usize::from(is_sent && batch.mark_sent());
             }
-            if round.news.reports {
-                watcher.report(id, round.news.reached, round.began, &mut self.out);
+            if round.update.has_progress_notify {
+                watcher.queue_progress(id, round.update.reached, round.started_at, &mut self.out);
             }
         }
         self.feeds.counters.shared_responses.add(shared);
         if is_complete {
-            return self.end_round(round.feed, round.news);
+            return self.end_round(round.feed, round.update);
         }
         self.round = Some(round);
         Ok(())
     }
 
-    fn end_round(&mut self, feed: u64, news: News) -> Result<(), Status> {
+    fn end_round(&mut self, feed: u64, update: FeedUpdate) -> Result<(), Status> {
         if let Some(barrier) = &mut self.barrier
-            && news.reached.revision >= barrier.revision
+            && update.reached.revision >= barrier.revision
         {
-            barrier.behind.remove(&feed);
+            barrier.lagging_feeds.remove(&feed);
         }
-        match news.end {
+        match update.end {
             Some(FeedEnd::Broken(status)) => return Err(status),
             Some(FeedEnd::Behind(next)) => self.resume(feed, next),
-            Some(FeedEnd::Compacted(revision)) => self.cancel(feed, revision),
+            Some(FeedEnd::Compacted(revision)) => self.cancel_compacted(feed, revision),
             None => {
-                let received = news.confirmed.min(news.reached.revision);
-                if let Some(older) = self.by_feed[&feed].feed.older(received) {
+                let received = update.confirmed.min(update.reached.revision);
+                if let Some(older) = self.by_feed[&feed].feed.find_older(received) {
                     for (id, mut watcher) in self.detach(feed).watchers {
-                        watcher.next = watcher.next.max(received + 1);
+                        watcher.next_revision = watcher.next_revision.max(received + 1);
                         self.attach(id, watcher, &older);
                     }
                 }
@@ -245,57 +254,57 @@ impl Subscriptions {
     }
 
     /// Cancels the watchers of a feed as compacted.
-    fn cancel(&mut self, feed: u64, compact_revision: i64) {
+    fn cancel_compacted(&mut self, feed: u64, compact_revision: i64) {
         let header = ResponseHeader { revision: 0, ..self.header };
         for id in self.detach(feed).watchers.into_keys() {
             self.ids.insert(id, None);
             self.feeds.counters.watchers.subtract(1);
             let canceled =
-                WatchResponse { canceled: true, compact_revision, ..envelope(id, header) };
+                WatchResponse { canceled: true, compact_revision, ..empty_response(id, header) };
             self.out.push_back(canceled);
         }
     }
 
     /// Moves the watchers of a feed to other feeds. They have all events before revision `next`.
     fn resume(&mut self, feed: u64, next: i64) {
-        let Subscription { feed, watchers } = self.detach(feed);
-        let known = feed.ring.lock().confirmed.max(self.header.revision).max(next - 1);
+        let FeedSubscription { feed, watchers } = self.detach(feed);
+        let cluster_revision = feed.ring.lock().confirmed.max(self.header.revision).max(next - 1);
         let mut watchers: Vec<_> = watchers.into_iter().collect();
         // The feed of the first watcher then serves all others.
-        watchers.sort_by_key(|(_, watcher)| watcher.next);
+        watchers.sort_by_key(|(_, watcher)| watcher.next_revision);
         for (id, mut watcher) in watchers {
-            watcher.next = watcher.next.max(next);
-            let start = Start::At { next: watcher.next, known };
-            let (other, _) = self.feeds.find(&self.caller, feed.range(), start);
+            watcher.next_revision = watcher.next_revision.max(next);
+            let start = WatchStart::At { next: watcher.next_revision, cluster_revision };
+            let (other, _) = self.feeds.find_or_open(&self.caller, feed.range(), start);
             self.attach(id, watcher, &other);
         }
     }
 
-    fn attach(&mut self, id: i64, watcher: ClientWatcher, feed: &Arc<Feed>) {
-        feed.ring.lock().join(self.stream, &self.inbox, watcher.next);
+    fn attach(&mut self, id: i64, watcher: ClientWatcher, feed: &Arc<WatchFeed>) {
+        feed.ring.lock().join(self.stream_id, &self.inbox, watcher.next_revision);
         if let Some(barrier) = &mut self.barrier {
-            barrier.behind.insert(feed.id);
-            feed.want(self.stream, barrier.revision);
+            barrier.lagging_feeds.insert(feed.id);
+            feed.notify_until(self.stream_id, barrier.revision);
         }
-        let new = || Subscription { feed: Arc::clone(feed), watchers: BTreeMap::new() };
+        let new = || FeedSubscription { feed: Arc::clone(feed), watchers: BTreeMap::new() };
         self.by_feed.entry(feed.id).or_insert_with(new).watchers.insert(id, watcher);
         self.ids.insert(id, Some(feed.id));
     }
 
-    fn detach(&mut self, feed: u64) -> Subscription {
+    fn detach(&mut self, feed: u64) -> FeedSubscription {
         let subscription = self.by_feed.remove(&feed).expect("the stream reads this feed");
-        subscription.feed.ring.lock().leave(self.stream);
+        subscription.feed.ring.lock().leave(self.stream_id);
         if let Some(barrier) = &mut self.barrier {
-            barrier.behind.remove(&feed);
+            barrier.lagging_feeds.remove(&feed);
         }
         subscription
     }
 }
 
-impl Drop for Subscriptions {
+impl Drop for StreamSubscriptions {
     fn drop(&mut self) {
         for subscription in self.by_feed.values() {
-            subscription.feed.ring.lock().leave(self.stream);
+            subscription.feed.ring.lock().leave(self.stream_id);
             self.feeds.counters.watchers.subtract(subscription.watchers.len());
         }
     }

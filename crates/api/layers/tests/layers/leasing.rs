@@ -58,15 +58,15 @@ impl Participant {
         Self { services, counted, sessions }
     }
 
-    async fn is_from_memory(&self, caller: &Caller, key: &'static str) -> bool {
+    async fn is_served_from_memory(&self, caller: &Caller, key: &'static str) -> bool {
         let before = self.counted.1.load(Ordering::Relaxed);
-        let answer = self.services.kv.range(caller, get(key)).await;
-        answer.is_ok() && self.counted.1.load(Ordering::Relaxed) == before
+        let response = self.services.kv.range(caller, get(key)).await;
+        response.is_ok() && self.counted.1.load(Ordering::Relaxed) == before
     }
 
     /// Reads a key until the member is not asked.
-    async fn own(&self, key: &'static str) {
-        while !self.is_from_memory(&Caller::default(), key).await {
+    async fn acquire(&self, key: &'static str) {
+        while !self.is_served_from_memory(&Caller::default(), key).await {
             yield_now().await;
         }
     }
@@ -82,7 +82,7 @@ fn get(key: &'static str) -> pb::RangeRequest {
     pb::RangeRequest { key: key.into(), ..Default::default() }
 }
 
-async fn record(services: &Services, key: &'static str) -> Option<KeyValue> {
+async fn read_record(services: &Services, key: &'static str) -> Option<KeyValue> {
     services.kv.range(&Caller::default(), get(key)).await.expect("the range is valid").kvs.pop()
 }
 
@@ -102,7 +102,7 @@ async fn guarded_writes_pass_the_suite() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_owner_sees_each_kind_of_write_of_both_layers() {
+async fn an_owner_sees_every_kind_of_write_through_either_layer() {
     with_member(async |member: Services| {
         let (one, other) = (Participant::start(&member), Participant::start(&member));
         let (kv, caller) = (&other.services.kv, &Caller::default());
@@ -113,9 +113,9 @@ async fn an_owner_sees_each_kind_of_write_of_both_layers() {
         };
         for key in ["own", "put", "txn", "large", "range", "prefix"] {
             put(&member, key.as_bytes(), 0).await;
-            one.own(key).await;
-            let before = record(&one.services, key).await;
-            assert_eq!(before, record(&member, key).await);
+            one.acquire(key).await;
+            let before = read_record(&one.services, key).await;
+            assert_eq!(before, read_record(&member, key).await);
             match key {
                 "own" => put(&one.services, b"own", 0).await,
                 "put" => put(&other.services, b"put", 0).await,
@@ -127,64 +127,66 @@ async fn an_owner_sees_each_kind_of_write_of_both_layers() {
                 "range" => drop(kv.delete_range(caller, delete("r", "\0")).await.unwrap()),
                 _ => drop(kv.delete_range(caller, delete("o", "q")).await.unwrap()),
             }
-            let after = record(&one.services, key).await;
+            let after = read_record(&one.services, key).await;
             assert_ne!(after, before, "{key}");
-            assert_eq!(after, record(&member, key).await, "{key}");
+            assert_eq!(after, read_record(&member, key).await, "{key}");
         }
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_waits_until_the_lease_of_a_silent_owner_ends() {
+async fn a_write_waits_for_the_lease_of_an_unresponsive_owner() {
     with_member(async |member: Services| {
         let (layer, id) = (layers::leasing(member.clone(), b"owners/").0, grant(&member).await);
         put(&member, b"owners/a", id).await;
-        let asked = Box::pin(async {
-            while record(&member, "owners/a").await.unwrap().value != "REVOKE" {
+        let revoke_requested = Box::pin(async {
+            while read_record(&member, "owners/a").await.unwrap().value != "REVOKE" {
                 yield_now().await;
             }
         });
-        let Either::Right(((), write)) = select(Box::pin(put(&layer, b"a", 0)), asked).await else {
+        let Either::Right(((), write)) =
+            select(Box::pin(put(&layer, b"a", 0)), revoke_requested).await
+        else {
             panic!("the write has not waited");
         };
-        assert_eq!(record(&member, "a").await, None);
+        assert_eq!(read_record(&member, "a").await, None);
         member.lease.lease_revoke(&Caller::default(), pb::LeaseRevokeRequest { id }).await.unwrap();
         write.await;
 
         // A leasing key without a lease has no owner.
         put(&member, b"owners/b", 0).await;
         put(&layer, b"b", 0).await;
-        let below = pb::PutRequest { key: "owners/c".into(), ..Default::default() };
-        let refused = layer.kv.put(&Caller::default(), below).await.unwrap_err();
-        assert_eq!(refused.code(), Code::InvalidArgument);
+        let under_prefix = pb::PutRequest { key: "owners/c".into(), ..Default::default() };
+        let error = layer.kv.put(&Caller::default(), under_prefix).await.unwrap_err();
+        assert_eq!(error.code(), Code::InvalidArgument);
         assert_eq!(keys(&member).await, ["a", "b"]);
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leased_keys_and_callers_with_credentials_are_left_to_the_member() {
+async fn leased_keys_and_authenticated_reads_bypass_the_cache() {
     with_member(async |member: Services| {
         let (one, anonymous) = (Participant::start(&member), Caller::default());
         put(&member, b"leased", grant(&member).await).await;
         put(&member, b"a", 0).await;
-        assert!(!one.is_from_memory(&anonymous, "leased").await);
-        one.own("a").await;
-        assert!(!one.is_from_memory(&anonymous, "leased").await);
+        assert!(!one.is_served_from_memory(&anonymous, "leased").await);
+        one.acquire("a").await;
+        assert!(!one.is_served_from_memory(&anonymous, "leased").await);
         let mut with_token = Caller::default();
         with_token.token = Some("token".into());
-        assert!(!one.is_from_memory(&with_token, "a").await);
+        assert!(!one.is_served_from_memory(&with_token, "a").await);
 
         add_user(&member, "root").await;
         member.auth.auth_enable(&anonymous, pb::AuthEnableRequest {}).await.unwrap();
-        let refused = loop {
+        let error = loop {
             match one.services.kv.range(&anonymous, get("a")).await {
                 Ok(_) => yield_now().await,
                 Err(status) => break status,
             }
         };
-        assert_eq!(Reason::of(refused.message()), Reason::UserEmpty);
+        assert_eq!(Reason::of(error.message()), Reason::UserEmpty);
     })
     .await;
 }

@@ -24,8 +24,8 @@ async fn with_member(test: impl AsyncFnOnce(Services)) {
 async fn with_member_and_url(test: impl AsyncFnOnce(Services, String)) {
     let setup = MemberSetup::new("one");
     let flags = setup.flags(&setup.listing());
-    let more = ["--backend=memory", "--raft-log=memory", "--bcrypt-cost=4"];
-    let config = Config::from_flags(flags.iter().map(String::as_str).chain(more));
+    let extra_flags = ["--backend=memory", "--raft-log=memory", "--bcrypt-cost=4"];
+    let config = Config::from_flags(flags.iter().map(String::as_str).chain(extra_flags));
     let member = soon(Member::start(config.expect("the flags are valid"))).await;
     let member = member.expect("the member starts");
     soon(test(member.services(), setup.client_url.clone())).await;
@@ -73,7 +73,7 @@ async fn a_remote_cluster_passes_the_suite() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_namespace_hides_and_keeps_the_keys_around_it() {
+async fn a_namespace_neither_reads_nor_deletes_keys_outside_it() {
     with_member(async |member: Services| {
         let (caller, lease) = (&Caller::default(), grant(&member).await);
         let outside: [&[u8]; 5] = [b"a", b"a\xff", b"b", b"\xff\xfe", b"\xff\xff"];
@@ -119,8 +119,8 @@ async fn locks_and_elections_are_inside_the_namespace() {
 
 /// Sends a request about limits. Returns the prefixes of the quotas in its answer.
 async fn quotas(services: &Services, request: pb::DowngradeRequest) -> Vec<Bytes> {
-    let answer = services.maintenance.downgrade(&Caller::default(), request).await;
-    let list = LimitList::from_answer(&answer.expect("the request is valid").version);
+    let response = services.maintenance.downgrade(&Caller::default(), request).await;
+    let list = LimitList::from_answer(&response.expect("the request is valid").version);
     list.expect("the answer is a list").quotas.into_iter().map(|quota| quota.prefix).collect()
 }
 
@@ -158,13 +158,13 @@ async fn add_user(member: &Services, name: &str) {
 async fn log_in(member: &Services, name: &str) -> Caller {
     let request = pb::AuthenticateRequest { name: name.into(), password: "p".into() };
     let mut caller = Caller::default();
-    let answer = member.auth.authenticate(&caller, request).await.expect("the password is right");
-    caller.token = Some(answer.token.into());
+    let response = member.auth.authenticate(&caller, request).await.expect("the password is right");
+    caller.token = Some(response.token.into());
     caller
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_cluster_refuses_is_neither_read_nor_watched() {
+async fn cached_reads_and_merged_watches_enforce_permissions() {
     with_member(async |member: Services| {
         let (counters, anonymous) = (Arc::new(Counters::default()), Caller::default());
         let proxy = merge_watches(cache_counted(member.clone(), Arc::clone(&counters)));
@@ -189,13 +189,13 @@ async fn what_the_cluster_refuses_is_neither_read_nor_watched() {
         assert_eq!(read(&reader).await, Some(Reason::PermissionDenied));
 
         let mut streams = Vec::new();
-        for (caller, is_refused) in [(&root, false), (&reader, true), (&anonymous, true)] {
+        for (caller, is_denied) in [(&root, false), (&reader, true), (&anonymous, true)] {
             let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
             let request =
                 pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
             let requests = stream::iter([Ok::<_, Status>(request)]).boxed();
             let mut responses = proxy.watch.watch(caller, requests).await.unwrap();
-            assert_eq!(responses.next().await.unwrap().unwrap().canceled, is_refused);
+            assert_eq!(responses.next().await.unwrap().unwrap().canceled, is_denied);
             streams.push(responses);
         }
     })

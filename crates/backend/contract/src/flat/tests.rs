@@ -6,7 +6,7 @@ const FIRST: Table = Table { id: 0, name: "first" };
 const LAST: Table = Table { id: 255, name: "last" };
 const ALL: Bounds<'static> = (Bound::Unbounded, Bound::Unbounded);
 
-fn map(flat: Flat) -> BTreeMap<Vec<u8>, Bytes> {
+fn populated_map(flat: Flat) -> BTreeMap<Vec<u8>, Bytes> {
     let tables = [FIRST, Table { id: 7, name: "middle" }, LAST];
     let keys: [&[u8]; 4] = [b"", b"a", &[255], &[255, 255]];
     let records = tables.iter().flat_map(|table| keys.map(|key| flat.key(*table, key)));
@@ -14,15 +14,18 @@ fn map(flat: Flat) -> BTreeMap<Vec<u8>, Bytes> {
 }
 
 #[test]
-fn a_table_without_bounds_is_all_of_it_and_no_more() {
+fn unbounded_ranges_cover_exactly_one_table() {
     for flat in [Flat::behind(b""), Flat::behind(b"r"), Flat::behind(&[255])] {
-        let map = map(flat);
+        let populated_map = populated_map(flat);
         for table in [FIRST, LAST] {
             let within = flat.within(table, ALL).expect("the table can contain keys");
-            let found = map.range::<[u8], _>(within.range());
-            let own = |key: &[u8]| key[flat.prefix_bytes() - 1] == table.id;
-            assert_eq!(found.filter(|(key, _)| own(key)).count(), 4, "{flat:?} {table:?}");
-            let others = map.range::<[u8], _>(within.range()).filter(|(key, _)| !own(key)).count();
+            let found = populated_map.range::<[u8], _>(within.range());
+            let is_in_table = |key: &[u8]| key[flat.prefix_bytes() - 1] == table.id;
+            assert_eq!(found.filter(|(key, _)| is_in_table(key)).count(), 4, "{flat:?} {table:?}");
+            let others = populated_map
+                .range::<[u8], _>(within.range())
+                .filter(|(key, _)| !is_in_table(key))
+                .count();
             assert_eq!(others, 0, "{flat:?} {table:?}");
         }
     }
@@ -46,7 +49,7 @@ fn empty_bounds_select_no_range() {
 }
 
 #[test]
-fn a_batch_takes_effect_in_its_order() {
+fn changes_apply_the_operations_of_a_batch_in_order() {
     let flat = Flat::behind(b"");
     let mut batch = Batch::new();
     batch.put(FIRST, "b", "1");
@@ -54,10 +57,10 @@ fn a_batch_takes_effect_in_its_order() {
     batch.delete_range(FIRST, "a", Some(Bytes::from("c")));
     batch.put(FIRST, "c", "2");
     batch.delete_range(FIRST, "z", Some(Bytes::from("y")));
-    let there = flat.key(FIRST, b"aa");
+    let existing_key = flat.key(FIRST, b"aa");
     let changes = flat.changes::<Fault>(batch, |within| {
         assert_eq!(Some(within), flat.range(FIRST, b"a", Some(b"c")).as_ref());
-        Ok(alloc::vec![there.clone()])
+        Ok(alloc::vec![existing_key.clone()])
     });
     let expected = [("aa", None), ("b", None), ("c", Some("2")), ("d", Some("1"))];
     let expected = expected.map(|(key, value)| {
@@ -66,17 +69,17 @@ fn a_batch_takes_effect_in_its_order() {
     assert_eq!(changes, Ok(Changes::from(expected)));
 }
 
-struct Source(Vec<&'static str>);
+struct KeyList(Vec<&'static str>);
 
-impl Records for Source {
+impl Records for KeyList {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         Ok((!self.0.is_empty()).then(|| (FIRST, Bytes::from(self.0.remove(0)), Bytes::new())))
     }
 }
 
 #[test]
-fn records_that_do_not_ascend_are_a_fault() {
-    let mut source = Source(alloc::vec!["a", "b", "b"]);
+fn unsorted_records_are_reported_as_corruption() {
+    let mut source = KeyList(alloc::vec!["a", "b", "b"]);
     let mut records = Flat::behind(b"r").ascending(&mut source);
     for key in ["r\0a", "r\0b"] {
         let next = records.next().expect("the first records ascend");

@@ -10,7 +10,7 @@ use core::ops::Bound;
 
 use bytes::Bytes;
 
-use super::tree::Tree;
+use super::tree::CowTree;
 use super::{MemBackend, MemDisk};
 use crate::{Backend, Batch, Direction, Fault, Table};
 
@@ -26,7 +26,7 @@ fn open(disk: &MemDisk) -> MemBackend {
     MemBackend::open(disk).expect("no other engine uses the disk")
 }
 
-fn holds(engine: &MemBackend, number: u32) -> bool {
+fn contains(engine: &MemBackend, number: u32) -> bool {
     let found = engine.view().get(TABLE, &number.to_be_bytes());
     found.expect("memory is readable").is_some()
 }
@@ -45,14 +45,14 @@ fn a_crash_keeps_the_given_number_of_unsynced_batches() {
     disk.crash(2);
     assert!(matches!(engine.write(batch(10)), Err(Fault::Io { .. })), "the engine has crashed");
     let engine = open(&disk);
-    assert!((0..6).all(|number| holds(&engine, number)));
-    assert!((6..11).all(|number| !holds(&engine, number)));
+    assert!((0..6).all(|number| contains(&engine, number)));
+    assert!((6..11).all(|number| !contains(&engine, number)));
     disk.crash(usize::MAX);
-    assert!(holds(&open(&disk), 5), "all batches were durable");
+    assert!(contains(&open(&disk), 5), "all batches were durable");
 }
 
 #[test]
-fn a_failing_disk_fails_until_it_crashes() {
+fn an_injected_fault_lasts_until_the_next_crash() {
     let disk = MemDisk::new();
     let engine = open(&disk);
     engine.write(batch(0)).expect("memory is writable");
@@ -62,11 +62,11 @@ fn a_failing_disk_fails_until_it_crashes() {
     assert_eq!(engine.sync(), Err(full));
     disk.crash(1);
     let engine = open(&disk);
-    assert!(holds(&engine, 0) && !holds(&engine, 1));
+    assert!(contains(&engine, 0) && !contains(&engine, 1));
 }
 
 #[test]
-fn an_engine_that_is_dropped_late_does_not_unlock_its_successor() {
+fn dropping_a_crashed_engine_does_not_release_the_next_engines_lock() {
     let disk = MemDisk::new();
     let dead = open(&disk);
     disk.crash(0);
@@ -78,8 +78,8 @@ fn an_engine_that_is_dropped_late_does_not_unlock_its_successor() {
 }
 
 #[test]
-fn the_tree_is_a_sorted_map() {
-    let (mut tree, mut model) = (Tree::default(), BTreeMap::<Bytes, Bytes>::new());
+fn the_tree_behaves_like_a_btree_map() {
+    let (mut tree, mut model) = (CowTree::default(), BTreeMap::<Bytes, Bytes>::new());
     let mut random = fastrand::Rng::with_seed(11);
     for step in 0..20_000_u64 {
         let key = Bytes::from(format!("{:03}", random.u32(..600)));
@@ -89,7 +89,9 @@ fn the_tree_is_a_sorted_map() {
                     (Bytes::from(format!("{:03}", random.u32(..600))), random.u32(..20) == 0);
                 let end = (!all).then_some(end);
                 tree.remove_range(&key, end.as_deref());
-                model.retain(|have, _| *have < key || end.as_ref().is_some_and(|end| have >= end));
+                model.retain(|other, _| {
+                    *other < key || end.as_ref().is_some_and(|end| other >= end)
+                });
             }
             1..=14 => {
                 tree.remove(&key);
@@ -111,8 +113,8 @@ fn the_tree_is_a_sorted_map() {
                 true
             });
             seen.reverse();
-            let within = |have: &&Bytes| **have > key && **have <= high;
-            let expected: Vec<_> = model.iter().filter(|(have, _)| within(have)).collect();
+            let within = |other: &&Bytes| **other > key && **other <= high;
+            let expected: Vec<_> = model.iter().filter(|(other, _)| within(other)).collect();
             assert_eq!(seen.iter().map(|(key, value)| (key, value)).collect::<Vec<_>>(), expected);
         }
     }
@@ -121,23 +123,23 @@ fn the_tree_is_a_sorted_map() {
 }
 
 #[test]
-fn a_full_disk_keeps_what_is_written_until_there_is_room() {
+fn a_full_disk_buffers_writes_until_space_is_freed() {
     let disk = MemDisk::new();
     let engine = open(&disk);
     disk.fill();
     assert!(!engine.stats().cramped, "no batch waits to become durable");
     engine.write(batch(1)).expect("a write needs no disk space");
     assert!(matches!(engine.sync(), Err(Fault::Full { .. })));
-    assert!(engine.stats().cramped && holds(&engine, 1));
+    assert!(engine.stats().cramped && contains(&engine, 1));
     disk.make_room();
     engine.sync().expect("there is room");
     assert_eq!((disk.unsynced(), engine.stats().cramped), (0, false));
 }
 
 /// The suite's subject: a disk in memory.
-struct Subject(MemDisk);
+struct MemSubject(MemDisk);
 
-impl crate::suite::Subject for Subject {
+impl crate::suite::Subject for MemSubject {
     fn open(&self) -> Result<Box<dyn Backend>, Fault> {
         Ok(Box::new(MemBackend::open(&self.0)?))
     }
@@ -148,5 +150,5 @@ impl crate::suite::Subject for Subject {
     }
 }
 
-crate::suite!(without_directory: Subject(MemDisk::new()));
-crate::returns_space!(Subject(MemDisk::new()));
+crate::suite!(without_directory: MemSubject(MemDisk::new()));
+crate::returns_space!(MemSubject(MemDisk::new()));

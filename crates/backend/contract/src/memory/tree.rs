@@ -10,7 +10,7 @@ use crate::{Bounds, Direction};
 
 /// The maximum number of records in a leaf and of children in a branch. A change under a view
 /// copies nodes, so larger nodes make changes expensive, and smaller ones make the tree deep.
-const NODE_MAX: usize = 32;
+const NODE_ENTRIES_MAX: usize = 32;
 
 /// A copy-on-write B-tree. A change copies only the nodes on the path from the root, and only if
 /// another clone shares them.
@@ -23,24 +23,24 @@ const NODE_MAX: usize = 32;
 /// - Only the root may be empty. Full nodes are split and empty ones are removed, but nodes are not
 ///   merged. Random deletions can leave sparse nodes, which only costs memory.
 #[derive(Clone, Debug)]
-pub(super) struct Tree {
-    root: Arc<Node>,
+pub(super) struct CowTree {
+    root: Arc<CowNode>,
     bytes: u64,
 }
 
 #[derive(Clone, Debug)]
-enum Node {
+enum CowNode {
     Leaf(Vec<(Bytes, Bytes)>),
-    Branch(Vec<(Bytes, Arc<Node>)>),
+    Branch(Vec<(Bytes, Arc<CowNode>)>),
 }
 
-impl Default for Tree {
+impl Default for CowTree {
     fn default() -> Self {
-        Self { root: Arc::new(Node::Leaf(Vec::new())), bytes: 0 }
+        Self { root: Arc::new(CowNode::Leaf(Vec::new())), bytes: 0 }
     }
 }
 
-impl Tree {
+impl CowTree {
     /// The total size of all keys and values, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
@@ -50,36 +50,36 @@ impl Tree {
         let mut node = &self.root;
         loop {
             match &**node {
-                Node::Leaf(records) => {
-                    let at = records.binary_search_by(|(have, _)| (**have).cmp(key)).ok()?;
+                CowNode::Leaf(records) => {
+                    let at = records.binary_search_by(|(other, _)| (**other).cmp(key)).ok()?;
                     return Some(records[at].1.clone());
                 }
-                Node::Branch(children) => node = &children[child_at(children, key)].1,
+                CowNode::Branch(children) => node = &children[child_index(children, key)].1,
             }
         }
     }
 
     pub(super) fn insert(&mut self, key: Bytes, value: Bytes) {
-        self.bytes += size(&key, &value);
-        let (former, right) = Arc::make_mut(&mut self.root).insert(key, value);
-        self.bytes -= former;
+        self.bytes += record_bytes(&key, &value);
+        let (replaced_bytes, right) = Arc::make_mut(&mut self.root).insert(key, value);
+        self.bytes -= replaced_bytes;
         if let Some((first, right)) = right {
             // The key of the first child does not matter, because that child covers all lower keys.
             let left = (Bytes::new(), self.root.clone());
-            self.root = Arc::new(Node::Branch(alloc::vec![left, (first, right)]));
+            self.root = Arc::new(CowNode::Branch(alloc::vec![left, (first, right)]));
         }
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) {
         self.bytes -= Arc::make_mut(&mut self.root).remove(key);
-        self.shorten();
+        self.collapse_root();
     }
 
     /// Removes all keys with `start <= key < end`. Without an end, removes all keys from `start`
     /// on.
     pub(super) fn remove_range(&mut self, start: &[u8], end: Option<&[u8]>) {
         self.bytes -= Arc::make_mut(&mut self.root).remove_range(start, end);
-        self.shorten();
+        self.collapse_root();
     }
 
     /// Calls the visitor with each record within the bounds until it returns `false`.
@@ -93,10 +93,10 @@ impl Tree {
     }
 
     /// Removes levels that have become unnecessary.
-    fn shorten(&mut self) {
-        while let Node::Branch(children) = &*self.root {
+    fn collapse_root(&mut self) {
+        while let CowNode::Branch(children) = &*self.root {
             let only = match children.as_slice() {
-                [] => Arc::new(Node::Leaf(Vec::new())),
+                [] => Arc::new(CowNode::Leaf(Vec::new())),
                 [(_, only)] => only.clone(),
                 _ => return,
             };
@@ -105,36 +105,36 @@ impl Tree {
     }
 }
 
-impl Node {
+impl CowNode {
     /// Returns the bytes that the key's old record took, and the right half if the node was split.
     fn insert(&mut self, key: Bytes, value: Bytes) -> (u64, Option<(Bytes, Arc<Self>)>) {
         match self {
             Self::Leaf(records) => {
-                match records.binary_search_by(|(have, _)| have.cmp(&key)) {
+                match records.binary_search_by(|(other, _)| other.cmp(&key)) {
                     Ok(at) => {
-                        let former = size(&key, &records[at].1);
+                        let replaced_bytes = record_bytes(&key, &records[at].1);
                         records[at].1 = value;
-                        return (former, None);
+                        return (replaced_bytes, None);
                     }
                     Err(at) => records.insert(at, (key, value)),
                 }
-                if records.len() <= NODE_MAX {
+                if records.len() <= NODE_ENTRIES_MAX {
                     return (0, None);
                 }
                 let right = records.split_off(records.len() / 2);
                 (0, Some((right[0].0.clone(), Arc::new(Self::Leaf(right)))))
             }
             Self::Branch(children) => {
-                let at = child_at(children, &key);
-                let (former, split) = Arc::make_mut(&mut children[at].1).insert(key, value);
+                let at = child_index(children, &key);
+                let (replaced_bytes, split) = Arc::make_mut(&mut children[at].1).insert(key, value);
                 if let Some(right) = split {
                     children.insert(at + 1, right);
                 }
-                if children.len() <= NODE_MAX {
-                    return (former, None);
+                if children.len() <= NODE_ENTRIES_MAX {
+                    return (replaced_bytes, None);
                 }
                 let right = children.split_off(children.len() / 2);
-                (former, Some((right[0].0.clone(), Arc::new(Self::Branch(right)))))
+                (replaced_bytes, Some((right[0].0.clone(), Arc::new(Self::Branch(right)))))
             }
         }
     }
@@ -142,48 +142,50 @@ impl Node {
     /// Returns the number of removed bytes.
     fn remove(&mut self, key: &[u8]) -> u64 {
         match self {
-            Self::Leaf(records) => match records.binary_search_by(|(have, _)| (**have).cmp(key)) {
-                Ok(at) => {
-                    let (key, value) = records.remove(at);
-                    size(&key, &value)
+            Self::Leaf(records) => {
+                match records.binary_search_by(|(other, _)| (**other).cmp(key)) {
+                    Ok(at) => {
+                        let (key, value) = records.remove(at);
+                        record_bytes(&key, &value)
+                    }
+                    Err(_) => 0,
                 }
-                Err(_) => 0,
-            },
+            }
             Self::Branch(children) => {
-                let at = child_at(children, key);
-                let gone = Arc::make_mut(&mut children[at].1).remove(key);
+                let at = child_index(children, key);
+                let removed_bytes = Arc::make_mut(&mut children[at].1).remove(key);
                 if children[at].1.is_empty() {
                     children.remove(at);
                 }
-                gone
+                removed_bytes
             }
         }
     }
 
     /// Returns the number of removed bytes.
     fn remove_range(&mut self, start: &[u8], end: Option<&[u8]>) -> u64 {
-        let behind = |key: &[u8]| end.is_some_and(|end| key >= end);
-        let mut gone = 0;
+        let is_past_end = |key: &[u8]| end.is_some_and(|end| key >= end);
+        let mut removed_bytes = 0;
         match self {
             Self::Leaf(records) => records.retain(|(key, value)| {
-                let stays = &**key < start || behind(key);
-                gone += if stays { 0 } else { size(key, value) };
-                stays
+                let keep = &**key < start || is_past_end(key);
+                removed_bytes += if keep { 0 } else { record_bytes(key, value) };
+                keep
             }),
             Self::Branch(children) if !children.is_empty() => {
-                let first = child_at(children, start);
+                let first = child_index(children, start);
                 for (at, (key, child)) in children.iter_mut().enumerate().skip(first) {
                     // The first child may contain keys below its own key, so it is always searched.
-                    if at > first && behind(key) {
+                    if at > first && is_past_end(key) {
                         break;
                     }
-                    gone += Arc::make_mut(child).remove_range(start, end);
+                    removed_bytes += Arc::make_mut(child).remove_range(start, end);
                 }
                 children.retain(|(_, child)| !child.is_empty());
             }
             Self::Branch(_) => {}
         }
-        gone
+        removed_bytes
     }
 
     fn is_empty(&self) -> bool {
@@ -205,25 +207,25 @@ impl Node {
                 let first = records.partition_point(|(key, _)| is_below(key, bounds.0));
                 let last = records.partition_point(|(key, _)| !is_above(key, bounds.1));
                 let within = if first < last { &records[first..last] } else { &[] };
-                let mut show = |(key, value): &(Bytes, Bytes)| visit(key, value);
+                let mut visit_entry = |(key, value): &(Bytes, Bytes)| visit(key, value);
                 match direction {
-                    Direction::Ascending => within.iter().all(&mut show),
-                    Direction::Descending => within.iter().rev().all(&mut show),
+                    Direction::Ascending => within.iter().all(&mut visit_entry),
+                    Direction::Descending => within.iter().rev().all(&mut visit_entry),
                 }
             }
             Self::Branch(children) => {
                 let first = match bounds.0 {
-                    Bound::Included(key) | Bound::Excluded(key) => child_at(children, key),
+                    Bound::Included(key) | Bound::Excluded(key) => child_index(children, key),
                     Bound::Unbounded => 0,
                 };
                 // The first child may contain keys below its own key, so it is never left out here.
                 let last = children.partition_point(|(key, _)| !is_above(key, bounds.1)).max(1);
                 let within = if first < last { &children[first..last] } else { &[] };
-                let mut show =
+                let mut visit_entry =
                     |(_, child): &(Bytes, Arc<Self>)| child.visit(bounds, direction, visit);
                 match direction {
-                    Direction::Ascending => within.iter().all(&mut show),
-                    Direction::Descending => within.iter().rev().all(&mut show),
+                    Direction::Ascending => within.iter().all(&mut visit_entry),
+                    Direction::Descending => within.iter().rev().all(&mut visit_entry),
                 }
             }
         }
@@ -231,7 +233,7 @@ impl Node {
 }
 
 /// Returns the child that covers the key. The first child also covers all lower keys.
-fn child_at(children: &[(Bytes, Arc<Node>)], key: &[u8]) -> usize {
+fn child_index(children: &[(Bytes, Arc<CowNode>)], key: &[u8]) -> usize {
     children.partition_point(|(first, _)| **first <= *key).saturating_sub(1)
 }
 
@@ -251,6 +253,6 @@ fn is_above(key: &[u8], high: Bound<&[u8]>) -> bool {
     }
 }
 
-fn size(key: &[u8], value: &[u8]) -> u64 {
+fn record_bytes(key: &[u8], value: &[u8]) -> u64 {
     (key.len() + value.len()) as u64
 }

@@ -8,10 +8,12 @@ use core::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 
-use super::{ALL, LEFT, RIGHT, Subject, all, filler, get, number_at, open, records};
+use super::{
+    ALL, LEFT, RIGHT, Subject, all_records, filler_value, get, open, read_u32, scan_records,
+};
 use crate::{Backend, Batch, Direction};
 
-/// The number of batches written while views are held. With [`filler`], they have some hundred
+/// The number of batches written while views are held. With [`filler_value`], they have some hundred
 /// kilobytes.
 const ROUNDS: u32 = 2000;
 /// The number of threads that take views while another one writes.
@@ -34,10 +36,10 @@ pub fn a_batch_takes_effect_in_its_order(subject: &dyn Subject) {
     let expected = [("back", "1"), ("rest", "1"), ("twice", "2")];
     let expected =
         expected.map(|(key, value)| (key.as_bytes().to_vec(), value.as_bytes().to_vec()));
-    assert_eq!(all(&*engine, LEFT), expected);
+    assert_eq!(all_records(&*engine, LEFT), expected);
     engine.write(Batch::new()).expect("an empty batch is accepted");
     engine.sync().expect("it is synced");
-    assert_eq!(all(&*engine, LEFT), expected);
+    assert_eq!(all_records(&*engine, LEFT), expected);
 }
 
 /// A deletion includes the start of its range and excludes the end. Without an end, it deletes the
@@ -47,8 +49,8 @@ pub fn a_range_delete_deletes_its_range(subject: &dyn Subject) {
     let fill = || {
         let mut batch = Batch::new();
         for number in 0..50 {
-            batch.put(LEFT, format!("{number:02}"), filler(number));
-            batch.put(RIGHT, format!("{number:02}"), filler(number));
+            batch.put(LEFT, format!("{number:02}"), filler_value(number));
+            batch.put(RIGHT, format!("{number:02}"), filler_value(number));
         }
         engine.write(batch).expect("it is written");
     };
@@ -57,7 +59,7 @@ pub fn a_range_delete_deletes_its_range(subject: &dyn Subject) {
             let text = core::str::from_utf8(&key).expect("it is a number");
             text.parse().expect("it is a number")
         };
-        all(&*engine, LEFT).into_iter().map(|(key, _)| number(key)).collect()
+        all_records(&*engine, LEFT).into_iter().map(|(key, _)| number(key)).collect()
     };
     let delete = |start: &'static str, end: Option<&'static str>| {
         let mut batch = Batch::new();
@@ -80,8 +82,8 @@ pub fn a_range_delete_deletes_its_range(subject: &dyn Subject) {
     assert_eq!(keys(), (0..40).collect::<Vec<_>>());
     delete("", None);
     assert_eq!(keys(), Vec::<u32>::new());
-    assert_eq!(records(&*before, LEFT, ALL, Direction::Ascending).len(), 40);
-    assert_eq!(all(&*engine, RIGHT).len(), 50);
+    assert_eq!(scan_records(&*before, LEFT, ALL, Direction::Ascending).len(), 40);
+    assert_eq!(all_records(&*engine, RIGHT).len(), 50);
 }
 
 /// A view does not change when records are written, deleted, synced or replaced.
@@ -93,7 +95,7 @@ pub fn views_do_not_change(subject: &dyn Subject) {
             views.push((round, engine.view()));
         }
         let mut batch = Batch::new();
-        batch.put(LEFT, (round % 150).to_be_bytes().to_vec(), filler(round));
+        batch.put(LEFT, (round % 150).to_be_bytes().to_vec(), filler_value(round));
         if round % 3 == 0 {
             batch.delete(LEFT, (round % 70).to_be_bytes().to_vec());
         }
@@ -103,17 +105,21 @@ pub fn views_do_not_change(subject: &dyn Subject) {
         }
     }
     let mut model = alloc::collections::BTreeMap::new();
-    let mut at = 0;
-    for (taken, view) in views {
-        while at < taken {
-            model.insert((at % 150).to_be_bytes().to_vec(), filler(at));
-            if at % 3 == 0 {
-                model.remove(&(at % 70).to_be_bytes()[..]);
+    let mut replayed = 0;
+    for (view_round, view) in views {
+        while replayed < view_round {
+            model.insert((replayed % 150).to_be_bytes().to_vec(), filler_value(replayed));
+            if replayed % 3 == 0 {
+                model.remove(&(replayed % 70).to_be_bytes()[..]);
             }
-            at += 1;
+            replayed += 1;
         }
         let expected: Vec<_> = model.clone().into_iter().collect();
-        assert_eq!(records(&*view, LEFT, ALL, Direction::Ascending), expected, "as of {taken}");
+        assert_eq!(
+            scan_records(&*view, LEFT, ALL, Direction::Ascending),
+            expected,
+            "as of {view_round}"
+        );
         for key in 0..150_u32 {
             let key = key.to_be_bytes();
             assert_eq!(get(&*view, LEFT, &key).as_deref(), model.get(&key[..]).map(Vec::as_slice));
@@ -128,14 +134,14 @@ pub fn views_are_whole_batches(subject: &dyn Subject) {
     let written = AtomicU32::new(0);
     // The readers stop when this value is dropped. It is also dropped when this thread panics,
     // because the scope would otherwise wait for them forever.
-    let going_on = Arc::new(());
-    let is_going_on = Arc::downgrade(&going_on);
+    let running = Arc::new(());
+    let weak_running = Arc::downgrade(&running);
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
             for number in 1..=ROUNDS {
                 let mut batch = Batch::new();
                 batch.put(LEFT, "first", number.to_be_bytes().to_vec());
-                batch.put(LEFT, format!("filler {}", number % 64), filler(number));
+                batch.put(LEFT, format!("filler {}", number % 64), filler_value(number));
                 batch.put(RIGHT, "last", number.to_be_bytes().to_vec());
                 engine.write(batch).expect("it is written");
                 written.store(number, Ordering::SeqCst);
@@ -144,28 +150,28 @@ pub fn views_are_whole_batches(subject: &dyn Subject) {
         for _ in 0..READERS {
             scope.spawn(|| {
                 let mut latest = 0;
-                while is_going_on.strong_count() > 0 {
-                    latest = view_batches(&*engine, latest, &written);
+                while weak_running.strong_count() > 0 {
+                    latest = check_view(&*engine, latest, &written);
                 }
             });
         }
         while !writer.is_finished() {
             engine.sync().expect("it is synced");
         }
-        drop(going_on);
+        drop(running);
     });
-    assert_eq!(view_batches(&*engine, 0, &written), ROUNDS);
+    assert_eq!(check_view(&*engine, 0, &written), ROUNDS);
 }
 
 /// Takes a view and returns its last batch, which must not be older than `latest`.
-fn view_batches(engine: &dyn Backend, latest: u32, written: &AtomicU32) -> u32 {
+fn check_view(engine: &dyn Backend, latest: u32, written: &AtomicU32) -> u32 {
     let at_least = written.load(Ordering::SeqCst);
     let view = engine.view();
     let first = get(&*view, LEFT, b"first");
     assert_eq!(first, get(&*view, RIGHT, b"last"), "a batch is atomic over all tables");
-    let found = number_at(&*view, LEFT, b"first");
+    let found = read_u32(&*view, LEFT, b"first");
     assert!(found >= at_least.max(latest), "{found} is older than {at_least} or {latest}");
-    let scanned = records(&*view, RIGHT, ALL, Direction::Descending);
+    let scanned = scan_records(&*view, RIGHT, ALL, Direction::Descending);
     let scanned = scanned.into_iter().next().map(|(_, value)| Bytes::from(value));
     assert_eq!(scanned, first, "a scan and a get return the same record");
     found
@@ -177,7 +183,7 @@ pub fn stats_grow_with_records(subject: &dyn Subject) {
     let before = engine.stats();
     for round in 0..ROUNDS {
         let mut batch = Batch::new();
-        batch.put(LEFT, round.to_be_bytes().to_vec(), filler(round));
+        batch.put(LEFT, round.to_be_bytes().to_vec(), filler_value(round));
         engine.write(batch).expect("it is written");
     }
     engine.sync().expect("it is synced");

@@ -9,71 +9,78 @@ use core::ops::RangeInclusive;
 
 use bytes::Bytes;
 
-use super::{LEFT, RIGHT, Record, Subject, all, filler, get, number_at, open};
+use super::{KeyValuePair, LEFT, RIGHT, Subject, all_records, filler_value, get, open, read_u32};
 use crate::{Backend, Batch, Fault, Records, Table};
 
 const BATCHES: u32 = 1500;
 
 /// A batch that can be verified: it increments a counter and adds a record to another table.
-fn numbered(number: u32) -> Batch {
+fn numbered_batch(number: u32) -> Batch {
     let mut batch = Batch::new();
     batch.put(LEFT, "count", number.to_be_bytes().to_vec());
-    batch.put(RIGHT, number.to_be_bytes().to_vec(), filler(number));
+    batch.put(RIGHT, number.to_be_bytes().to_vec(), filler_value(number));
     batch
 }
 
 fn write_numbered(engine: &dyn Backend, numbers: RangeInclusive<u32>) {
     for number in numbers {
-        engine.write(numbered(number)).expect("it is written");
+        engine.write(numbered_batch(number)).expect("it is written");
     }
 }
 
 /// Returns the number of numbered batches in the engine. Panics unless they are complete and form a
 /// prefix.
-fn count(engine: &dyn Backend) -> u32 {
-    let count = number_at(&*engine.view(), LEFT, b"count");
-    let traces = all(engine, RIGHT);
-    let expected: Vec<Record> =
-        (1..=count).map(|number| (number.to_be_bytes().to_vec(), filler(number))).collect();
-    assert!(traces == expected, "{} records of {count} batches", traces.len());
-    count
+fn count_batches(engine: &dyn Backend) -> u32 {
+    let total = read_u32(&*engine.view(), LEFT, b"count");
+    let history = all_records(engine, RIGHT);
+    let expected: Vec<KeyValuePair> =
+        (1..=total).map(|number| (number.to_be_bytes().to_vec(), filler_value(number))).collect();
+    assert!(history == expected, "{} records of {total} batches", history.len());
+    total
 }
 
 /// After a sync and a clean end, all data is there. This also holds for repeated restarts.
 pub fn a_clean_stop_loses_nothing(subject: &dyn Subject) {
     for round in 0..3 {
         let engine = open(subject);
-        assert_eq!(count(&*engine), round * 200);
+        assert_eq!(count_batches(&*engine), round * 200);
         write_numbered(&*engine, round * 200 + 1..=(round + 1) * 200);
         engine.sync().expect("it is synced");
     }
     let engine = open(subject);
-    assert_eq!(count(&*engine), 600);
+    assert_eq!(count_batches(&*engine), 600);
 }
 
 /// After a crash, the engine contains a prefix of the batches that includes all synced ones. It
 /// accepts writes and can crash again.
 pub fn a_crash_leaves_a_prefix(subject: &dyn Subject) {
     let mut written = 0;
-    for (more, syncs_at) in [(BATCHES, 700), (1, 1), (BATCHES, 1), (300, 300)] {
+    for (batches, sync_after) in [(BATCHES, 700), (1, 1), (BATCHES, 1), (300, 300)] {
         let engine = open(subject);
-        let start = count(&*engine);
+        let start = count_batches(&*engine);
         let mut synced = start;
-        for number in start + 1..=start + more {
-            engine.write(numbered(number)).expect("it is written");
-            if number - start == syncs_at {
+        for number in start + 1..=start + batches {
+            engine.write(numbered_batch(number)).expect("it is written");
+            if number - start == sync_after {
                 engine.sync().expect("it is synced");
                 synced = number;
             }
         }
-        written = start + more;
+        written = start + batches;
         subject.crash(engine);
         let engine = open(subject);
-        let left = count(&*engine);
-        assert!((synced..=written).contains(&left), "{left} of {written}, {synced} were synced");
+        let survivors = count_batches(&*engine);
+        assert!(
+            (synced..=written).contains(&survivors),
+            "{survivors} of {written}, {synced} were synced"
+        );
         subject.crash(engine);
     }
-    assert_eq!(count(&*open(subject)), written, "all batches of the last round were synced");
+    assert_eq!(
+        count_batches(&*open(subject)),
+        written,
+        "all batches of the last round were synced"
+    );
 }
 
 /// Writes continue while another thread syncs. Batches that were written before a sync survive a
@@ -85,7 +92,7 @@ pub fn a_sync_runs_beside_writes(subject: &dyn Subject) {
     let synced = std::thread::scope(|scope| {
         scope.spawn(|| {
             for number in 1..=BATCHES {
-                engine.write(numbered(number)).expect("it is written");
+                engine.write(numbered_batch(number)).expect("it is written");
                 written.store(number, order);
             }
         });
@@ -97,26 +104,30 @@ pub fn a_sync_runs_beside_writes(subject: &dyn Subject) {
         }
         synced
     });
-    assert_eq!(count(&*engine), BATCHES);
+    assert_eq!(count_batches(&*engine), BATCHES);
     subject.crash(engine);
-    let left = count(&*open(subject));
-    assert!((synced..=BATCHES).contains(&left), "{left} of {BATCHES}, {synced} were synced");
+    let survivors = count_batches(&*open(subject));
+    assert!(
+        (synced..=BATCHES).contains(&survivors),
+        "{survivors} of {BATCHES}, {synced} were synced"
+    );
 }
 
 /// Yields records, followed by a fault if there is one.
-struct Source(vec::IntoIter<(Table, Bytes, Bytes)>, Option<Fault>);
+struct FallibleSource(vec::IntoIter<(Table, Bytes, Bytes)>, Option<Fault>);
 
-impl Source {
-    fn numbered(count: u32, fault: Option<Fault>) -> Self {
+impl FallibleSource {
+    fn with_batches(total: u32, fault: Option<Fault>) -> Self {
         let encode = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
-        let counter = (count > 0).then(|| (LEFT, Bytes::from("count"), encode(count)));
-        let traces = (1..=count).map(|number| (RIGHT, encode(number), Bytes::from(filler(number))));
-        let records: Vec<_> = counter.into_iter().chain(traces).collect();
+        let counter = (total > 0).then(|| (LEFT, Bytes::from("count"), encode(total)));
+        let history =
+            (1..=total).map(|number| (RIGHT, encode(number), Bytes::from(filler_value(number))));
+        let records: Vec<_> = counter.into_iter().chain(history).collect();
         Self(records.into_iter(), fault)
     }
 }
 
-impl Records for Source {
+impl Records for FallibleSource {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         match self.0.next() {
             Some(record) => Ok(Some(record)),
@@ -131,22 +142,26 @@ pub fn a_replacement_is_durable(subject: &dyn Subject) {
     let engine = open(subject);
     write_numbered(&*engine, 1..=BATCHES);
     let before = engine.view();
-    engine.replace(&mut Source::numbered(900, None)).expect("it is replaced");
-    assert_eq!(count(&*engine), 900);
+    engine.replace(&mut FallibleSource::with_batches(900, None)).expect("it is replaced");
+    assert_eq!(count_batches(&*engine), 900);
     let old = get(&*before, RIGHT, &BATCHES.to_be_bytes());
-    assert_eq!(old.as_deref(), Some(&*filler(BATCHES)), "an earlier view keeps the old content");
+    assert_eq!(
+        old.as_deref(),
+        Some(&*filler_value(BATCHES)),
+        "an earlier view keeps the old content"
+    );
     subject.crash(engine);
     let engine = open(subject);
-    assert_eq!(count(&*engine), 900);
+    assert_eq!(count_batches(&*engine), 900);
     write_numbered(&*engine, 901..=1000);
     engine.sync().expect("it is synced");
     drop(engine);
     let engine = open(subject);
-    assert_eq!(count(&*engine), 1000);
-    engine.replace(&mut Source::numbered(0, None)).expect("it is replaced");
-    assert_eq!(count(&*engine), 0, "the replacement may be empty");
+    assert_eq!(count_batches(&*engine), 1000);
+    engine.replace(&mut FallibleSource::with_batches(0, None)).expect("it is replaced");
+    assert_eq!(count_batches(&*engine), 0, "the replacement may be empty");
     subject.crash(engine);
-    assert_eq!(count(&*open(subject)), 0);
+    assert_eq!(count_batches(&*open(subject)), 0);
 }
 
 /// If the source fails, the engine keeps its old content, also after a crash.
@@ -154,15 +169,15 @@ pub fn a_failed_replacement_changes_nothing(subject: &dyn Subject) {
     let fault = Fault::Io { doing: "receiving".to_string(), error: "the peer is gone".to_string() };
     let engine = open(subject);
     write_numbered(&*engine, 1..=600);
-    for given in [0, 1, 900] {
-        let mut source = Source::numbered(given, Some(fault.clone()));
+    for record_count in [0, 1, 900] {
+        let mut source = FallibleSource::with_batches(record_count, Some(fault.clone()));
         assert_eq!(engine.replace(&mut source), Err(fault.clone()));
-        assert_eq!(count(&*engine), 600);
+        assert_eq!(count_batches(&*engine), 600);
     }
-    engine.write(numbered(601)).expect("the engine still accepts writes");
+    engine.write(numbered_batch(601)).expect("the engine still accepts writes");
     engine.sync().expect("it is synced");
     subject.crash(engine);
-    assert_eq!(count(&*open(subject)), 601);
+    assert_eq!(count_batches(&*open(subject)), 601);
 }
 
 /// After random operations, the engine has the same content as a sorted map.
@@ -180,7 +195,7 @@ pub fn random_histories_match_a_model(subject: &dyn Subject) {
             1 if step % 2 == 0 => {
                 subject.crash(engine);
                 engine = open(subject);
-                survive(&*engine, &mut states);
+                check_recovered_state(&*engine, &mut states);
             }
             2 => {
                 engine.sync().expect("it is synced");
@@ -189,29 +204,34 @@ pub fn random_histories_match_a_model(subject: &dyn Subject) {
                 states.drain(..states.len() - 1);
             }
             _ => {
-                engine.write(change(&mut random, step, &mut model)).expect("it is written");
+                engine.write(random_batch(&mut random, step, &mut model)).expect("it is written");
                 states.push(model);
             }
         }
         if step % 97 == 0 {
             let expected = states.last().expect("there is always a state");
-            assert_eq!(all(&*engine, LEFT), to_records(expected), "after step {step}");
+            assert_eq!(all_records(&*engine, LEFT), to_records(expected), "after step {step}");
         }
     }
 }
 
 /// Checks that a crash left one of the states since the last sync, and discards the other states.
-fn survive(engine: &dyn Backend, states: &mut Vec<BTreeMap<Vec<u8>, Vec<u8>>>) {
-    let found = all(engine, LEFT);
-    let left = states.iter().rposition(|state| to_records(state) == found);
-    let left = left.unwrap_or_else(|| panic!("no earlier state has these {} records", found.len()));
-    states.truncate(left + 1);
-    states.drain(..left);
+fn check_recovered_state(engine: &dyn Backend, states: &mut Vec<BTreeMap<Vec<u8>, Vec<u8>>>) {
+    let found = all_records(engine, LEFT);
+    let position = states.iter().rposition(|state| to_records(state) == found);
+    let position =
+        position.unwrap_or_else(|| panic!("no earlier state has these {} records", found.len()));
+    states.truncate(position + 1);
+    states.drain(..position);
     // Without this sync, the next crash could restore an even older state.
     engine.sync().expect("it is synced");
 }
 
-fn change(random: &mut fastrand::Rng, step: u32, model: &mut BTreeMap<Vec<u8>, Vec<u8>>) -> Batch {
+fn random_batch(
+    random: &mut fastrand::Rng,
+    step: u32,
+    model: &mut BTreeMap<Vec<u8>, Vec<u8>>,
+) -> Batch {
     let mut batch = Batch::new();
     // The step makes every state unique.
     batch.put(LEFT, "step", step.to_be_bytes().to_vec());
@@ -222,21 +242,21 @@ fn change(random: &mut fastrand::Rng, step: u32, model: &mut BTreeMap<Vec<u8>, V
             0 => {
                 let end = format!("{:03}", random.usize(..200)).into_bytes();
                 batch.delete_range(LEFT, key.clone(), Some(Bytes::from(end.clone())));
-                model.retain(|have, _| *have < key || *have >= end);
+                model.retain(|other, _| *other < key || *other >= end);
             }
             1..=3 => {
                 batch.delete(LEFT, key.clone());
                 model.remove(&key);
             }
             _ => {
-                batch.put(LEFT, key.clone(), filler(step));
-                model.insert(key, filler(step));
+                batch.put(LEFT, key.clone(), filler_value(step));
+                model.insert(key, filler_value(step));
             }
         }
     }
     batch
 }
 
-fn to_records(state: &BTreeMap<Vec<u8>, Vec<u8>>) -> Vec<Record> {
+fn to_records(state: &BTreeMap<Vec<u8>, Vec<u8>>) -> Vec<KeyValuePair> {
     state.iter().map(|(key, value)| (key.clone(), value.clone())).collect()
 }

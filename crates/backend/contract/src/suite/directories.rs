@@ -5,11 +5,11 @@ use alloc::vec::Vec;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{ALL, LEFT, RIGHT, Subject, filler, open};
+use super::{ALL, LEFT, RIGHT, Subject, filler_value, open};
 use crate::{Batch, Direction, Fault, Projection, Step};
 
 /// The number of damaged bytes in each file, spread evenly over it.
-const FLIPS: usize = 24;
+const FLIPS_PER_FILE: usize = 24;
 
 /// While an engine is open, a second one for the same place is rejected. The first one continues to
 /// work.
@@ -34,7 +34,7 @@ pub fn a_foreign_directory_is_left_alone(subject: &dyn Subject) {
     fs::create_dir_all(directory.join("photos")).expect("the directory is the test's");
     fs::write(directory.join("photos/cat.jpg"), "meow").expect("the directory is the test's");
     fs::write(directory.join("notes"), "not yours").expect("the directory is the test's");
-    let before = files(directory);
+    let before = read_files(directory);
     match subject.open() {
         Err(fault @ Fault::Foreign { .. }) => {
             let text = format!("{fault}");
@@ -43,7 +43,7 @@ pub fn a_foreign_directory_is_left_alone(subject: &dyn Subject) {
         Err(other) => panic!("rejected for another reason: {other}"),
         Ok(_) => panic!("the engine opened a directory with foreign files"),
     }
-    assert_eq!(files(directory), before);
+    assert_eq!(read_files(directory), before);
 }
 
 /// After damage to any byte of any file, the engine either reports a fault or returns correct
@@ -53,8 +53,8 @@ pub fn damage_is_never_served(subject: &dyn Subject) {
     let engine = open(subject);
     for number in 0..1000_u32 {
         let mut batch = Batch::new();
-        batch.put(LEFT, number.to_be_bytes().to_vec(), filler(number));
-        batch.put(RIGHT, (number / 3).to_be_bytes().to_vec(), filler(number));
+        batch.put(LEFT, number.to_be_bytes().to_vec(), filler_value(number));
+        batch.put(RIGHT, (number / 3).to_be_bytes().to_vec(), filler_value(number));
         engine.write(batch).expect("it is written");
     }
     engine.sync().expect("it is synced");
@@ -62,31 +62,31 @@ pub fn damage_is_never_served(subject: &dyn Subject) {
     // Opening may have removed files, so the engine is opened once more before the files are
     // recorded.
     drop(open(subject));
-    let good = files(directory);
-    let mut told = 0;
-    for (path, content) in &good {
-        for flip in 0..FLIPS.min(content.len()) {
-            let at = (content.len() - 1) * flip / (FLIPS - 1);
+    let intact = read_files(directory);
+    let mut detected = 0;
+    for (path, content) in &intact {
+        for flip in 0..FLIPS_PER_FILE.min(content.len()) {
+            let offset = (content.len() - 1) * flip / (FLIPS_PER_FILE - 1);
             let mut damaged = content.clone();
-            damaged[at] ^= 1 << (flip % 8);
+            damaged[offset] ^= 1 << (flip % 8);
             fs::write(path, damaged).expect("the directory is the test's");
             if let Err(fault) = read_all(subject) {
                 assert!(
                     matches!(fault, Fault::Corrupt { .. } | Fault::Foreign { .. }),
-                    "byte {at} of {}: {fault}",
+                    "byte {offset} of {}: {fault}",
                     path.display(),
                 );
-                told += 1;
+                detected += 1;
             }
-            restore(directory, &good);
+            restore(directory, &intact);
         }
         if content.len() > 1 {
             fs::write(path, &content[..content.len() / 2]).expect("the directory is the test's");
-            told += usize::from(read_all(subject).is_err());
-            restore(directory, &good);
+            detected += usize::from(read_all(subject).is_err());
+            restore(directory, &intact);
         }
     }
-    assert!(told > 0, "no damage was detected");
+    assert!(detected > 0, "no damage was detected");
     read_all(subject).expect("the restored files are readable");
 }
 
@@ -97,7 +97,11 @@ fn read_all(subject: &dyn Subject) -> Result<(), Fault> {
     let view = engine.view();
     let mut seen = 0_u32;
     view.scan(LEFT, ALL, Direction::Ascending, Projection::Records, &mut |key, value| {
-        assert_eq!((key, value), (&seen.to_be_bytes()[..], &*filler(seen)), "a damaged record");
+        assert_eq!(
+            (key, value),
+            (&seen.to_be_bytes()[..], &*filler_value(seen)),
+            "a damaged record"
+        );
         seen += 1;
         Step::Next
     })?;
@@ -105,25 +109,29 @@ fn read_all(subject: &dyn Subject) -> Result<(), Fault> {
     let mut seen = 0_u32;
     view.scan(RIGHT, ALL, Direction::Ascending, Projection::Records, &mut |key, value| {
         let newest = (seen * 3 + 2).min(999);
-        assert_eq!((key, value), (&seen.to_be_bytes()[..], &*filler(newest)), "a damaged record");
+        assert_eq!(
+            (key, value),
+            (&seen.to_be_bytes()[..], &*filler_value(newest)),
+            "a damaged record"
+        );
         seen += 1;
         Step::Next
     })?;
     assert_eq!(seen, 334, "records are missing");
     for number in 0..1000_u32 {
         let found = view.get(LEFT, &number.to_be_bytes())?;
-        assert_eq!(found.as_deref(), Some(&*filler(number)), "a damaged record");
+        assert_eq!(found.as_deref(), Some(&*filler_value(number)), "a damaged record");
     }
     Ok(())
 }
 
 /// All files below a directory with their content, sorted by path.
-fn files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+fn read_files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).expect("the directory is the test's") {
         let path = entry.expect("the directory is the test's").path();
         if path.is_dir() {
-            found.extend(files(&path));
+            found.extend(read_files(&path));
         } else {
             let content = fs::read(&path).expect("the directory is the test's");
             found.push((path, content));
@@ -133,13 +141,13 @@ fn files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     found
 }
 
-fn restore(directory: &Path, good: &[(PathBuf, Vec<u8>)]) {
-    for (path, _) in files(directory) {
-        if good.iter().all(|(have, _)| *have != path) {
+fn restore(directory: &Path, intact: &[(PathBuf, Vec<u8>)]) {
+    for (path, _) in read_files(directory) {
+        if intact.iter().all(|(known, _)| *known != path) {
             fs::remove_file(&path).expect("the directory is the test's");
         }
     }
-    for (path, content) in good {
+    for (path, content) in intact {
         if fs::read(path).ok().as_ref() != Some(content) {
             fs::write(path, content).expect("the directory is the test's");
         }

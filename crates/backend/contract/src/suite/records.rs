@@ -7,7 +7,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::{Bound, RangeBounds};
 
-use super::{ALL, LEFT, RIGHT, Record, Subject, all, get, open, records};
+use super::{ALL, KeyValuePair, LEFT, RIGHT, Subject, all_records, get, open, scan_records};
 use crate::{Batch, Direction, Projection, Step};
 
 /// A value larger than any page, block or buffer. etcd allows such values with
@@ -18,7 +18,7 @@ const BIG_BYTES: usize = 9 << 20;
 pub fn what_is_put_is_found(subject: &dyn Subject) {
     let engine = open(subject);
     assert_eq!(get(&*engine.view(), LEFT, b"a"), None);
-    assert_eq!(all(&*engine, LEFT), vec![]);
+    assert_eq!(all_records(&*engine, LEFT), vec![]);
     let mut batch = Batch::new();
     batch.put(LEFT, "a", "1");
     batch.put(LEFT, "b", "");
@@ -32,7 +32,7 @@ pub fn what_is_put_is_found(subject: &dyn Subject) {
     batch.delete(LEFT, "b");
     batch.delete(LEFT, "never there");
     engine.write(batch).expect("it is written");
-    assert_eq!(all(&*engine, LEFT), vec![(b"a".to_vec(), b"2".to_vec())]);
+    assert_eq!(all_records(&*engine, LEFT), vec![(b"a".to_vec(), b"2".to_vec())]);
     assert_eq!(get(&*engine.view(), LEFT, b"b"), None);
 }
 
@@ -49,11 +49,11 @@ pub fn tables_are_apart(subject: &dyn Subject) {
     assert_eq!(get(&*engine.view(), LEFT, b"k").as_deref(), Some(&b"left"[..]));
     assert_eq!(get(&*engine.view(), RIGHT, b"k"), None);
     for (table, value, count) in [(LEFT, b"left".to_vec(), 3), (RIGHT, b"right".to_vec(), 2)] {
-        let found = all(&*engine, table);
+        let found = all_records(&*engine, table);
         assert_eq!(found.len(), count);
         assert!(found.iter().all(|(_, found)| *found == value));
-        let back = records(&*engine.view(), table, ALL, Direction::Descending);
-        assert_eq!(back.len(), count);
+        let reversed = scan_records(&*engine.view(), table, ALL, Direction::Descending);
+        assert_eq!(reversed.len(), count);
     }
 }
 
@@ -67,7 +67,7 @@ pub fn keys_are_unsigned_bytes(subject: &dyn Subject) {
         batch.put(LEFT, key.to_vec(), key.to_vec());
     }
     engine.write(batch).expect("it is written");
-    let found: Vec<_> = all(&*engine, LEFT).into_iter().map(|(key, _)| key).collect();
+    let found: Vec<_> = all_records(&*engine, LEFT).into_iter().map(|(key, _)| key).collect();
     assert_eq!(found, keys);
     for key in keys {
         assert_eq!(get(&*engine.view(), LEFT, key).as_deref(), Some(key));
@@ -99,23 +99,24 @@ pub fn ranges_match_a_model(subject: &dyn Subject) {
         }
     }
     let view = engine.view();
-    let edges: Vec<Vec<u8>> =
+    let boundary_keys: Vec<Vec<u8>> =
         ["", "0", "05", "055", "17", "20", "33", "39", "4"].map(|key| key.into()).into();
-    let sides = |key: &'_ Vec<u8>| [Bound::Included(key.clone()), Bound::Excluded(key.clone())];
+    let both_bounds =
+        |key: &'_ Vec<u8>| [Bound::Included(key.clone()), Bound::Excluded(key.clone())];
     let bounds: Vec<Bound<Vec<u8>>> =
-        edges.iter().flat_map(sides).chain([Bound::Unbounded]).collect();
+        boundary_keys.iter().flat_map(both_bounds).chain([Bound::Unbounded]).collect();
     for low in &bounds {
         for high in &bounds {
             let within = (as_slice(low), as_slice(high));
-            let mut expected: Vec<Record> = model
+            let mut expected: Vec<KeyValuePair> = model
                 .iter()
                 .filter(|(key, _)| RangeBounds::<[u8]>::contains(&within, key.as_slice()))
                 .map(|(key, value)| (key.clone(), value.clone()))
                 .collect();
-            let up = records(&*view, LEFT, within, Direction::Ascending);
+            let up = scan_records(&*view, LEFT, within, Direction::Ascending);
             assert_eq!(up, expected, "ascending within {low:?}, {high:?}");
             expected.reverse();
-            let down = records(&*view, LEFT, within, Direction::Descending);
+            let down = scan_records(&*view, LEFT, within, Direction::Descending);
             assert_eq!(down, expected, "descending within {low:?}, {high:?}");
         }
     }
@@ -182,7 +183,7 @@ pub fn stops_stop(subject: &dyn Subject) {
         let scan = view.scan(LEFT, ALL, direction, Projection::Keys, &mut |_, _| {
             seen += 1;
             // Nested scans do not affect each other.
-            assert_eq!(records(&*view, LEFT, ALL, direction).len(), 10);
+            assert_eq!(scan_records(&*view, LEFT, ALL, direction).len(), 10);
             if seen == 3 { Step::Stop } else { Step::Next }
         });
         scan.expect("written records are readable");
@@ -208,7 +209,7 @@ pub fn big_values_are_kept(subject: &dyn Subject) {
         assert_eq!(get(&*view, LEFT, &long).as_deref(), Some(&b"long"[..]));
         assert_eq!(get(&*view, LEFT, b"small").as_deref(), Some(&b"small"[..]));
         let bytes: usize =
-            all(engine, LEFT).iter().map(|(key, value)| key.len() + value.len()).sum();
+            all_records(engine, LEFT).iter().map(|(key, value)| key.len() + value.len()).sum();
         assert_eq!(bytes, 3 + big.len() + long.len() + 4 + 10);
     };
     check(&*engine);
@@ -222,7 +223,7 @@ pub fn big_values_are_kept(subject: &dyn Subject) {
 /// in files, and for bounds.
 pub fn no_key_is_too_long_to_be_sought(subject: &dyn Subject) {
     let longest = alloc::vec![b'm'; crate::KEY_BYTES_MAX];
-    let endless = alloc::vec![b'm'; 200_000];
+    let oversized = alloc::vec![b'm'; 200_000];
     let engine = open(subject);
     let mut batch = Batch::new();
     for key in [&b"a"[..], &longest, b"n"] {
@@ -231,15 +232,15 @@ pub fn no_key_is_too_long_to_be_sought(subject: &dyn Subject) {
     engine.write(batch).expect("it is written");
     let check = |engine: &dyn crate::Backend| {
         let view = engine.view();
-        assert_eq!(get(&*view, LEFT, &endless), None);
+        assert_eq!(get(&*view, LEFT, &oversized), None);
         let (below, above) = ([&b"a"[..], &longest], [&b"n"[..]]);
         for direction in [Direction::Ascending, Direction::Descending] {
             let found = |bounds| {
-                let mut found = records(&*view, LEFT, bounds, direction);
+                let mut found = scan_records(&*view, LEFT, bounds, direction);
                 found.sort_unstable();
                 found.into_iter().map(|(key, _)| key).collect::<Vec<_>>()
             };
-            for bound in [Bound::Included(&endless[..]), Bound::Excluded(&endless[..])] {
+            for bound in [Bound::Included(&oversized[..]), Bound::Excluded(&oversized[..])] {
                 assert_eq!(found((Bound::Unbounded, bound)), below);
                 assert_eq!(found((bound, Bound::Unbounded)), above);
                 assert!(found((bound, bound)).is_empty());
@@ -247,7 +248,7 @@ pub fn no_key_is_too_long_to_be_sought(subject: &dyn Subject) {
             let mut seen = Vec::new();
             let scan = view.scan(LEFT, ALL, direction, Projection::Keys, &mut |key, _| {
                 seen.push(key.first().copied());
-                Step::Seek(endless.clone())
+                Step::Seek(oversized.clone())
             });
             scan.expect("written records are readable");
             let expected = match direction {

@@ -6,25 +6,25 @@ use alloc::vec::Vec;
 use core::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use super::{LEFT, RIGHT, Record, Subject, all, filler, get, number_at, open};
+use super::{KeyValuePair, LEFT, RIGHT, Subject, all_records, filler_value, get, open, read_u32};
 use crate::{Backend, Batch};
 
 /// The number of records. With [`value`], they have some three megabytes.
 const RECORDS: u32 = 3000;
 /// One in this many records is kept.
-const KEPT: u32 = 20;
+const KEEP_EVERY: u32 = 20;
 /// The files may keep one in this many bytes that the records took.
-const LEFT_PART: u64 = 4;
+const SHRINK_FACTOR: u64 = 4;
 /// The number of keys that are overwritten repeatedly while the engine defragments.
-const HOT: u32 = 64;
+const HOT_KEYS: u32 = 64;
 /// The number of concurrent calls of `defragment`.
-const CALLS: usize = 2;
+const CONCURRENT_CALLS: usize = 2;
 /// The longest wait for background work. Longer than the work takes on any machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// About a thousand bytes that cannot be compressed.
 fn value(number: u32) -> Vec<u8> {
-    (0..10).flat_map(|part| filler(number * 10 + part)).collect()
+    (0..10).flat_map(|segment| filler_value(number * 10 + segment)).collect()
 }
 
 /// Puts all records and deletes most of them. Returns the size to which the files must shrink.
@@ -38,101 +38,111 @@ fn fill_and_delete(engine: &dyn Backend) -> u64 {
     engine.sync().expect("it is synced");
     let full = engine.stats().disk_bytes;
     assert!(full > empty + u64::from(RECORDS) * 500, "{empty} bytes, then {full}");
-    for number in (0..RECORDS).filter(|number| number % KEPT != 0) {
+    for number in (0..RECORDS).filter(|number| number % KEEP_EVERY != 0) {
         let mut batch = Batch::new();
         batch.delete(LEFT, number.to_be_bytes().to_vec());
         engine.write(batch).expect("it is written");
     }
-    empty + (full - empty) / LEFT_PART
+    empty + (full - empty) / SHRINK_FACTOR
 }
 
-fn check(engine: &dyn Backend) {
-    let kept = (0..RECORDS).step_by(KEPT as usize);
-    let kept: Vec<Record> =
-        kept.map(|number| (number.to_be_bytes().to_vec(), value(number))).collect();
-    assert!(all(engine, LEFT) == kept, "exactly the records that were not deleted are left");
+fn check_remaining_records(engine: &dyn Backend) {
+    let expected = (0..RECORDS).step_by(KEEP_EVERY as usize);
+    let expected: Vec<KeyValuePair> =
+        expected.map(|number| (number.to_be_bytes().to_vec(), value(number))).collect();
+    assert!(
+        all_records(engine, LEFT) == expected,
+        "exactly the records that were not deleted are left"
+    );
 }
 
-fn wait_until_small(engine: &dyn Backend, most: u64, between: impl Fn()) {
-    let deadline = Instant::now() + PATIENCE;
-    while engine.stats().disk_bytes > most {
+fn wait_until_small(engine: &dyn Backend, target_bytes: u64, on_poll: impl Fn()) {
+    let deadline = Instant::now() + TIMEOUT;
+    while engine.stats().disk_bytes > target_bytes {
         let stats = engine.stats();
-        assert!(Instant::now() < deadline, "{stats:?} does not fall to {most} bytes");
-        between();
+        assert!(Instant::now() < deadline, "{stats:?} does not fall to {target_bytes} bytes");
+        on_poll();
     }
 }
 
-fn hot(number: u32) -> Batch {
+fn hot_batch(number: u32) -> Batch {
     let mut batch = Batch::new();
     batch.put(RIGHT, "newest", number.to_be_bytes().to_vec());
-    batch.put(RIGHT, format!("hot {}", number % HOT), filler(number));
+    batch.put(RIGHT, format!("hot {}", number % HOT_KEYS), filler_value(number));
     batch
 }
 
-/// Returns the number of the newest [`hot`] batch, and checks that the batch is complete.
-fn newest(engine: &dyn Backend) -> u32 {
+/// Returns the number of the newest [`hot_batch`] batch, and checks that the batch is complete.
+fn newest_hot_batch(engine: &dyn Backend) -> u32 {
     let view = engine.view();
-    let newest = number_at(&*view, RIGHT, b"newest");
-    let key = format!("hot {}", newest % HOT);
+    let number = read_u32(&*view, RIGHT, b"newest");
+    let key = format!("hot {}", number % HOT_KEYS);
     let found = get(&*view, RIGHT, key.as_bytes());
-    assert!(newest == 0 || found.as_deref() == Some(&*filler(newest)), "batch {newest} is whole");
-    newest
+    assert!(
+        number == 0 || found.as_deref() == Some(&*filler_value(number)),
+        "batch {number} is whole"
+    );
+    number
 }
 
 /// The files shrink to about the size of the remaining records. Meanwhile, one thread writes,
 /// another one reads, and several call `defragment`.
 pub fn defragmenting_returns_space_beside_writes(subject: &dyn Subject) {
     let engine = open(subject);
-    let most = fill_and_delete(&*engine);
+    let target_bytes = fill_and_delete(&*engine);
     let written = AtomicU32::new(0);
     // The threads stop when this value is dropped. It is also dropped when this thread panics,
     // because the scope would otherwise wait for them forever.
-    let going_on = Arc::new(());
-    let is_going_on = Arc::downgrade(&going_on);
+    let running = Arc::new(());
+    let weak_running = Arc::downgrade(&running);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            while is_going_on.strong_count() > 0 {
+            while weak_running.strong_count() > 0 {
                 let number = written.load(Ordering::SeqCst) + 1;
-                engine.write(hot(number)).expect("it is written");
+                engine.write(hot_batch(number)).expect("it is written");
                 written.store(number, Ordering::SeqCst);
                 // This read slows the writer down to the speed of the reader.
-                assert_eq!(newest(&*engine), number);
+                assert_eq!(newest_hot_batch(&*engine), number);
             }
         });
         scope.spawn(|| {
-            while is_going_on.strong_count() > 0 {
+            while weak_running.strong_count() > 0 {
                 let at_least = written.load(Ordering::SeqCst);
-                assert!(newest(&*engine) >= at_least, "a written batch is visible");
-                check(&*engine);
+                assert!(newest_hot_batch(&*engine) >= at_least, "a written batch is visible");
+                check_remaining_records(&*engine);
             }
         });
-        let calls: Vec<_> = (0..CALLS)
+        let calls: Vec<_> = (0..CONCURRENT_CALLS)
             .map(|_| scope.spawn(|| engine.defragment().expect("there is room")))
             .collect();
         for call in calls {
             call.join().expect("it returns");
         }
         // The hot records written in the meantime take space, too.
-        wait_until_small(&*engine, most, || engine.defragment().expect("there is room"));
-        drop(going_on);
+        wait_until_small(&*engine, target_bytes, || engine.defragment().expect("there is room"));
+        drop(running);
     });
-    check(&*engine);
-    assert_eq!(newest(&*engine), written.load(Ordering::SeqCst));
+    check_remaining_records(&*engine);
+    assert_eq!(newest_hot_batch(&*engine), written.load(Ordering::SeqCst));
     engine.sync().expect("it is synced");
     drop(engine);
     let engine = open(subject);
-    check(&*engine);
-    assert_eq!(newest(&*engine), written.load(Ordering::SeqCst), "concurrent writes are durable");
+    check_remaining_records(&*engine);
+    assert_eq!(
+        newest_hot_batch(&*engine),
+        written.load(Ordering::SeqCst),
+        "concurrent writes are durable"
+    );
 }
 
 /// The engine returns the space in the background, even if no write follows.
 pub fn merging_soon_needs_no_further_write(subject: &dyn Subject) {
     let engine = open(subject);
-    let most = fill_and_delete(&*engine);
+    let target_bytes = fill_and_delete(&*engine);
     engine.merge_soon();
-    wait_until_small(&*engine, most, std::thread::yield_now);
-    check(&*engine);
+    wait_until_small(&*engine, target_bytes, std::thread::yield_now);
+    check_remaining_records(&*engine);
     engine.sync().expect("it is synced");
     subject.crash(engine);
-    check(&*open(subject));
+    check_remaining_records(&*open(subject));
 }

@@ -18,27 +18,29 @@ fn open(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
 home::contents!(open);
 
 #[test]
-fn a_fault_names_the_file() {
-    let (_holder, directory) = populated_directory(&open);
-    let files = directory.join("content-1");
-    fs::remove_file(files.join("fjall/keyspaces/1/current")).expect("the file exists");
-    assert_eq!(reported_corrupt_file(&open, &directory), files.join("fjall/keyspaces/1/current"));
-    let (_holder, directory) = populated_directory(&open);
-    let files = directory.join("content-1");
-    fs::write(files.join("synced"), [7; 5000]).expect("the file is writable");
-    assert_eq!(reported_corrupt_file(&open, &directory), files.join("synced"));
+fn a_fault_names_the_corrupt_file() {
+    let (_temp_dir, directory) = populated_directory(&open);
+    let dir = directory.join("content-1");
+    fs::remove_file(dir.join("fjall/keyspaces/1/current")).expect("the file exists");
+    assert_eq!(reported_corrupt_file(&open, &directory), dir.join("fjall/keyspaces/1/current"));
+    let (_temp_dir, directory) = populated_directory(&open);
+    let dir = directory.join("content-1");
+    fs::write(dir.join("synced"), [7; 5000]).expect("the file is writable");
+    assert_eq!(reported_corrupt_file(&open, &directory), dir.join("synced"));
 }
 
 /// `fjall` itself would silently continue with the remaining data.
 #[test]
-fn a_journal_that_lost_what_was_synced_is_damage() {
-    let (_holder, directory) = populated_directory(&open);
-    let files = directory.join("content-1/fjall");
-    let entries = fs::read_dir(&files).expect("the directory exists");
-    let journals = entries.map(|entry| entry.expect("the directory is readable").path());
-    for journal in journals.filter(|path| path.extension().is_some_and(|is| is == "jnl")) {
-        let bytes = fs::read(&journal).expect("the journal is readable");
-        fs::write(&journal, &bytes[..bytes.len().min(9)]).expect("the journal is writable");
+fn losing_synced_batches_from_the_wal_is_corruption() {
+    let (_temp_dir, directory) = populated_directory(&open);
+    let dir = directory.join("content-1/fjall");
+    let entries = fs::read_dir(&dir).expect("the directory exists");
+    let wal_files = entries.map(|entry| entry.expect("the directory is readable").path());
+    for wal_file in
+        wal_files.filter(|path| path.extension().is_some_and(|extension| extension == "jnl"))
+    {
+        let bytes = fs::read(&wal_file).expect("the journal is readable");
+        fs::write(&wal_file, &bytes[..bytes.len().min(9)]).expect("the journal is writable");
     }
-    assert_eq!(reported_corrupt_file(&open, &directory), files);
+    assert_eq!(reported_corrupt_file(&open, &directory), dir);
 }

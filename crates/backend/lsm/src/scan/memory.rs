@@ -6,8 +6,8 @@ use std::vec;
 use backend::Direction;
 use lsm_tree::SeqNo;
 
-use super::Record;
-use crate::bounds::Within;
+use super::RecordRef;
+use crate::bounds::ScanBounds;
 use crate::memtable::Memtable;
 
 /// The number of records that a seek skips one by one before it searches for the key. A search
@@ -15,65 +15,67 @@ use crate::memtable::Memtable;
 const SEEK_STEPS: u32 = 10;
 
 /// A scan of a memtable. It returns the newest visible version of each key.
-pub(super) struct Memory<'a> {
+pub(super) struct MemtableCursor<'a> {
     memtable: &'a Memtable,
     /// The first sequence number that is not visible.
     seqno: SeqNo,
-    current: Option<Record<'a>>,
+    current: Option<RecordRef<'a>>,
     /// The next few keys. Keys that are inserted between them meanwhile are not visible anyway.
-    ahead: vec::IntoIter<u32>,
+    next_ids: vec::IntoIter<u32>,
     /// The key that was last taken from `ahead`.
-    reached: Option<&'a [u8]>,
+    last_key: Option<&'a [u8]>,
 }
 
-impl<'a> Memory<'a> {
-    pub(super) fn open(memtable: &'a Memtable, within: &Within, seqno: SeqNo) -> Self {
-        let ahead = memtable.from(within.table, within.inside(&within.near), within.direction);
-        let ahead = ahead.into_iter();
-        let mut this = Self { memtable, seqno, current: None, ahead, reached: None };
-        this.advance(within);
+impl<'a> MemtableCursor<'a> {
+    pub(super) fn open(memtable: &'a Memtable, bounds: &ScanBounds, seqno: SeqNo) -> Self {
+        let next_ids =
+            memtable.ids_from(bounds.table, bounds.clamp_to_table(&bounds.start), bounds.direction);
+        let next_ids = next_ids.into_iter();
+        let mut this = Self { memtable, seqno, current: None, next_ids, last_key: None };
+        this.advance(bounds);
         this
     }
 
-    pub(super) fn record(&self) -> Option<Record<'_>> {
+    pub(super) fn record(&self) -> Option<RecordRef<'_>> {
         self.current
     }
 
-    pub(super) fn place(&self) -> Option<(&[u8], SeqNo)> {
+    pub(super) fn position(&self) -> Option<(&[u8], SeqNo)> {
         self.current.map(|record| (record.key, record.seqno))
     }
 
     /// Moves to the next key that has a visible version.
-    pub(super) fn advance(&mut self, within: &Within) {
+    pub(super) fn advance(&mut self, bounds: &ScanBounds) {
         let (memtable, seqno) = (self.memtable, self.seqno);
-        let mut keys = std::iter::from_fn(|| self.next_key(within));
-        let version = keys.find_map(|newest| memtable.visible(newest, seqno));
+        let mut keys = std::iter::from_fn(|| self.next_key(bounds));
+        let version = keys.find_map(|newest| memtable.visible_version(newest, seqno));
         self.current = version.map(|version| memtable.record(version));
     }
 
     /// Moves forward to the new beginning of the bounds.
-    pub(super) fn seek(&mut self, within: &Within) {
+    pub(super) fn seek(&mut self, bounds: &ScanBounds) {
         for _ in 0..SEEK_STEPS {
-            if self.current.is_none_or(|record| !within.is_before(record.key)) {
+            if self.current.is_none_or(|record| !bounds.is_before_start(record.key)) {
                 return;
             }
-            self.advance(within);
+            self.advance(bounds);
         }
-        *self = Self::open(self.memtable, within, self.seqno);
+        *self = Self::open(self.memtable, bounds, self.seqno);
     }
 
     /// The number of the newest version of the next key within the bounds.
-    fn next_key(&mut self, within: &Within) -> Option<u32> {
-        if self.ahead.len() == 0 {
-            let after = Bound::Excluded(self.reached?);
-            self.ahead = self.memtable.from(within.table, after, within.direction).into_iter();
-            self.memtable.prefetch(self.ahead.as_slice());
+    fn next_key(&mut self, bounds: &ScanBounds) -> Option<u32> {
+        if self.next_ids.len() == 0 {
+            let after = Bound::Excluded(self.last_key?);
+            self.next_ids =
+                self.memtable.ids_from(bounds.table, after, bounds.direction).into_iter();
+            self.memtable.prefetch(self.next_ids.as_slice());
         }
-        let newest = match within.direction {
-            Direction::Ascending => self.ahead.next(),
-            Direction::Descending => self.ahead.next_back(),
+        let newest = match bounds.direction {
+            Direction::Ascending => self.next_ids.next(),
+            Direction::Descending => self.next_ids.next_back(),
         }?;
-        let key = self.reached.insert(self.memtable.key(newest));
-        (!within.is_beyond(key)).then_some(newest)
+        let key = self.last_key.insert(self.memtable.key(newest));
+        (!bounds.is_past_end(key)).then_some(newest)
     }
 }

@@ -5,48 +5,52 @@ use std::ops::Range;
 use backend::Direction;
 use lsm_tree::{Result, SeqNo, TreeId};
 
-use super::Record;
-use super::block::Unpacked;
-use super::file::Blocks;
-use crate::bounds::Within;
-use crate::file::File;
+use super::RecordRef;
+use super::block::DecodedBlock;
+use super::file::BlockIter;
+use crate::bounds::ScanBounds;
+use crate::file::SstFile;
 
 /// A scan of a run. It opens each file when it reaches it.
-pub(super) struct Run<'a> {
-    tree: TreeId,
+pub(super) struct RunCursor<'a> {
+    tree_id: TreeId,
     /// The files that follow, in ascending order.
-    files: &'a [File],
+    files: &'a [SstFile],
     /// The current file.
-    file: Option<(&'a File, Blocks<'a>)>,
-    block: Unpacked,
+    file: Option<(&'a SstFile, BlockIter<'a>)>,
+    block: DecodedBlock,
     /// The indexes of the remaining records of the block. Empty only at the end of the run.
     records: Range<usize>,
     /// Whether blocks that are read from files are added to the cache.
-    pub(super) caches: bool,
+    pub(super) fills_cache: bool,
 }
 
-impl<'a> Run<'a> {
+impl<'a> RunCursor<'a> {
     /// Returns `None` if no file can contain records within the bounds.
-    pub(super) fn open(files: &'a [File], tree: TreeId, within: &Within) -> Result<Option<Self>> {
-        let files = overlapping(files, within);
+    pub(super) fn open(
+        files: &'a [SstFile],
+        tree_id: TreeId,
+        bounds: &ScanBounds,
+    ) -> Result<Option<Self>> {
+        let files = overlapping(files, bounds);
         if files.is_empty() {
             return Ok(None);
         }
-        let (block, records) = (Unpacked::default(), 0..0);
-        let mut this = Self { tree, files, file: None, block, records, caches: true };
-        this.load(within)?;
+        let (block, records) = (DecodedBlock::default(), 0..0);
+        let mut this = Self { tree_id, files, file: None, block, records, fills_cache: true };
+        this.load_next_block(bounds)?;
         Ok(Some(this))
     }
 
-    pub(super) fn record(&self, direction: Direction) -> Option<Record<'_>> {
-        Some(self.block.record(self.at(direction)?))
+    pub(super) fn record(&self, direction: Direction) -> Option<RecordRef<'_>> {
+        Some(self.block.record(self.index(direction)?))
     }
 
-    pub(super) fn place(&self, direction: Direction) -> Option<(&[u8], SeqNo)> {
-        Some(self.block.place(self.at(direction)?))
+    pub(super) fn position(&self, direction: Direction) -> Option<(&[u8], SeqNo)> {
+        Some(self.block.position(self.index(direction)?))
     }
 
-    fn at(&self, direction: Direction) -> Option<usize> {
+    fn index(&self, direction: Direction) -> Option<usize> {
         match direction {
             _ if self.records.is_empty() => None,
             Direction::Ascending => Some(self.records.start),
@@ -54,44 +58,44 @@ impl<'a> Run<'a> {
         }
     }
 
-    pub(super) fn advance(&mut self, within: &Within) -> Result<()> {
-        match within.direction {
+    pub(super) fn advance(&mut self, bounds: &ScanBounds) -> Result<()> {
+        match bounds.direction {
             Direction::Ascending => self.records.start += 1,
             Direction::Descending => self.records.end -= 1,
         }
-        if self.records.is_empty() { self.load(within) } else { Ok(()) }
+        if self.records.is_empty() { self.load_next_block(bounds) } else { Ok(()) }
     }
 
     /// Moves forward to the new beginning of the bounds.
-    pub(super) fn seek(&mut self, within: &Within) -> Result<()> {
-        let ahead = self.block.within(within);
-        self.records.start = self.records.start.max(ahead.start);
-        self.records.end = self.records.end.min(ahead.end);
+    pub(super) fn seek(&mut self, bounds: &ScanBounds) -> Result<()> {
+        let in_bounds = self.block.range_within(bounds);
+        self.records.start = self.records.start.max(in_bounds.start);
+        self.records.end = self.records.end.min(in_bounds.end);
         if !self.records.is_empty() {
             return Ok(());
         }
         self.records = 0..0;
-        self.files = overlapping(self.files, within);
-        if let Some((table, _)) = self.file.take()
-            && !overlapping(std::slice::from_ref(table), within).is_empty()
+        self.files = overlapping(self.files, bounds);
+        if let Some((sst, _)) = self.file.take()
+            && !overlapping(std::slice::from_ref(sst), bounds).is_empty()
         {
-            self.enter(table, within)?;
+            self.open_file(sst, bounds)?;
         }
-        self.load(within)
+        self.load_next_block(bounds)
     }
 
     /// Loads the next block that has records within the bounds.
-    fn load(&mut self, within: &Within) -> Result<()> {
+    fn load_next_block(&mut self, bounds: &ScanBounds) -> Result<()> {
         loop {
             if let Some((_, blocks)) = &mut self.file {
-                if !self.caches {
+                if !self.fills_cache {
                     blocks.stop_caching();
                 }
                 if blocks.next(&mut self.block)? {
-                    self.records = self.block.within(within);
+                    self.records = self.block.range_within(bounds);
                     // If the block has a record beyond the far bound, all later blocks and files
                     // lie beyond it, too.
-                    let is_last = match within.direction {
+                    let is_last = match bounds.direction {
                         Direction::Ascending => self.records.end < self.block.len(),
                         Direction::Descending => self.records.start > 0,
                     };
@@ -105,34 +109,34 @@ impl<'a> Run<'a> {
                 }
                 self.file = None;
             }
-            let next = match within.direction {
+            let next = match bounds.direction {
                 Direction::Ascending => self.files.split_first(),
                 Direction::Descending => self.files.split_last(),
             };
-            let Some((table, files)) = next else { return Ok(()) };
+            let Some((sst, files)) = next else { return Ok(()) };
             self.files = files;
-            self.enter(table, within)?;
+            self.open_file(sst, bounds)?;
         }
     }
 
-    fn enter(&mut self, table: &'a File, within: &Within) -> Result<()> {
-        let keys = &table.metadata.key_range;
-        let edge = match within.direction {
+    fn open_file(&mut self, sst: &'a SstFile, bounds: &ScanBounds) -> Result<()> {
+        let keys = &sst.metadata.key_range;
+        let first_key = match bounds.direction {
             Direction::Ascending => keys.min(),
             Direction::Descending => keys.max(),
         };
         // If the bounds begin before the file, its first block is the next one, and no search is
         // needed.
-        let from = within.start().filter(|_| within.is_before(edge));
-        self.file = Some((table, Blocks::open(table, self.tree, within.direction, from)?));
+        let from = bounds.start_key().filter(|_| bounds.is_before_start(first_key));
+        self.file = Some((sst, BlockIter::open(sst, self.tree_id, bounds.direction, from)?));
         Ok(())
     }
 }
 
 /// Returns the files that may contain records within the bounds.
-fn overlapping<'a>(files: &'a [File], within: &Within) -> &'a [File] {
-    let low = files.partition_point(|table| within.is_below(table.metadata.key_range.max()));
+fn overlapping<'a>(files: &'a [SstFile], bounds: &ScanBounds) -> &'a [SstFile] {
+    let low = files.partition_point(|sst| bounds.is_below(sst.metadata.key_range.max()));
     let files = &files[low..];
-    let high = files.partition_point(|table| !within.is_above(table.metadata.key_range.min()));
+    let high = files.partition_point(|sst| !bounds.is_above(sst.metadata.key_range.min()));
     &files[..high]
 }

@@ -8,9 +8,9 @@ use backend::{Batch, Bounds, Direction, Projection, Step, Table, View};
 use fastrand::Rng;
 use tempfile::TempDir;
 
-use crate::plan::WasteLimit;
-use crate::tree::tests::parts;
-use crate::tree::{Merged, Tree};
+use crate::plan::GarbageLimit;
+use crate::tree::tests::tree_setup;
+use crate::tree::{LsmTree, MergeOutcome};
 use crate::view::LsmView;
 
 /// Larger than everything that a test writes, so that only the number of files triggers merges.
@@ -29,26 +29,26 @@ const VIEW_EVERY: u64 = 4_100;
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
-struct World {
-    tree: Tree,
+struct ScanFixture {
+    tree: LsmTree,
     models: [Model; 3],
     random: Rng,
-    holder: TempDir,
+    temp_dir: TempDir,
 }
 
-impl World {
+impl ScanFixture {
     fn new(seed: u64) -> Self {
-        let holder = tempfile::tempdir().expect("there is room for a directory");
-        let (folder, merging) = parts(holder.path(), FILE_BYTES, || u64::MAX);
-        let tree = Tree::create(folder, merging).expect("the tree is created");
-        Self { tree, models: Default::default(), random: Rng::with_seed(seed), holder }
+        let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+        let (dir, merge_context) = tree_setup(temp_dir.path(), FILE_BYTES, || u64::MAX);
+        let tree = LsmTree::create(dir, merge_context).expect("the tree is created");
+        Self { tree, models: Default::default(), random: Rng::with_seed(seed), temp_dir }
     }
 
-    fn change(&mut self, step: u64) {
+    fn write_random_batch(&mut self, step: u64) {
         let mut batch = Batch::new();
         for _ in 0..=self.random.u64(..3) {
             let at = self.random.usize(..3);
-            let key = if at == 1 { step.to_be_bytes().to_vec() } else { self.key() };
+            let key = if at == 1 { step.to_be_bytes().to_vec() } else { self.random_key() };
             if self.random.u64(..4) == 0 {
                 batch.delete(TABLES[at], key.clone());
                 self.models[at].remove(&key);
@@ -62,16 +62,19 @@ impl World {
     }
 
     /// Returns keys of several lengths. Some are prefixes of others.
-    fn key(&mut self) -> Vec<u8> {
+    fn random_key(&mut self) -> Vec<u8> {
         let number = self.random.u64(..3000).to_be_bytes();
         let mut key = number[6..].to_vec();
         key.resize(2 + usize::from(number[7] % 12), number[7]);
         key
     }
 
-    fn bound(&mut self, at: usize) -> Bound<Vec<u8>> {
-        let key =
-            if at == 1 { self.random.u64(..CHANGES).to_be_bytes().to_vec() } else { self.key() };
+    fn random_bound(&mut self, at: usize) -> Bound<Vec<u8>> {
+        let key = if at == 1 {
+            self.random.u64(..CHANGES).to_be_bytes().to_vec()
+        } else {
+            self.random_key()
+        };
         match self.random.u64(..5) {
             0 => Bound::Unbounded,
             1 | 2 => Bound::Excluded(key),
@@ -85,17 +88,25 @@ impl World {
             for round in 0..40 {
                 let bounds = match round {
                     0 => (Bound::Unbounded, Bound::Unbounded),
-                    _ => (self.bound(at), self.bound(at)),
+                    _ => (self.random_bound(at), self.random_bound(at)),
                 };
                 let bounds = (as_slice(&bounds.0), as_slice(&bounds.1));
                 let seek_every = [u64::MAX, 1, 3][usize::try_from(round % 3).expect("it is small")];
                 for direction in [Direction::Ascending, Direction::Descending] {
-                    let walk = Walk { seek_every, by: self.random.u16(..300), direction };
-                    let found = walk.over(view, TABLES[at], bounds);
-                    assert_eq!(found, walk.over_model(model, bounds), "{bounds:?} {direction:?}");
+                    let seeking_scan = SeekingScan {
+                        seek_every,
+                        seek_distance: self.random.u16(..300),
+                        direction,
+                    };
+                    let found = seeking_scan.run(view, TABLES[at], bounds);
+                    assert_eq!(
+                        found,
+                        seeking_scan.run_on_model(model, bounds),
+                        "{bounds:?} {direction:?}"
+                    );
                 }
             }
-            for key in (0..200).map(|_| self.key()) {
+            for key in (0..200).map(|_| self.random_key()) {
                 let found = view.get(TABLES[at], &key).expect("it is readable");
                 assert_eq!(found.as_deref(), model.get(&key).map(Vec::as_slice));
             }
@@ -104,14 +115,14 @@ impl World {
 }
 
 /// A scan that seeks forward at some of the records.
-struct Walk {
+struct SeekingScan {
     seek_every: u64,
-    by: u16,
+    seek_distance: u16,
     direction: Direction,
 }
 
-impl Walk {
-    fn over(&self, view: &LsmView, table: Table, bounds: Bounds<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
+impl SeekingScan {
+    fn run(&self, view: &LsmView, table: Table, bounds: Bounds<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut found = Vec::new();
         let scan =
             view.scan(table, bounds, self.direction, Projection::Records, &mut |key, value| {
@@ -122,7 +133,7 @@ impl Walk {
         found
     }
 
-    fn over_model(&self, model: &Model, bounds: Bounds<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
+    fn run_on_model(&self, model: &Model, bounds: Bounds<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
         let is_within = |key: &[u8]| RangeBounds::<[u8]>::contains(&bounds, key);
         let mut all: Vec<_> = model.iter().filter(|(key, _)| is_within(key)).collect();
         if self.direction == Direction::Descending {
@@ -151,8 +162,8 @@ impl Walk {
         let at = if key.len() == 8 && key[0] == 0 && key[1] == 0 { 6 } else { 0 };
         let number = u16::from_be_bytes([key[at], key[at + 1]]);
         let number = match self.direction {
-            Direction::Ascending => number.saturating_add(self.by),
-            Direction::Descending => number.saturating_sub(self.by),
+            Direction::Ascending => number.saturating_add(self.seek_distance),
+            Direction::Descending => number.saturating_sub(self.seek_distance),
         };
         target[at..at + 2].copy_from_slice(&number.to_be_bytes());
         Some(target)
@@ -164,71 +175,73 @@ fn as_slice(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {
 }
 
 #[test]
-fn scans_show_what_maps_hold_wherever_it_lies() {
-    let mut world = World::new(7);
-    let mut held = Vec::new();
+fn scans_across_memtables_and_files_match_a_model() {
+    let mut fixture = ScanFixture::new(7);
+    let mut views = Vec::new();
     let mut merged = 0;
     for step in 1..=CHANGES {
-        world.change(step);
+        fixture.write_random_batch(step);
         if step % FLUSH_EVERY == 0 {
-            world.tree.flush().expect("it is flushed");
-            while world.tree.merge(WasteLimit::Normal) == Ok(Merged::Some) {
+            fixture.tree.flush().expect("it is flushed");
+            while fixture.tree.merge(GarbageLimit::Normal) == Ok(MergeOutcome::Completed) {
                 merged += 1;
             }
         }
         if step % VIEW_EVERY == 0 {
-            held.push((world.tree.view(), world.models.clone()));
+            views.push((fixture.tree.view(), fixture.models.clone()));
         }
     }
     assert!(merged > 2, "files were merged");
-    held.push((world.tree.view(), world.models.clone()));
-    for (view, models) in &held {
-        world.check(view, models);
+    views.push((fixture.tree.view(), fixture.models.clone()));
+    for (view, models) in &views {
+        fixture.check(view, models);
     }
 }
 
 #[test]
-fn the_newest_view_pins_nothing_that_is_merged() {
-    let mut world = World::new(8);
+fn the_newest_view_follows_flushes_and_pins_no_old_state() {
+    let mut fixture = ScanFixture::new(8);
     for step in 1..FLUSH_EVERY {
-        world.change(step);
+        fixture.write_random_batch(step);
     }
-    let (view, models) = (world.tree.view(), world.models.clone());
+    let (view, models) = (fixture.tree.view(), fixture.models.clone());
     let before = Arc::downgrade(&view.state());
-    world.tree.flush().expect("it is flushed");
+    fixture.tree.flush().expect("it is flushed");
     assert!(before.upgrade().is_none(), "the view has moved on");
-    assert!(Arc::ptr_eq(&view.state(), &world.tree.state()));
-    assert!(Arc::ptr_eq(&view, &world.tree.view()), "no batch was written in between");
-    world.check(&view, &models);
-    world.change(FLUSH_EVERY);
-    assert!(!Arc::ptr_eq(&view, &world.tree.view()), "a batch was written in between");
-    world.tree.flush().expect("it is flushed");
-    let held = Arc::downgrade(&view.state());
-    assert!(!Arc::ptr_eq(&view.state(), &world.tree.state()), "the view must not see the batch");
-    world.check(&view, &models);
+    assert!(Arc::ptr_eq(&view.state(), &fixture.tree.state()));
+    assert!(Arc::ptr_eq(&view, &fixture.tree.view()), "no batch was written in between");
+    fixture.check(&view, &models);
+    fixture.write_random_batch(FLUSH_EVERY);
+    assert!(!Arc::ptr_eq(&view, &fixture.tree.view()), "a batch was written in between");
+    fixture.tree.flush().expect("it is flushed");
+    let old_state = Arc::downgrade(&view.state());
+    assert!(!Arc::ptr_eq(&view.state(), &fixture.tree.state()), "the view must not see the batch");
+    fixture.check(&view, &models);
     drop(view);
-    assert!(held.upgrade().is_some(), "dropping a view frees no state");
-    assert!(!world.tree.free_former(), "no view holds an earlier state");
-    assert!(held.upgrade().is_none());
+    assert!(old_state.upgrade().is_some(), "dropping a view frees no state");
+    assert!(!fixture.tree.free_old_states(), "no view holds an earlier state");
+    assert!(old_state.upgrade().is_none());
 }
 
 #[test]
 fn merged_files_are_removed_without_further_writes() {
-    let mut world = World::new(9);
+    let mut fixture = ScanFixture::new(9);
     for step in 1..20 * FLUSH_EVERY {
-        world.change(step);
+        fixture.write_random_batch(step);
         if step % FLUSH_EVERY == 0 {
-            world.tree.flush().expect("it is flushed");
+            fixture.tree.flush().expect("it is flushed");
         }
     }
-    world.tree.flush().expect("it is flushed");
-    let view = world.tree.view();
-    while world.tree.merge(WasteLimit::Normal).expect("it is merged") == Merged::Some {}
-    world.tree.free_former();
-    let files = world.holder.path().join("tree").join("tables");
+    fixture.tree.flush().expect("it is flushed");
+    let view = fixture.tree.view();
+    while fixture.tree.merge(GarbageLimit::Normal).expect("it is merged") == MergeOutcome::Completed
+    {
+    }
+    fixture.tree.free_old_states();
+    let files = fixture.temp_dir.path().join("tree").join("tables");
     let files = std::fs::read_dir(files).expect("the directory exists").flatten();
     // The names of obsolete files stay for a while.
     let files = files.filter(|file| file.metadata().is_ok_and(|file| file.len() > 0)).count();
-    assert_eq!(files, world.tree.state().runs.concat().len());
-    world.check(&view, &world.models.clone());
+    assert_eq!(files, fixture.tree.state().runs.concat().len());
+    fixture.check(&view, &fixture.models.clone());
 }

@@ -8,26 +8,26 @@ use backend::{Direction, Projection, Step, Table, View};
 use lsm_tree::{AbstractTree, CompressionType, Config, Guard, SequenceNumberCounter};
 
 use super::*;
-use crate::merging::{MergeSpace, Stop};
+use crate::merging::{MergeSpace, StopFlag};
 
 const TABLES: [Table; 2] = [Table { id: 1, name: "one" }, Table { id: 2, name: "two" }];
 
 /// The arguments for a tree in `tree` below `path`, on a disk whose free space `spare` returns.
-pub(crate) fn parts(
+pub(crate) fn tree_setup(
     path: &std::path::Path,
     file_bytes: u64,
     spare: impl Fn() -> u64 + Send + Sync + 'static,
-) -> (Arc<Folder>, Merging) {
-    let room = Arc::new(MergeSpace::new(Box::new(spare)));
-    let (stop, throttle) = (Stop::default(), Throttle::default());
+) -> (Arc<TreeDir>, MergeContext) {
+    let space = Arc::new(MergeSpace::new(Box::new(spare)));
+    let (stop, throttle) = (StopFlag::default(), IoThrottle::default());
     let cache = Arc::new(lsm_tree::Cache::with_capacity_bytes(1 << 20));
-    let folder = Folder::new(home::ContentDir::new(path.join("tree")), cache);
-    (folder, Merging { stop, room, throttle, file_bytes })
+    let dir = TreeDir::new(home::ContentDir::new(path.join("tree")), cache);
+    (dir, MergeContext { stop, space, throttle, file_bytes })
 }
 
 #[test]
-fn the_library_and_this_tree_take_turns_on_one_directory() {
-    let holder = tempfile::tempdir().expect("there is room for a directory");
+fn this_tree_and_the_lsm_tree_crate_read_each_others_files() {
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
     let (mut model, mut random) = (BTreeMap::new(), fastrand::Rng::with_seed(1));
     let mut change = |model: &mut BTreeMap<Vec<u8>, Vec<u8>>| {
         let key = vec![random.u8(1..=2), random.u8(..)];
@@ -38,7 +38,7 @@ fn the_library_and_this_tree_take_turns_on_one_directory() {
     };
     for round in 0..6 {
         let seqno = SequenceNumberCounter::default();
-        let config = Config::new(holder.path().join("tree"), seqno.clone(), Default::default());
+        let config = Config::new(temp_dir.path().join("tree"), seqno.clone(), Default::default());
         let theirs = config.open().expect("the library opens the tree");
         seqno.set(theirs.get_highest_seqno().map_or(1, |highest| highest + 1));
         assert_eq!(theirs.iter(SeqNo::MAX, None).flat_map(Guard::key).count(), model.len());
@@ -61,8 +61,8 @@ fn the_library_and_this_tree_take_turns_on_one_directory() {
         }
         drop(theirs);
 
-        let (folder, merging) = parts(holder.path(), 1 << 20, || u64::MAX);
-        let ours = Tree::open(folder, merging).expect("the tree opens");
+        let (dir, merge_context) = tree_setup(temp_dir.path(), 1 << 20, || u64::MAX);
+        let ours = LsmTree::open(dir, merge_context).expect("the tree opens");
         for flush in 0..4 {
             let mut batch = Batch::new();
             for (key, value) in (0..100).map(|_| change(&mut model)) {
@@ -73,7 +73,9 @@ fn the_library_and_this_tree_take_turns_on_one_directory() {
                 }
             }
             ours.write(batch).and_then(|()| ours.flush()).expect("it is flushed");
-            while flush == 1 && ours.merge(WasteLimit::Normal).expect("it merges") == Merged::Some {
+            while flush == 1
+                && ours.merge(GarbageLimit::Normal).expect("it merges") == MergeOutcome::Completed
+            {
             }
             assert_eq!(content(&ours), model);
         }
@@ -82,23 +84,23 @@ fn the_library_and_this_tree_take_turns_on_one_directory() {
 
 #[test]
 fn a_merge_keeps_the_redo_file_valid() {
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let (folder, merging) = parts(holder.path(), 1 << 20, || u64::MAX);
-    let tree = Tree::create(folder, merging).expect("the tree is created");
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let (dir, merge_context) = tree_setup(temp_dir.path(), 1 << 20, || u64::MAX);
+    let tree = LsmTree::create(dir, merge_context).expect("the tree is created");
     for value in 0..=10 {
         let mut batch = Batch::new();
         batch.put(TABLES[0], vec![0], vec![value]);
         tree.flush().and_then(|()| tree.write(batch)).expect("it is written");
     }
     assert_eq!(tree.append_to_redo(), Ok(true));
-    assert_eq!(tree.merge(WasteLimit::Minimal), Ok(Merged::Some));
+    assert_eq!(tree.merge(GarbageLimit::Minimal), Ok(MergeOutcome::Completed));
     drop(tree);
-    let (folder, merging) = parts(holder.path(), 1 << 20, || u64::MAX);
-    let tree = Tree::open(folder, merging).expect("the tree opens");
+    let (dir, merge_context) = tree_setup(temp_dir.path(), 1 << 20, || u64::MAX);
+    let tree = LsmTree::open(dir, merge_context).expect("the tree opens");
     assert_eq!(content(&tree), BTreeMap::from([(vec![1, 0], vec![10])]));
 }
 
-fn content(tree: &Tree) -> BTreeMap<Vec<u8>, Vec<u8>> {
+fn content(tree: &LsmTree) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let (view, all, mut found) = (tree.view(), (Bound::Unbounded, Bound::Unbounded), Vec::new());
     for table in TABLES {
         let mut visit = |key: &[u8], value: &[u8]| {
@@ -113,10 +115,10 @@ fn content(tree: &Tree) -> BTreeMap<Vec<u8>, Vec<u8>> {
 }
 
 #[test]
-fn appended_values_get_their_own_file_which_is_compressed_if_they_compress() {
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let (folder, merging) = parts(holder.path(), 1 << 20, || u64::MAX);
-    let tree = Tree::create(folder, merging).expect("the tree is created");
+fn appended_values_get_their_own_file_with_suitable_compression() {
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let (dir, merge_context) = tree_setup(temp_dir.path(), 1 << 20, || u64::MAX);
+    let tree = LsmTree::create(dir, merge_context).expect("the tree is created");
     let mut random = fastrand::Rng::with_seed(2);
     for (round, highest) in [(0, u8::MAX), (1, 0)] {
         let mut batch = Batch::new();
@@ -127,7 +129,7 @@ fn appended_values_get_their_own_file_which_is_compressed_if_they_compress() {
         }
         tree.write(batch).and_then(|()| tree.flush()).expect("it is flushed");
     }
-    let describe = |file: &File| (file.size().records, file.metadata.data_block_compression);
+    let describe = |file: &SstFile| (file.stats().records, file.metadata.data_block_compression);
     let runs: Vec<Vec<_>> =
         tree.state().runs.iter().map(|run| run.iter().map(describe).collect()).collect();
     let (plain, compressed) = (CompressionType::None, CompressionType::Lz4);

@@ -33,17 +33,17 @@ fn write(engine: &LsmBackend, round: u32) {
 }
 
 /// Creates a directory with files of an engine that was closed cleanly.
-fn filled() -> (TempDir, PathBuf) {
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let directory = holder.path().join("engine");
+fn populated_directory() -> (TempDir, PathBuf) {
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let directory = temp_dir.path().join("engine");
     let engine = open(&directory).expect("the engine opens");
     write(&engine, 1);
     engine.sync().expect("it is synced");
     drop(engine);
-    (holder, directory)
+    (temp_dir, directory)
 }
 
-fn read(view: &dyn View) -> Result<u32, Fault> {
+fn read_all(view: &dyn View) -> Result<u32, Fault> {
     for number in 0..RECORDS {
         view.get(TABLE, &key(number))?;
     }
@@ -55,7 +55,7 @@ fn read(view: &dyn View) -> Result<u32, Fault> {
     Ok(count)
 }
 
-fn files(directory: &Path) -> Vec<PathBuf> {
+fn list_files(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).expect("the directory is the test's");
     let mut paths: Vec<_> =
         entries.map(|entry| entry.expect("the directory is the test's").path()).collect();
@@ -63,17 +63,17 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Changes the byte at `part` percent of a file's length.
-fn damage(file: &Path, part: usize) {
+/// Changes the byte at `percent` percent of a file's length.
+fn flip_bit(file: &Path, percent: usize) {
     let mut bytes = fs::read(file).expect("the directory is the test's");
-    let at = bytes.len() * part / 100;
+    let at = bytes.len() * percent / 100;
     bytes[at] ^= 0x10;
     fs::write(file, bytes).expect("the directory is the test's");
 }
 
 /// Opens the engine, reads everything, and returns the file that the fault names.
-fn corrupt_file(directory: &Path) -> PathBuf {
-    let result = open(directory).and_then(|engine| read(&*engine.view()));
+fn reported_corrupt_file(directory: &Path) -> PathBuf {
+    let result = open(directory).and_then(|engine| read_all(&*engine.view()));
     match result {
         Err(Fault::Corrupt { file, what }) => {
             assert!(!what.contains("Error"), "the text shows a Rust type: {what}");
@@ -85,88 +85,88 @@ fn corrupt_file(directory: &Path) -> PathBuf {
 }
 
 #[test]
-fn a_fault_names_the_file() {
-    for part in [0, 30, 60] {
-        let (_holder, directory) = filled();
-        let tables = files(&directory.join("tree-1/tables"));
+fn a_fault_names_the_corrupt_file() {
+    for percent in [0, 30, 60] {
+        let (_temp_dir, directory) = populated_directory();
+        let tables = list_files(&directory.join("tree-1/tables"));
         let victim = &tables[tables.len() / 2];
-        damage(victim, part);
-        assert_eq!(corrupt_file(&directory), *victim, "damaged at {part} %");
+        flip_bit(victim, percent);
+        assert_eq!(reported_corrupt_file(&directory), *victim, "damaged at {percent} %");
     }
-    let (_holder, directory) = filled();
+    let (_temp_dir, directory) = populated_directory();
     let current = fs::read(directory.join("tree-1/current")).expect("the directory is the test's");
     let number = current.first_chunk().expect("it begins with the number of the list of files");
     let manifest = directory.join(format!("tree-1/v{}", u64::from_le_bytes(*number)));
-    damage(&manifest, 50);
-    assert_eq!(corrupt_file(&directory), manifest);
-    let (_holder, directory) = filled();
+    flip_bit(&manifest, 50);
+    assert_eq!(reported_corrupt_file(&directory), manifest);
+    let (_temp_dir, directory) = populated_directory();
     fs::remove_file(directory.join("tree-1/current")).expect("the directory is the test's");
-    assert_eq!(corrupt_file(&directory), directory.join("tree-1/current"));
-    damage(&directory.join("engine"), 60);
-    assert_eq!(corrupt_file(&directory), directory.join("engine"));
+    assert_eq!(reported_corrupt_file(&directory), directory.join("tree-1/current"));
+    flip_bit(&directory.join("engine"), 60);
+    assert_eq!(reported_corrupt_file(&directory), directory.join("engine"));
 }
 
 #[test]
-fn an_empty_file_is_damage() {
-    let (_holder, directory) = filled();
-    let victim = files(&directory.join("tree-1/tables")).remove(0);
+fn an_empty_sst_file_is_corruption() {
+    let (_temp_dir, directory) = populated_directory();
+    let victim = list_files(&directory.join("tree-1/tables")).remove(0);
     fs::write(&victim, "").expect("the directory is the test's");
-    assert_eq!(corrupt_file(&directory), victim);
+    assert_eq!(reported_corrupt_file(&directory), victim);
 }
 
 #[test]
-fn a_missing_file_is_damage() {
-    let (_holder, directory) = filled();
-    let tables = files(&directory.join("tree-1/tables"));
+fn a_missing_sst_file_is_corruption() {
+    let (_temp_dir, directory) = populated_directory();
+    let tables = list_files(&directory.join("tree-1/tables"));
     fs::remove_file(&tables[0]).expect("the directory is the test's");
-    assert!(corrupt_file(&directory).starts_with(directory.join("tree-1")));
+    assert!(reported_corrupt_file(&directory).starts_with(directory.join("tree-1")));
 }
 
-struct Empty;
+struct NoRecordsSource;
 
-impl Records for Empty {
+impl Records for NoRecordsSource {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         Ok(None)
     }
 }
 
 #[test]
-fn a_replaced_tree_stays_for_its_views_and_goes_with_them() {
-    let (_holder, directory) = filled();
+fn a_replaced_tree_is_removed_after_its_last_view() {
+    let (_temp_dir, directory) = populated_directory();
     let engine = open(&directory).expect("the engine opens");
     let view = engine.view();
-    engine.replace(&mut Empty).expect("it is replaced");
+    engine.replace(&mut NoRecordsSource).expect("it is replaced");
     assert!(directory.join("tree-1").exists());
-    assert_eq!(read(&*view), Ok(RECORDS));
+    assert_eq!(read_all(&*view), Ok(RECORDS));
     drop(view);
     // The compactor may still hold a reference to the tree. Closing the engine waits for the
     // compactor.
     drop(engine);
     assert!(!directory.join("tree-1").exists(), "the unused tree is removed");
-    assert_eq!(read(&*open(&directory).expect("the engine opens").view()), Ok(0));
+    assert_eq!(read_all(&*open(&directory).expect("the engine opens").view()), Ok(0));
 }
 
 #[test]
-fn files_that_a_view_holds_go_with_it() {
-    let (_holder, directory) = filled();
+fn files_pinned_by_a_view_are_removed_when_it_is_dropped() {
+    let (_temp_dir, directory) = populated_directory();
     let engine = open(&directory).expect("the engine opens");
     let before = engine.stats().live_bytes;
     let view = engine.view();
     write(&engine, 2);
     engine.defragment().expect("there is room");
-    assert_eq!(read(&*view), Ok(RECORDS), "the files of the view still exist");
-    let held = engine.stats().disk_bytes;
-    assert!(held > before, "{held} bytes with the old files, which have {before}");
+    assert_eq!(read_all(&*view), Ok(RECORDS), "the files of the view still exist");
+    let pinned_bytes = engine.stats().disk_bytes;
+    assert!(pinned_bytes > before, "{pinned_bytes} bytes with the old files, which have {before}");
     drop(view);
-    until("the files to be removed", || engine.stats().disk_bytes < held - before / 2);
-    assert_eq!(read(&*engine.view()), Ok(RECORDS));
+    until("the files to be removed", || engine.stats().disk_bytes < pinned_bytes - before / 2);
+    assert_eq!(read_all(&*engine.view()), Ok(RECORDS));
 }
 
 /// Superseded records are merged away without further writes, and without a certain number of
 /// files.
 #[test]
-fn superseded_records_are_merged_away_by_themselves() {
-    let (_holder, directory) = filled();
+fn overwritten_records_are_merged_away_in_the_background() {
+    let (_temp_dir, directory) = populated_directory();
     // Each round of writes fills two files.
     let options = Options { memtable_bytes: 128 << 10, ..SMALL };
     let engine = LsmBackend::open(&directory, options).expect("the engine opens");
@@ -181,7 +181,7 @@ fn superseded_records_are_merged_away_by_themselves() {
         let stats = engine.stats();
         stats.live_bytes < 2 * before && stats.disk_bytes < 3 * before
     });
-    assert_eq!(read(&*engine.view()), Ok(RECORDS));
+    assert_eq!(read_all(&*engine.view()), Ok(RECORDS));
 }
 
 /// Deleted records are removed without storing the other records twice. The tree is large compared
@@ -189,9 +189,9 @@ fn superseded_records_are_merged_away_by_themselves() {
 #[test]
 fn deleted_records_are_merged_away_a_few_files_at_a_time() {
     const COUNT: u32 = 12_800;
-    const AROUND: u8 = 24;
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let directory = holder.path().join("engine");
+    const EDGE_KEYS: u8 = 24;
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let directory = temp_dir.path().join("engine");
     let options = Options { memtable_bytes: 512 << 10, ..SMALL };
     let engine = LsmBackend::open(&directory, options).expect("the engine opens");
     let mut random = fastrand::Rng::with_seed(1);
@@ -204,9 +204,9 @@ fn deleted_records_are_merged_away_a_few_files_at_a_time() {
         engine.write(batch).expect("it is written");
     }
     engine.defragment().expect("there is room");
-    let write_around = || {
+    let write_edge_keys = || {
         let mut batch = Batch::new();
-        for number in 0..AROUND {
+        for number in 0..EDGE_KEYS {
             let key = if number % 2 == 0 { vec![0, 0, 0, 0, number] } else { vec![0xFF, number] };
             batch.put(TABLE, key, "around");
         }
@@ -215,7 +215,7 @@ fn deleted_records_are_merged_away_a_few_files_at_a_time() {
     let tables = directory.join("tree-1").join("tables");
     let bytes = || -> u64 {
         // A file may be removed while the directory is read.
-        files(&tables).iter().filter_map(|file| Some(fs::metadata(file).ok()?.len())).sum()
+        list_files(&tables).iter().filter_map(|file| Some(fs::metadata(file).ok()?.len())).sum()
     };
     let full = bytes();
     for number in (0..COUNT).filter(|number| number / 8 % 2 == 1) {
@@ -223,60 +223,61 @@ fn deleted_records_are_merged_away_a_few_files_at_a_time() {
         batch.delete(TABLE, key(number));
         engine.write(batch).expect("it is written");
     }
-    write_around();
+    write_edge_keys();
     engine.merge_soon();
-    let (mut most, mut last) = (full, full);
+    let (mut peak, mut last) = (full, full);
     until("the merges", || {
         let now = bytes();
         if now != last {
-            write_around();
+            write_edge_keys();
         }
-        (most, last) = (most.max(now), now);
+        (peak, last) = (peak.max(now), now);
         now < full * 5 / 8
     });
-    assert!(most < full * 3 / 2, "up to {most} bytes, and {full} before");
+    assert!(peak < full * 3 / 2, "up to {peak} bytes, and {full} before");
     let (mut count, all) = (0, (Bound::Unbounded, Bound::Unbounded));
     let counted =
         engine.view().scan(TABLE, all, Direction::Ascending, Projection::Keys, &mut |_, _| {
             count += 1;
             Step::Next
         });
-    assert_eq!((counted, count), (Ok(()), COUNT / 2 + u32::from(AROUND)));
+    assert_eq!((counted, count), (Ok(()), COUNT / 2 + u32::from(EDGE_KEYS)));
 }
 
 #[test]
 fn memory_is_bounded_without_a_sync() {
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let engine = open(&holder.path().join("engine")).expect("the engine opens");
-    let (mut most, mut written) = (0, 0);
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let engine = open(&temp_dir.path().join("engine")).expect("the engine opens");
+    let (mut peak, mut written) = (0, 0);
     for number in 0..20_000_u32 {
         let mut batch = Batch::new();
         batch.put(TABLE, key(number), vec![7; 200]);
         written += batch.bytes() as u64;
         engine.write(batch).expect("it is written");
-        most = engine.stats().memory_bytes.max(most);
+        peak = engine.stats().memory_bytes.max(peak);
     }
     // Four memtables that wait, as many that are being written, and the last batch.
     let bound = SMALL.cache_bytes + 9 * SMALL.memtable_bytes;
-    assert!(most < bound && written > 10 * bound, "{most} of {bound}, {written} written");
+    assert!(peak < bound && written > 10 * bound, "{peak} of {bound}, {written} written");
 }
 
 /// `cp -r` fails if a name that it has listed is gone when it gets there.
 #[test]
-fn names_stay_while_files_are_replaced() {
-    let (_holder, directory) = filled();
+fn file_names_outlive_the_files_that_merges_replace() {
+    let (_temp_dir, directory) = populated_directory();
     let engine = open(&directory).expect("it opens");
     let rewrite = || {
         let mut batch = Batch::new();
         batch.put(TABLE, &b"key"[..], &b"value"[..]);
         engine.write(batch).and_then(|()| engine.defragment()).expect("there is room");
     };
-    let names = || ["tree-1", "tree-1/tables"].map(|name| files(&directory.join(name))).concat();
+    let names =
+        || ["tree-1", "tree-1/tables"].map(|name| list_files(&directory.join(name))).concat();
     rewrite();
     let mut listed = names();
     // These names exist only between two system calls.
     listed.retain(|path| !path.ends_with("empty-table") && !path.ends_with("empty-list"));
     (0..5).for_each(|_| rewrite());
-    let is_there = |path: &PathBuf| path.exists() || path.ends_with("next");
-    assert!(listed.iter().all(is_there) && names().len() > listed.len(), "{listed:?}");
+    let exists = |path: &PathBuf| path.exists() || path.ends_with("next");
+    assert!(listed.iter().all(exists) && names().len() > listed.len(), "{listed:?}");
 }

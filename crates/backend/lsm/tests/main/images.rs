@@ -12,7 +12,7 @@ use crate::open_small;
 const TABLE: Table = Table { id: 1, name: "one" };
 
 /// Puts these keys, and deletes some lower ones.
-fn change(engine: &dyn Backend, keys: Range<u32>) -> Result<(), Fault> {
+fn write_keys(engine: &dyn Backend, keys: Range<u32>) -> Result<(), Fault> {
     keys.into_iter().try_for_each(|key| {
         let mut batch = Batch::new();
         batch.put(TABLE, key.to_be_bytes().to_vec(), key.to_string().repeat(40).into_bytes());
@@ -22,12 +22,12 @@ fn change(engine: &dyn Backend, keys: Range<u32>) -> Result<(), Fault> {
 }
 
 /// An engine with several files, and with changes that are only in memory.
-fn filled(keys: Range<u32>) -> Result<(TempDir, Box<dyn Backend>), Fault> {
+fn populated_engine(keys: Range<u32>) -> Result<(TempDir, Box<dyn Backend>), Fault> {
     let directory = TempDir::new().expect("there is room for a directory");
     let engine = open_small(directory.path())?;
-    change(&*engine, keys.start..keys.end - 10)?;
+    write_keys(&*engine, keys.start..keys.end - 10)?;
     engine.sync()?;
-    change(&*engine, keys.end - 10..keys.end)?;
+    write_keys(&*engine, keys.end - 10..keys.end)?;
     Ok((directory, engine))
 }
 
@@ -45,40 +45,42 @@ fn chunks(view: &dyn View) -> Result<Vec<Bytes>, Fault> {
     std::iter::from_fn(|| image.next().transpose()).collect()
 }
 
-fn staged(engine: &dyn Backend, chunks: &[Bytes]) -> Result<Box<dyn ImageWriter>, Fault> {
+fn stage_image(engine: &dyn Backend, chunks: &[Bytes]) -> Result<Box<dyn ImageWriter>, Fault> {
     let mut image = engine.write_image(&[TABLE])?;
     chunks.iter().try_for_each(|chunk| image.write(chunk.clone()))?;
     image.finish().map(|()| image)
 }
 
-fn trees(directory: &TempDir) -> usize {
+fn count_trees(directory: &TempDir) -> usize {
     let entries = fs::read_dir(directory).expect("the directory exists").flatten();
     entries.filter(|entry| entry.path().is_dir()).count()
 }
 
 #[test]
-fn an_image_has_exactly_its_view_and_takes_effect_when_it_is_installed() -> Result<(), Fault> {
-    let ((_source, sender), (target, receiver)) = (filled(0..1_000)?, filled(5_000..5_200)?);
-    let (sent, former) = (sender.view(), records(&*receiver.view())?);
-    change(&*sender, 1_000..1_500)?;
+fn an_image_matches_its_view_and_takes_effect_only_on_install() -> Result<(), Fault> {
+    let ((_source, sender), (target, receiver)) =
+        (populated_engine(0..1_000)?, populated_engine(5_000..5_200)?);
+    let (sent, original) = (sender.view(), records(&*receiver.view())?);
+    write_keys(&*sender, 1_000..1_500)?;
     sender.defragment()?;
-    let image = staged(&*receiver, &chunks(&*sent)?)?;
-    assert_eq!(records(&*receiver.view())?, former);
+    let image = stage_image(&*receiver, &chunks(&*sent)?)?;
+    assert_eq!(records(&*receiver.view())?, original);
     image.install()?;
     drop(receiver);
     let receiver = open_small(target.path())?;
-    assert_eq!((records(&*receiver.view())?, trees(&target)), (records(&*sent)?, 1));
+    assert_eq!((records(&*receiver.view())?, count_trees(&target)), (records(&*sent)?, 1));
     Ok(())
 }
 
 #[test]
 fn writes_and_merges_continue_on_the_image_that_is_installed_last() -> Result<(), Fault> {
-    let ((_source, sender), (_target, receiver)) = (filled(0..1_000)?, filled(5_000..5_200)?);
-    let image = staged(&*receiver, &chunks(&*sender.view())?)?;
-    staged(&*receiver, &[])?.install()?;
+    let ((_source, sender), (_target, receiver)) =
+        (populated_engine(0..1_000)?, populated_engine(5_000..5_200)?);
+    let image = stage_image(&*receiver, &chunks(&*sender.view())?)?;
+    stage_image(&*receiver, &[])?.install()?;
     image.install()?;
     for engine in [&sender, &receiver] {
-        change(&**engine, 100..2_000)?;
+        write_keys(&**engine, 100..2_000)?;
         engine.defragment()?;
     }
     assert_eq!(records(&*receiver.view())?, records(&*sender.view())?);
@@ -86,10 +88,12 @@ fn writes_and_merges_continue_on_the_image_that_is_installed_last() -> Result<()
 }
 
 #[test]
-fn a_damaged_image_is_rejected_and_leaves_nothing_behind() -> Result<(), Fault> {
-    let ((_source, sender), (target, receiver)) = (filled(0..300)?, filled(5_000..5_200)?);
-    let (intact, former) = (chunks(&*sender.view())?, records(&*receiver.view())?);
-    let is_corrupt = |it: &[Bytes]| matches!(staged(&*receiver, it), Err(Fault::Corrupt { .. }));
+fn a_corrupt_image_is_rejected_and_leaves_no_files() -> Result<(), Fault> {
+    let ((_source, sender), (target, receiver)) =
+        (populated_engine(0..300)?, populated_engine(5_000..5_200)?);
+    let (intact, original) = (chunks(&*sender.view())?, records(&*receiver.view())?);
+    let is_corrupt =
+        |it: &[Bytes]| matches!(stage_image(&*receiver, it), Err(Fault::Corrupt { .. }));
     for position in 0..intact.len() {
         let (mut damaged, mut chunk) = (intact.clone(), intact[position].to_vec());
         chunk[intact[position].len() / 2] ^= 1;
@@ -97,9 +101,9 @@ fn a_damaged_image_is_rejected_and_leaves_nothing_behind() -> Result<(), Fault> 
         assert!(is_corrupt(&damaged), "chunk {position}");
     }
     assert!(is_corrupt(&intact[..1]) && is_corrupt(&intact[1..]));
-    let mut of_other_tables = receiver.write_image(&[])?;
-    assert!(intact.into_iter().any(|chunk| of_other_tables.write(chunk).is_err()));
-    drop(of_other_tables);
-    assert_eq!((records(&*receiver.view())?, trees(&target)), (former, 1));
+    let mut without_tables = receiver.write_image(&[])?;
+    assert!(intact.into_iter().any(|chunk| without_tables.write(chunk).is_err()));
+    drop(without_tables);
+    assert_eq!((records(&*receiver.view())?, count_trees(&target)), (original, 1));
     Ok(())
 }

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 const TABLE: Table = Table { id: 7, name: "redo" };
 
 fn open(directory: &Path) -> LsmBackend {
-    LsmBackend::open(directory, Options::USUAL).expect("the engine opens")
+    LsmBackend::open(directory, Options::DEFAULT).expect("the engine opens")
 }
 
 /// Replaces the previous number's key with this one's, and syncs incrementally.
@@ -23,7 +23,7 @@ fn advance(engine: &LsmBackend, number: u8) {
     engine.write(batch).and_then(|()| engine.sync_incrementally()).expect("it is synced");
 }
 
-fn stored(directory: &Path) -> Vec<u8> {
+fn stored_keys(directory: &Path) -> Vec<u8> {
     let view = open(directory).view();
     (0..100).filter(|key| view.get(TABLE, &[*key]).expect("it is readable").is_some()).collect()
 }
@@ -43,13 +43,13 @@ fn copy_of(directory: &Path, flags: &str) -> TempDir {
 }
 
 #[test]
-fn incremental_syncs_write_no_tables_until_the_engine_is_opened_again() {
+fn incremental_syncs_write_no_sst_files_until_the_engine_is_reopened() {
     let (directory, _) = with_redo_file();
     let tree = directory.path().join("tree-1");
     assert_eq!(fs::read_dir(tree.join("tables")).expect("it exists").count(), 1);
     drop(open(directory.path()));
     assert_eq!(fs::read(tree.join("redo")).expect("it exists"), []);
-    assert_eq!(stored(directory.path()), [4]);
+    assert_eq!(stored_keys(directory.path()), [4]);
 }
 
 #[test]
@@ -61,11 +61,11 @@ fn a_redo_file_from_before_a_flush_is_ignored() {
     engine.sync().expect("it is synced");
     drop(engine);
     fs::write(path, obsolete).expect("it is writable");
-    assert_eq!(stored(directory.path()), [5]);
+    assert_eq!(stored_keys(directory.path()), [5]);
 }
 
 #[test]
-fn damage_at_any_byte_leaves_the_whole_batches_before_it() {
+fn corruption_at_any_byte_keeps_the_complete_batches_before_it() {
     let (directory, _) = with_redo_file();
     let path = directory.path().join("tree-1/redo");
     let intact = fs::read(&path).expect("it exists");
@@ -75,15 +75,15 @@ fn damage_at_any_byte_leaves_the_whole_batches_before_it() {
         for damaged in [&flipped[..], &intact[..at]] {
             let copy = copy_of(directory.path(), "-a");
             fs::write(copy.path().join("tree-1/redo"), damaged).expect("it is writable");
-            assert_eq!(stored(copy.path()), [1 + (3 * at / intact.len()) as u8], "byte {at}");
+            assert_eq!(stored_keys(copy.path()), [1 + (3 * at / intact.len()) as u8], "byte {at}");
         }
     }
 }
 
 #[test]
-fn a_copy_of_hard_links_does_not_change_its_original() {
+fn writing_to_a_hard_linked_copy_does_not_change_the_original() {
     let (original, _) = with_redo_file();
     let copy = copy_of(original.path(), "-al");
     advance(&open(copy.path()), 5);
-    assert_eq!([stored(original.path()), stored(copy.path())], [[4], [5]]);
+    assert_eq!([stored_keys(original.path()), stored_keys(copy.path())], [[4], [5]]);
 }

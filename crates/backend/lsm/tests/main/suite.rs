@@ -6,9 +6,9 @@ use backend::{Backend, Fault};
 
 use crate::open_small;
 
-struct Subject(home::testing::Subject);
+struct LsmSubject(home::testing::Subject);
 
-impl backend::suite::Subject for Subject {
+impl backend::suite::Subject for LsmSubject {
     fn open(&self) -> Result<Box<dyn Backend>, Fault> {
         self.0.open()
     }
@@ -24,5 +24,5 @@ impl backend::suite::Subject for Subject {
     }
 }
 
-backend::suite!(Subject(home::testing::Subject::new(open_small)));
-backend::returns_space!(Subject(home::testing::Subject::new(open_small)));
+backend::suite!(LsmSubject(home::testing::Subject::new(open_small)));
+backend::returns_space!(LsmSubject(home::testing::Subject::new(open_small)));

@@ -12,7 +12,7 @@ use std::ops::Bound;
 use tempfile::TempDir;
 
 use super::*;
-use crate::pages::{How, Medium};
+use crate::pages::{OpenMode, RawFile};
 
 const SMALL: Options = Options { cache_bytes: 64 << 10 };
 /// The unit that the disk writes atomically.
@@ -20,73 +20,73 @@ const SECTOR_BYTES: usize = 512;
 
 /// A disk that records unsynced changes. Clones refer to the same disk.
 #[derive(Clone, Debug, Default)]
-struct PowerDisk(Arc<Mutex<Power>>);
+struct SimulatedDisk(Arc<Mutex<DiskState>>);
 
 #[derive(Debug, Default)]
-struct Power {
-    files: BTreeMap<PathBuf, Image>,
+struct DiskState {
+    files: BTreeMap<PathBuf, SimulatedFile>,
     /// The number of power failures so far.
-    failures: u64,
+    power_failures: u64,
     /// The number of calls until the next power failure, if one is scheduled.
     calls_left: Option<u64>,
     random: Rng,
 }
 
 #[derive(Debug, Default)]
-struct Image {
+struct SimulatedFile {
     durable: Vec<u8>,
     current: Vec<u8>,
-    unsynced: Vec<Change>,
+    unsynced: Vec<FileOp>,
     in_use: bool,
 }
 
 #[derive(Clone, Debug)]
-enum Change {
+enum FileOp {
     Length(usize),
     Write(usize, Vec<u8>),
 }
 
 #[derive(Debug)]
-struct Handle {
-    disk: PowerDisk,
+struct FileHandle {
+    disk: SimulatedDisk,
     path: PathBuf,
-    failures: u64,
+    power_failures: u64,
 }
 
-impl PowerDisk {
-    fn power(&self) -> MutexGuard<'_, Power> {
+impl SimulatedDisk {
+    fn state(&self) -> MutexGuard<'_, DiskState> {
         self.0.lock()
     }
 
     fn fail_after(&self, calls: u64) {
-        self.power().calls_left = Some(calls);
+        self.state().calls_left = Some(calls);
     }
 
     /// Simulates a power failure and a restart.
     fn crash(&self) {
-        let mut power = self.power();
-        let Power { files, random, .. } = &mut *power;
-        for image in files.values_mut() {
-            image.crash(random);
+        let mut state = self.state();
+        let DiskState { files, random, .. } = &mut *state;
+        for file in files.values_mut() {
+            file.crash(random);
         }
-        power.failures += 1;
-        power.calls_left = None;
+        state.power_failures += 1;
+        state.calls_left = None;
     }
 }
 
-impl Image {
+impl SimulatedFile {
     /// Keeps all unsynced changes, none of them, or a random selection of sectors and lengths.
     fn crash(&mut self, random: &mut Rng) {
         let all = random.u8(..4) == 0;
         let none = !all && random.u8(..4) == 0;
-        for change in std::mem::take(&mut self.unsynced) {
-            match change {
+        for op in std::mem::take(&mut self.unsynced) {
+            match op {
                 _ if none => {}
-                Change::Length(length) if all || random.bool() => {
+                FileOp::Length(length) if all || random.bool() => {
                     self.durable.resize(length, 0);
                 }
-                Change::Length(_) => {}
-                Change::Write(offset, data) => {
+                FileOp::Length(_) => {}
+                FileOp::Write(offset, data) => {
                     let end = (offset + data.len()).min(self.durable.len());
                     for at in (offset..end).step_by(SECTOR_BYTES) {
                         let sector = at..end.min(at + SECTOR_BYTES);
@@ -102,65 +102,68 @@ impl Image {
         self.in_use = false;
     }
 
-    fn change(&mut self, change: Change) -> io::Result<()> {
-        match &change {
-            Change::Length(length) => self.current.resize(*length, 0),
-            Change::Write(offset, data) => {
-                let place = self.current.get_mut(*offset..offset + data.len());
-                place.ok_or(ErrorKind::InvalidInput)?.copy_from_slice(data);
+    fn apply(&mut self, op: FileOp) -> io::Result<()> {
+        match &op {
+            FileOp::Length(length) => self.current.resize(*length, 0),
+            FileOp::Write(offset, data) => {
+                let target = self.current.get_mut(*offset..offset + data.len());
+                target.ok_or(ErrorKind::InvalidInput)?.copy_from_slice(data);
             }
         }
-        self.unsynced.push(change);
+        self.unsynced.push(op);
         Ok(())
     }
 }
 
-impl Disk for PowerDisk {
-    fn open(&self, path: &Path, how: How) -> io::Result<Box<dyn Medium>> {
-        let mut power = self.power();
-        let failures = power.failures;
-        if matches!(how, How::Create) {
-            power.files.insert(path.into(), Image::default());
+impl FileOpener for SimulatedDisk {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn RawFile>> {
+        let mut state = self.state();
+        let power_failures = state.power_failures;
+        if matches!(mode, OpenMode::Create) {
+            state.files.insert(path.into(), SimulatedFile::default());
         }
-        let image = power.files.get_mut(path).ok_or(ErrorKind::NotFound)?;
-        if std::mem::replace(&mut image.in_use, true) {
+        let file = state.files.get_mut(path).ok_or(ErrorKind::NotFound)?;
+        if std::mem::replace(&mut file.in_use, true) {
             return Err(ErrorKind::WouldBlock.into());
         }
-        Ok(Box::new(Handle { disk: self.clone(), path: path.into(), failures }))
+        Ok(Box::new(FileHandle { disk: self.clone(), path: path.into(), power_failures }))
     }
 }
 
-impl Handle {
-    fn act<T>(&self, act: impl FnOnce(&mut Image) -> io::Result<T>) -> io::Result<T> {
-        let mut power = self.disk.power();
-        if power.failures != self.failures || power.calls_left == Some(0) {
+impl FileHandle {
+    fn with_file<T>(
+        &self,
+        operation: impl FnOnce(&mut SimulatedFile) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let mut state = self.disk.state();
+        if state.power_failures != self.power_failures || state.calls_left == Some(0) {
             return Err(io::Error::other("there is no power"));
         }
-        power.calls_left = power.calls_left.map(|left| left - 1);
-        act(power.files.get_mut(&self.path).ok_or(ErrorKind::NotFound)?)
+        state.calls_left = state.calls_left.map(|left| left - 1);
+        operation(state.files.get_mut(&self.path).ok_or(ErrorKind::NotFound)?)
     }
 }
 
-impl Drop for Handle {
+impl Drop for FileHandle {
     fn drop(&mut self) {
-        let mut power = self.disk.power();
-        if power.failures == self.failures
-            && let Some(image) = power.files.get_mut(&self.path)
+        let mut state = self.disk.state();
+        if state.power_failures == self.power_failures
+            && let Some(file) = state.files.get_mut(&self.path)
         {
-            image.in_use = false;
+            file.in_use = false;
         }
     }
 }
 
-impl Medium for Handle {
+impl RawFile for FileHandle {
     fn len(&self) -> io::Result<u64> {
-        self.act(|image| Ok(image.current.len() as u64))
+        self.with_file(|file| Ok(file.current.len() as u64))
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let at = usize::try_from(offset).expect("it is small");
-        self.act(|image| {
-            let found = image.current.get(at..at + out.len()).ok_or(ErrorKind::UnexpectedEof)?;
+        self.with_file(|file| {
+            let found = file.current.get(at..at + out.len()).ok_or(ErrorKind::UnexpectedEof)?;
             out.copy_from_slice(found);
             Ok(())
         })
@@ -168,48 +171,52 @@ impl Medium for Handle {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let at = usize::try_from(offset).expect("it is small");
-        self.act(|image| image.change(Change::Write(at, data.to_vec())))
+        self.with_file(|file| file.apply(FileOp::Write(at, data.to_vec())))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let length = usize::try_from(len).expect("it is small");
-        self.act(|image| image.change(Change::Length(length)))
+        self.with_file(|file| file.apply(FileOp::Length(length)))
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.act(|image| {
-            image.durable.clone_from(&image.current);
-            image.unsynced.clear();
+        self.with_file(|file| {
+            file.durable.clone_from(&file.current);
+            file.unsynced.clear();
             Ok(())
         })
     }
 }
 
-struct Subject {
-    disk: PowerDisk,
-    holder: TempDir,
+struct PowerCutSubject {
+    disk: SimulatedDisk,
+    temp_dir: TempDir,
 }
 
-impl Subject {
+impl PowerCutSubject {
     /// Each disk has another seed.
     fn new() -> Self {
         thread_local!(static SEED: Cell<u64> = const { Cell::new(0) });
-        Self::of_seed(SEED.replace(SEED.get() + 1))
+        Self::with_seed(SEED.replace(SEED.get() + 1))
     }
 
-    fn of_seed(seed: u64) -> Self {
-        let holder = tempfile::tempdir().expect("there is room for a directory");
-        let disk = PowerDisk::default();
-        disk.power().random.seed(seed);
-        Self { disk, holder }
+    fn with_seed(seed: u64) -> Self {
+        let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+        let disk = SimulatedDisk::default();
+        disk.state().random.seed(seed);
+        Self { disk, temp_dir }
     }
 
     fn open(&self) -> Result<RedbBackend, Fault> {
-        RedbBackend::open_on(Box::new(self.disk.clone()), &self.holder.path().join("engine"), SMALL)
+        RedbBackend::open_on(
+            Box::new(self.disk.clone()),
+            &self.temp_dir.path().join("engine"),
+            SMALL,
+        )
     }
 }
 
-impl backend::suite::Subject for Subject {
+impl backend::suite::Subject for PowerCutSubject {
     fn open(&self) -> Result<Box<dyn Backend>, Fault> {
         Ok(Box::new(self.open()?))
     }
@@ -221,7 +228,7 @@ impl backend::suite::Subject for Subject {
 }
 
 // These tests involve crashes. The others run only on real files.
-backend::suite!(Subject::new();
+backend::suite!(PowerCutSubject::new();
     a_clean_stop_loses_nothing
     a_crash_leaves_a_prefix
     a_failed_replacement_changes_nothing
@@ -233,22 +240,22 @@ backend::suite!(Subject::new();
 );
 
 const COUNT: Table = Table { id: 1, name: "count" };
-const TRACES: Table = Table { id: 2, name: "traces" };
+const HISTORY: Table = Table { id: 2, name: "traces" };
 
-fn numbered(number: u32) -> Batch {
+fn numbered_batch(number: u32) -> Batch {
     let mut batch = Batch::new();
     batch.put(COUNT, "count", number.to_be_bytes().to_vec());
-    batch.put(TRACES, number.to_be_bytes().to_vec(), vec![number.to_be_bytes()[3]; 700]);
+    batch.put(HISTORY, number.to_be_bytes().to_vec(), vec![number.to_be_bytes()[3]; 700]);
     batch
 }
 
 /// Writes until the power fails. Returns the numbers of the last synced batch and of the last
 /// batch.
-fn write_until_it_fails(engine: &RedbBackend) -> (u32, u32) {
+fn write_until_power_fails(engine: &RedbBackend) -> (u32, u32) {
     let (mut synced, mut number) = (0, 0_u32);
     loop {
         number += 1;
-        if engine.write(numbered(number)).is_err() {
+        if engine.write(numbered_batch(number)).is_err() {
             return (synced, number);
         }
         if number.is_multiple_of(7) {
@@ -266,7 +273,7 @@ fn count(engine: &RedbBackend) -> u32 {
     let found = view.get(COUNT, b"count").expect("it is readable");
     let count = found.map_or(0, |bytes| u32::from_be_bytes((*bytes).try_into().expect("four")));
     let (mut seen, all) = (0_u32, (Bound::Unbounded, Bound::Unbounded));
-    view.scan(TRACES, all, Direction::Ascending, Projection::Records, &mut |key, value| {
+    view.scan(HISTORY, all, Direction::Ascending, Projection::Records, &mut |key, value| {
         seen += 1;
         assert_eq!(key, seen.to_be_bytes());
         assert!(value == [seen.to_be_bytes()[3]; 700]);
@@ -278,12 +285,12 @@ fn count(engine: &RedbBackend) -> u32 {
 }
 
 #[test]
-fn power_may_fail_at_any_call() {
+fn a_power_failure_at_any_io_call_loses_no_synced_batch() {
     for calls in 0..400 {
-        let subject = Subject::of_seed(calls);
+        let subject = PowerCutSubject::with_seed(calls);
         subject.disk.fail_after(calls);
         let opened = subject.open();
-        let (synced, written) = opened.as_ref().map_or((0, 0), write_until_it_fails);
+        let (synced, written) = opened.as_ref().map_or((0, 0), write_until_power_fails);
         subject.disk.crash();
         drop(opened);
         // The power fails once more, because the repair after the first failure may be interrupted,
@@ -292,12 +299,15 @@ fn power_may_fail_at_any_call() {
         drop(subject.open());
         subject.disk.crash();
         let engine = subject.open().expect("the engine opens after power failures");
-        let left = count(&engine);
-        assert!((synced..=written).contains(&left), "{left} of {written}, {synced} were synced");
-        engine.write(numbered(left + 1)).expect("the engine accepts writes");
+        let survivors = count(&engine);
+        assert!(
+            (synced..=written).contains(&survivors),
+            "{survivors} of {written}, {synced} were synced"
+        );
+        engine.write(numbered_batch(survivors + 1)).expect("the engine accepts writes");
         engine.sync().expect("the engine syncs");
         subject.disk.crash();
         drop(engine);
-        assert_eq!(count(&subject.open().expect("it opens again")), left + 1, "after {calls}");
+        assert_eq!(count(&subject.open().expect("it opens again")), survivors + 1, "after {calls}");
     }
 }

@@ -4,8 +4,8 @@ use tempfile::NamedTempFile;
 
 use super::*;
 
-fn open(file: &NamedTempFile) -> io::Result<Pages> {
-    Pages::over(Box::new(LockableFile::from(file.reopen()?)))
+fn open(file: &NamedTempFile) -> io::Result<ChecksummedFile> {
+    ChecksummedFile::new(Box::new(LockableFile::from(file.reopen()?)))
 }
 
 fn bytes(file: &NamedTempFile) -> Vec<u8> {
@@ -19,7 +19,7 @@ fn change(file: &NamedTempFile, change: impl FnOnce(&mut Vec<u8>)) {
 }
 
 /// Creates a file of five pages. Pages 2 to 4 are written.
-fn filled() -> NamedTempFile {
+fn populated_file() -> NamedTempFile {
     let file = NamedTempFile::new().expect("there is room for a file");
     let pages = open(&file).expect("nothing is read");
     assert_eq!(pages.len().expect("it is known"), 0);
@@ -30,7 +30,7 @@ fn filled() -> NamedTempFile {
     file
 }
 
-fn header(pages: &Pages) -> [u8; 5] {
+fn header(pages: &ChecksummedFile) -> [u8; 5] {
     let mut out = [0; 5];
     pages.read(0, &mut out).expect("it is in memory");
     out
@@ -38,7 +38,7 @@ fn header(pages: &Pages) -> [u8; 5] {
 
 #[test]
 fn written_data_is_read_back() {
-    let pages = open(&filled()).expect("it is whole");
+    let pages = open(&populated_file()).expect("it is whole");
     assert_eq!(pages.len().expect("it is known"), 5 * PAGE_BYTES as u64);
     assert_eq!(header(&pages), *b"first");
     let mut out = vec![0; 2 * PAGE_BYTES];
@@ -47,10 +47,10 @@ fn written_data_is_read_back() {
 }
 
 #[test]
-fn every_byte_of_a_page_counts() {
-    let page = usize::try_from(place(3)).expect("it is small");
+fn a_bit_flip_anywhere_in_a_page_is_detected() {
+    let page = usize::try_from(frame_offset(3)).expect("it is small");
     for at in [0, 1, PAGE_BYTES / 2, PAGE_BYTES - 1, PAGE_BYTES, FRAME_BYTES - 1] {
-        let file = filled();
+        let file = populated_file();
         change(&file, |bytes| bytes[page + at] ^= 1);
         let pages = open(&file).expect("the header is whole");
         let mut out = vec![0; PAGE_BYTES];
@@ -61,9 +61,9 @@ fn every_byte_of_a_page_counts() {
 }
 
 #[test]
-fn a_page_in_the_place_of_another_is_damage() {
-    let file = filled();
-    let (from, to) = (place(2) as usize, place(3) as usize);
+fn a_page_at_the_wrong_offset_is_corruption() {
+    let file = populated_file();
+    let (from, to) = (frame_offset(2) as usize, frame_offset(3) as usize);
     change(&file, |bytes| bytes.copy_within(from..from + FRAME_BYTES, to));
     let pages = open(&file).expect("the header is whole");
     let mut out = vec![0; PAGE_BYTES];
@@ -72,7 +72,7 @@ fn a_page_in_the_place_of_another_is_damage() {
 
 #[test]
 fn a_torn_header_is_ignored() {
-    let file = filled();
+    let file = populated_file();
     let before = bytes(&file);
     let pages = open(&file).expect("it is whole");
     pages.write(0, b"other").expect("there is room");
@@ -80,17 +80,17 @@ fn a_torn_header_is_ignored() {
     let after = bytes(&file);
     let changed: Vec<usize> = (0..after.len()).filter(|at| before[*at] != after[*at]).collect();
     assert_eq!(header(&open(&file).expect("it is whole")), *b"third");
-    for half in [&changed[..1], &changed[1..], &changed[changed.len() / 2..]] {
+    for persisted in [&changed[..1], &changed[1..], &changed[changed.len() / 2..]] {
         let mut torn = before.clone();
-        half.iter().for_each(|at| torn[*at] = after[*at]);
+        persisted.iter().for_each(|at| torn[*at] = after[*at]);
         change(&file, |bytes| *bytes = torn);
         assert_eq!(header(&open(&file).expect("one header is valid")), *b"first");
     }
 }
 
 #[test]
-fn a_file_without_a_whole_header_is_damaged() {
-    let file = filled();
+fn a_file_without_a_valid_header_is_corrupt() {
+    let file = populated_file();
     change(&file, |bytes| {
         bytes[..HEADERS_BYTES as usize].iter_mut().for_each(|byte| *byte = byte.wrapping_add(1));
     });

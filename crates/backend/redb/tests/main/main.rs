@@ -22,12 +22,12 @@ mod directories {
     home::contents!(open_small);
 
     #[test]
-    fn a_fault_names_the_file() {
-        for is_there in [true, false] {
-            let (_holder, directory) = populated_directory(&open_small);
+    fn a_fault_names_the_corrupt_file() {
+        for keep_empty_file in [true, false] {
+            let (_temp_dir, directory) = populated_directory(&open_small);
             let file = directory.join("content-1/redb");
             fs::remove_file(&file).expect("the file exists");
-            if is_there {
+            if keep_empty_file {
                 fs::write(&file, "").expect("the directory is the test's");
             }
             assert_eq!(reported_corrupt_file(&open_small, &directory), file);
@@ -52,7 +52,7 @@ mod full_disks {
     }
 
     #[test]
-    fn a_sync_without_room_is_not_begun() {
+    fn a_sync_on_a_full_disk_fails_early_and_can_be_retried() {
         let disk = TmpfsDisk::mount();
         let engine = disk.open(&open);
         put(&*engine, 0..1000);

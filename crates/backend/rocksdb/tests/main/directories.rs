@@ -28,8 +28,8 @@ home::contents!(open);
 /// Returns an engine's directory and RocksDB's directory inside it. The first records were written
 /// without a journal, so RocksDB wrote them to files when it was closed. The batches that were
 /// written and synced after the engine was reopened are only in the journal.
-fn journaled() -> (TempDir, PathBuf, PathBuf) {
-    let (holder, directory) = populated_directory(&open);
+fn engine_with_wal() -> (TempDir, PathBuf, PathBuf) {
+    let (temp_dir, directory) = populated_directory(&open);
     let engine = open(&directory).expect("the engine opens");
     for number in 0..BATCHES {
         let mut batch = Batch::new();
@@ -38,26 +38,26 @@ fn journaled() -> (TempDir, PathBuf, PathBuf) {
     }
     engine.sync().expect("it is synced");
     drop(engine);
-    let files = directory.join("content-1/rocksdb");
-    (holder, directory, files)
+    let db_path = directory.join("content-1/rocksdb");
+    (temp_dir, directory, db_path)
 }
 
 #[test]
 fn a_removed_file_is_reported_as_corruption() {
     for name in ["CURRENT", "MANIFEST", ".sst", ".log"] {
-        let (_holder, directory, files) = journaled();
-        let mut gone = 0;
-        for entry in fs::read_dir(&files).expect("the directory exists") {
+        let (_temp_dir, directory, db_path) = engine_with_wal();
+        let mut removed_bytes = 0;
+        for entry in fs::read_dir(&db_path).expect("the directory exists") {
             let path = entry.expect("the directory is readable").path();
             if path.to_string_lossy().contains(name) {
-                gone += fs::metadata(&path).expect("the file exists").len();
+                removed_bytes += fs::metadata(&path).expect("the file exists").len();
                 fs::remove_file(path).expect("the file exists");
             }
         }
-        assert!(gone > 0, "no data was in {name}");
-        assert_eq!(reported_corrupt_file(&open, &directory), files, "without {name}");
+        assert!(removed_bytes > 0, "no data was in {name}");
+        assert_eq!(reported_corrupt_file(&open, &directory), db_path, "without {name}");
     }
-    let (_holder, directory, _files) = journaled();
+    let (_temp_dir, directory, _db_path) = engine_with_wal();
     let synced = directory.join("content-1/synced");
     fs::write(&synced, [7; 5000]).expect("the file is writable");
     assert_eq!(reported_corrupt_file(&open, &directory), synced);
@@ -65,14 +65,14 @@ fn a_removed_file_is_reported_as_corruption() {
 
 /// RocksDB itself would silently continue with the remaining data.
 #[test]
-fn a_journal_that_lost_what_was_synced_is_damage() {
-    for part in [0, 50, 95] {
-        let (_holder, directory, files) = journaled();
-        truncate_wal_files(&files, part);
-        assert_eq!(reported_corrupt_file(&open, &directory), files, "with {part} percent");
+fn losing_synced_batches_from_the_wal_is_corruption() {
+    for percent in [0, 50, 95] {
+        let (_temp_dir, directory, db_path) = engine_with_wal();
+        truncate_wal_files(&db_path, percent);
+        assert_eq!(reported_corrupt_file(&open, &directory), db_path, "with {percent} percent");
     }
-    let (_holder, directory, files) = journaled();
-    truncate_wal_files(&files, 100);
+    let (_temp_dir, directory, db_path) = engine_with_wal();
+    truncate_wal_files(&db_path, 100);
     let engine = open(&directory).expect("no data is missing");
     assert_eq!(count_records(&*engine), Ok(RECORDS));
     let last = engine.view().get(LATER, &[BATCHES - 1]).expect("it is readable");

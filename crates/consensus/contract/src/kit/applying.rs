@@ -13,22 +13,28 @@ use super::log::{Log, fitting, weight};
 /// # Invariants
 ///
 /// - `applied <= handed`, and `handed` advances without a gap.
-/// - `under_way` holds the groups of entries after `applied`, up to `handed`.
+/// - `in_flight` holds the groups of entries after `applied`, up to `handed`.
 #[derive(Clone, Debug)]
 pub struct ApplyProgress {
     handed: Index,
     applied: Index,
     /// The index of the last entry of each group, and the group's bytes.
-    under_way: VecDeque<(Index, usize)>,
-    bytes: usize,
+    in_flight: VecDeque<(Index, usize)>,
+    in_flight_bytes: usize,
     /// The first and the last index of an unanswered read of the log.
-    reading: Option<(Index, Index)>,
+    pending_read: Option<(Index, Index)>,
 }
 
 impl ApplyProgress {
     /// The state machine has applied all entries up to `applied`.
     pub fn new(applied: Index) -> Self {
-        Self { handed: applied, applied, under_way: VecDeque::new(), bytes: 0, reading: None }
+        Self {
+            handed: applied,
+            applied,
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
+            pending_read: None,
+        }
     }
 
     /// The index up to which the state machine has applied entries.
@@ -45,41 +51,41 @@ impl ApplyProgress {
     /// most `bytes_max` bytes may wait to be applied, but one entry is always allowed.
     pub fn next(&mut self, ready: Index, log: &Log, bytes_max: usize) -> Option<Effect> {
         // Entries after an unfinished read wait for it, because entries are handed out in order.
-        if self.handed >= ready || self.reading.is_some() {
+        if self.handed >= ready || self.pending_read.is_some() {
             return None;
         }
         let first = self.handed.next();
-        let room = bytes_max.saturating_sub(self.bytes);
-        let idle = self.under_way.is_empty();
+        let bytes_available = bytes_max.saturating_sub(self.in_flight_bytes);
+        let idle = self.in_flight.is_empty();
         debug_assert!(
-            !idle || self.bytes == 0,
+            !idle || self.in_flight_bytes == 0,
             "{} bytes are counted, but no batch is in flight",
-            self.bytes
+            self.in_flight_bytes
         );
         if first < log.cache_first() {
             let last = log.cache_first().previous().min(ready);
-            return (idle || room > 0).then(|| {
-                self.reading = Some((first, last));
-                Effect::ReadLog { first, last, bytes_max: room }
+            return (idle || bytes_available > 0).then(|| {
+                self.pending_read = Some((first, last));
+                Effect::ReadLog { first, last, bytes_max: bytes_available }
             });
         }
-        let (entries, bytes) = fitting(log.cached(first, ready), room);
-        (idle || bytes <= room).then(|| self.hand_out(entries, bytes))
+        let (entries, bytes) = fitting(log.cached(first, ready), bytes_available);
+        (idle || bytes <= bytes_available).then(|| self.deliver(entries, bytes))
     }
 
     /// Hands out entries that were read from the log, if this type requested them. A read for a
     /// peer may have returned more entries than requested; the others are ignored.
     pub fn read(&mut self, first: Index, entries: &[Entry]) -> Option<Effect> {
-        let (_, last) = self.reading.take_if(|(asked, _)| *asked == first)?;
-        let ours = entries.partition_point(|entry| entry.index <= last);
-        let entries = entries[..ours].to_vec();
+        let (_, last) = self.pending_read.take_if(|(requested, _)| *requested == first)?;
+        let requested_count = entries.partition_point(|entry| entry.index <= last);
+        let entries = entries[..requested_count].to_vec();
         let bytes = entries.iter().map(weight).sum();
-        (!entries.is_empty()).then(|| self.hand_out(entries, bytes))
+        (!entries.is_empty()).then(|| self.deliver(entries, bytes))
     }
 
     /// Forgets an unanswered read of the log, so that its entries are not handed out.
     pub fn stop(&mut self) {
-        self.reading = None;
+        self.pending_read = None;
     }
 
     /// The state machine has applied all entries up to `index`.
@@ -90,18 +96,18 @@ impl ApplyProgress {
             self.handed
         );
         self.applied = self.applied.max(index);
-        while self.under_way.front().is_some_and(|(last, _)| *last <= index) {
-            let (_, bytes) = self.under_way.pop_front().expect("the loop has checked the front");
-            self.bytes -= bytes;
+        while self.in_flight.front().is_some_and(|(last, _)| *last <= index) {
+            let (_, bytes) = self.in_flight.pop_front().expect("the loop has checked the front");
+            self.in_flight_bytes -= bytes;
         }
     }
 
-    fn hand_out(&mut self, entries: Vec<Entry>, bytes: usize) -> Effect {
+    fn deliver(&mut self, entries: Vec<Entry>, bytes: usize) -> Effect {
         let last = entries.last().expect("callers pass at least one entry").index;
         assert_eq!(entries[0].index, self.handed.next(), "entries are handed out without a gap");
         self.handed = last;
-        self.under_way.push_back((last, bytes));
-        self.bytes += bytes;
+        self.in_flight.push_back((last, bytes));
+        self.in_flight_bytes += bytes;
         Effect::Apply { entries }
     }
 }

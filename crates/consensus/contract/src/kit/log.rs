@@ -148,8 +148,8 @@ impl Log {
         self.evict_while(|entry, bytes| bytes > bytes_max && entry.index <= until);
     }
 
-    fn evict_while(&mut self, goes: impl Fn(&Entry, usize) -> bool) {
-        while self.cache.front().is_some_and(|entry| goes(entry, self.cached_bytes)) {
+    fn evict_while(&mut self, should_evict: impl Fn(&Entry, usize) -> bool) {
+        while self.cache.front().is_some_and(|entry| should_evict(entry, self.cached_bytes)) {
             let entry = self.cache.pop_front().expect("the loop has checked the front");
             self.cached_bytes -= weight(&entry);
         }
@@ -193,16 +193,16 @@ pub fn fitting<'a>(
     entries: impl Iterator<Item = &'a Entry>,
     bytes_max: usize,
 ) -> (Vec<Entry>, usize) {
-    let mut taken = Vec::new();
+    let mut batch = Vec::new();
     let mut bytes = 0;
     for entry in entries {
-        if !taken.is_empty() && bytes + weight(entry) > bytes_max {
+        if !batch.is_empty() && bytes + weight(entry) > bytes_max {
             break;
         }
         bytes += weight(entry);
-        taken.push(entry.clone());
+        batch.push(entry.clone());
     }
-    (taken, bytes)
+    (batch, bytes)
 }
 
 #[cfg(test)]

@@ -9,56 +9,57 @@ use units::{Entry, EntryKind, Index};
 #[derive(Clone, Debug)]
 pub struct Unapplied {
     /// The changes appended since the start.
-    seen: VecDeque<Index>,
+    change_indexes: VecDeque<Index>,
     /// The last entry written before the start. Any entry up to here may contain a change.
-    unseen: Index,
+    last_unscanned: Index,
 }
 
 impl Unapplied {
     /// A log that ends at `last` and whose entries were not read.
     pub fn new(last: Index) -> Self {
-        Self { seen: VecDeque::new(), unseen: last }
+        Self { change_indexes: VecDeque::new(), last_unscanned: last }
     }
 
     /// An entry was appended to the log.
     pub fn pushed(&mut self, entry: &Entry) {
         if entry.kind != EntryKind::Normal {
-            self.seen.push_back(entry.index);
+            self.change_indexes.push_back(entry.index);
         }
     }
 
     /// The entries after `last` were removed from the log.
     pub fn truncated(&mut self, last: Index) {
-        self.unseen = self.unseen.min(last);
-        while self.seen.back().is_some_and(|index| *index > last) {
-            self.seen.pop_back();
+        self.last_unscanned = self.last_unscanned.min(last);
+        while self.change_indexes.back().is_some_and(|index| *index > last) {
+            self.change_indexes.pop_back();
         }
     }
 
     /// All entries up to `applied` are applied.
     pub fn applied(&mut self, applied: Index) {
-        while self.seen.front().is_some_and(|index| *index <= applied) {
-            self.seen.pop_front();
+        while self.change_indexes.front().is_some_and(|index| *index <= applied) {
+            self.change_indexes.pop_front();
         }
     }
 
     /// The first entry after `index` that may contain a change.
     pub fn first_after(&self, index: Index) -> Option<Index> {
-        if index < self.unseen {
+        if index < self.last_unscanned {
             return Some(index.next());
         }
-        self.seen.iter().copied().find(|change| *change > index)
+        self.change_indexes.iter().copied().find(|change| *change > index)
     }
 
     /// Whether the entry is not applied and may contain a change.
     #[must_use]
     pub fn holds(&self, index: Index) -> bool {
-        index <= self.unseen || self.seen.contains(&index)
+        index <= self.last_unscanned || self.change_indexes.contains(&index)
     }
 
     /// Whether there may be a change after `applied` and up to `commit`.
     pub fn any(&self, applied: Index, commit: Index) -> bool {
-        applied < self.unseen.min(commit) || self.seen.front().is_some_and(|index| *index <= commit)
+        applied < self.last_unscanned.min(commit)
+            || self.change_indexes.front().is_some_and(|index| *index <= commit)
     }
 }
 

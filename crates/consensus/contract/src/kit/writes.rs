@@ -19,22 +19,22 @@ use super::log::Log;
 ///   disk and in memory, also after a truncation.
 #[derive(Clone, Debug)]
 pub struct Writes {
-    next: WriteTicket,
+    next_ticket: WriteTicket,
     /// The newest write with `sync`.
     newest_sync: WriteTicket,
     durable: WriteTicket,
-    state: HardState,
+    submitted_state: HardState,
     /// The last entry that was handed to the log.
-    given: Index,
+    submitted: Index,
     persisted: Index,
     /// The durable commit index, which a restart would find.
     commit: Index,
-    under_way: VecDeque<UnderWay>,
+    in_flight: VecDeque<InFlightLogWrite>,
 }
 
 /// An unfinished write, and what it makes durable.
 #[derive(Clone, Debug)]
-struct UnderWay {
+struct InFlightLogWrite {
     ticket: WriteTicket,
     last: Index,
     commit: Index,
@@ -44,14 +44,14 @@ impl Writes {
     /// No write is unfinished.
     pub fn new(state: HardState, last: Index) -> Self {
         Self {
-            next: WriteTicket(1),
+            next_ticket: WriteTicket(1),
             newest_sync: WriteTicket(0),
             durable: WriteTicket(0),
-            state,
-            given: last,
+            submitted_state: state,
+            submitted: last,
             persisted: last,
             commit: state.commit,
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
         }
     }
 
@@ -73,9 +73,9 @@ impl Writes {
     /// The write after which the current state in memory is durable; `None` if it is durable
     /// already. The commit index does not count, because it is a hint.
     pub fn barrier(&self, state: &HardState, last: Index) -> Option<WriteTicket> {
-        if self.promises_something(state) || self.given < last {
+        if self.changes_term_or_vote(state) || self.submitted < last {
             // The next write will contain everything that is missing.
-            Some(self.next)
+            Some(self.next_ticket)
         } else {
             // Later writes without `sync` contain only commit indexes, and no promise depends on
             // those.
@@ -87,48 +87,49 @@ impl Writes {
     /// the commit index is durable.
     pub fn write(&mut self, state: &HardState, log: &Log, urgent: bool) -> Option<Effect> {
         let last = log.last().index;
-        let entries: Vec<_> = if self.given < last {
-            log.cached(self.given.next(), last).cloned().collect()
+        let entries: Vec<_> = if self.submitted < last {
+            log.cached(self.submitted.next(), last).cloned().collect()
         } else {
             Vec::new()
         };
-        if entries.is_empty() && self.state == *state {
+        if entries.is_empty() && self.submitted_state == *state {
             return None;
         }
         debug_assert!(
-            self.durable < self.next,
+            self.durable < self.next_ticket,
             "{:?} is durable, but {:?} is next",
             self.durable,
-            self.next
+            self.next_ticket
         );
-        let ticket = self.next;
+        let ticket = self.next_ticket;
         // If an earlier write contains this commit index, that write was urgent already.
-        let urgent = urgent && self.state.commit != state.commit;
-        let sync = !entries.is_empty() || self.promises_something(state) || urgent;
-        let mut hard_state = (self.state != *state).then_some(*state);
+        let urgent = urgent && self.submitted_state.commit != state.commit;
+        let sync = !entries.is_empty() || self.changes_term_or_vote(state) || urgent;
+        let mut hard_state = (self.submitted_state != *state).then_some(*state);
         if planted!(ForgottenVote) {
             hard_state = hard_state.map(|state| HardState { vote: None, ..state });
         }
         if sync {
             self.newest_sync = ticket;
         }
-        self.next = WriteTicket(ticket.0 + 1);
-        self.state = *state;
-        self.given = last;
-        self.under_way.push_back(UnderWay { ticket, last, commit: state.commit });
+        self.next_ticket = WriteTicket(ticket.0 + 1);
+        self.submitted_state = *state;
+        self.submitted = last;
+        self.in_flight.push_back(InFlightLogWrite { ticket, last, commit: state.commit });
         Some(Effect::Append { ticket, entries, hard_state, sync })
     }
 
     /// The write and all earlier ones are durable.
     pub fn done(&mut self, ticket: WriteTicket) {
         assert!(
-            ticket < self.next,
+            ticket < self.next_ticket,
             "{ticket:?} is durable, but it was never used; the next one is {:?}",
-            self.next
+            self.next_ticket
         );
-        let ticket = if planted!(SyncCoversLater) { WriteTicket(self.next.0 - 1) } else { ticket };
+        let ticket =
+            if planted!(SyncCoversLater) { WriteTicket(self.next_ticket.0 - 1) } else { ticket };
         self.durable = self.durable.max(ticket);
-        while let Some(done) = self.under_way.pop_front_if(|write| write.ticket <= ticket) {
+        while let Some(done) = self.in_flight.pop_front_if(|write| write.ticket <= ticket) {
             self.persisted = self.persisted.max(done.last);
             self.commit = self.commit.max(done.commit);
         }
@@ -137,9 +138,9 @@ impl Writes {
     /// The entries after `last` were removed in memory. They no longer count as durable, even if a
     /// write of them finishes later.
     pub fn truncated(&mut self, last: Index) {
-        self.given = self.given.min(last);
+        self.submitted = self.submitted.min(last);
         self.persisted = self.persisted.min(last);
-        for write in &mut self.under_way {
+        for write in &mut self.in_flight {
             write.last = write.last.min(last);
         }
     }
@@ -148,12 +149,12 @@ impl Writes {
     pub fn reset(&mut self, head: Index) {
         // Writes of the replaced log may finish later, and they must not count for the new one.
         self.truncated(Index(0));
-        self.given = head;
+        self.submitted = head;
         self.persisted = head;
         self.commit = self.commit.max(head);
     }
 
-    fn promises_something(&self, state: &HardState) -> bool {
-        (self.state.term, self.state.vote) != (state.term, state.vote)
+    fn changes_term_or_vote(&self, state: &HardState) -> bool {
+        (self.submitted_state.term, self.submitted_state.vote) != (state.term, state.vote)
     }
 }

@@ -90,8 +90,8 @@ impl Cluster {
     }
 
     /// Calls a method of the member, and then queues its machine's effects.
-    pub fn with<T>(&mut self, id: NodeId, act: impl FnOnce(&mut Member) -> T) -> T {
-        let result = act(self.member(id));
+    pub fn with<T>(&mut self, id: NodeId, action: impl FnOnce(&mut Member) -> T) -> T {
+        let result = action(self.member(id));
         self.drain(id);
         result
     }
@@ -182,9 +182,9 @@ impl Cluster {
             busy = true;
         }
         for id in self.ids() {
-            let free = !self.held_disks.contains(&id);
+            let disk_is_running = !self.held_disks.contains(&id);
             let member = self.member(id);
-            if free && member.writes() > 0 {
+            if disk_is_running && member.writes() > 0 {
                 self.with(id, |member| member.sync(usize::MAX));
                 busy = true;
             }
@@ -230,15 +230,15 @@ impl Cluster {
             for (id, end) in &ends {
                 let member = self.member(*id);
                 let Some(at) = member.deadline().filter(|at| at <= end) else { continue };
-                let left = end.since(at.max(member.now));
-                if due.is_none_or(|(most, _)| left > most) {
-                    due = Some((left, *id));
+                let remaining = end.since(at.max(member.now));
+                if due.is_none_or(|(longest, _)| remaining > longest) {
+                    due = Some((remaining, *id));
                 }
             }
-            let Some((left, id)) = due else { break };
-            for (each, end) in &ends {
-                let member = self.member(*each);
-                member.now = member.now.max(*end - left);
+            let Some((remaining, id)) = due else { break };
+            for (other_id, end) in &ends {
+                let member = self.member(*other_id);
+                member.now = member.now.max(*end - remaining);
             }
             self.call(id, |machine, now| machine.handle_timeout(now));
             self.run();

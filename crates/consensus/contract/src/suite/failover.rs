@@ -3,91 +3,91 @@
 
 use units::{NodeId, Term};
 
-use super::peers::{ask, isolate, others, status};
+use super::peers::{isolate, others, request_read_index, status};
 use super::{
-    Cluster, ELECTION_TIMEOUT, HEARTBEAT, Make, Member, commands, effects, elect, propose, rest,
-    started,
+    Cluster, ELECTION_TIMEOUT, HEARTBEAT, Make, Member, commands, elect, idle_for, propose,
+    start_cluster, take_effects,
 };
 use crate::{Body, Config, Effect, ReadPolicy, Role};
 
 /// A wrong report at one follower changes neither the leader nor the term.
 pub fn one_follower_that_forgets_deposes_nobody(make: Make) {
-    with_leader(make, 3, unchanged, |cluster, leader| {
+    with_leader(make, 3, with_defaults, |cluster, leader| {
         let term = status(cluster, leader).term;
         let followers = others(cluster, leader);
-        assert!(!forget(cluster, leader), "a leader does not forget itself");
-        assert!(forget(cluster, followers[0]));
-        assert!(!forget(cluster, followers[0]), "the leader is forgotten already");
+        assert!(!forget_leader(cluster, leader), "a leader does not forget itself");
+        assert!(forget_leader(cluster, followers[0]));
+        assert!(!forget_leader(cluster, followers[0]), "the leader is forgotten already");
         assert_eq!(status(cluster, followers[0]).leader, None);
         for id in cluster.ids() {
             campaign(cluster, id);
         }
-        assert_eq!(state(cluster, leader), (Role::Leader, term));
-        assert_eq!(state(cluster, followers[0]), (Role::PreCandidate, term));
-        assert_eq!(state(cluster, followers[1]), (Role::Follower, term));
-        rest(cluster, 1);
+        assert_eq!(role_and_term(cluster, leader), (Role::Leader, term));
+        assert_eq!(role_and_term(cluster, followers[0]), (Role::PreCandidate, term));
+        assert_eq!(role_and_term(cluster, followers[1]), (Role::Follower, term));
+        idle_for(cluster, 1);
         for id in cluster.ids() {
             let status = status(cluster, id);
             assert_eq!((status.term, status.leader), (term, Some(leader)), "at {id}");
         }
         // The leader's messages have made the follower ignore candidates again.
         campaign(cluster, followers[0]);
-        assert_eq!(state(cluster, followers[0]), (Role::Follower, term));
+        assert_eq!(role_and_term(cluster, followers[0]), (Role::Follower, term));
     });
 }
 
 /// When a quorum has forgotten the leader, an election takes no time.
 pub fn a_quorum_that_forgets_elects_at_once(make: Make) {
     for voters in [3, 5] {
-        with_leader(make, voters, unchanged, |cluster, old| {
+        with_leader(make, voters, with_defaults, |cluster, old| {
             let term = status(cluster, old).term;
-            let left = others(cluster, old);
+            let survivors = others(cluster, old);
             cluster.member(old).crash(usize::MAX);
-            for id in &left[..=left.len() / 2] {
-                assert!(forget(cluster, *id));
+            for id in &survivors[..=survivors.len() / 2] {
+                assert!(forget_leader(cluster, *id));
             }
-            campaign(cluster, left[0]);
-            assert_eq!(state(cluster, left[0]), (Role::Leader, term.next()));
-            propose(cluster, left[0], &["a"]).expect("the member leads");
+            campaign(cluster, survivors[0]);
+            assert_eq!(role_and_term(cluster, survivors[0]), (Role::Leader, term.next()));
+            propose(cluster, survivors[0], &["a"]).expect("the member leads");
             cluster.run();
-            assert_eq!(commands(cluster, left[0]), ["a"]);
+            assert_eq!(commands(cluster, survivors[0]), ["a"]);
         });
     }
 }
 
 /// A member can campaign early again while it waits for pre-votes, and while it waits for votes.
 pub fn an_early_campaign_can_be_repeated(make: Make) {
-    with_leader(make, 3, unchanged, |cluster, old| {
+    with_leader(make, 3, with_defaults, |cluster, old| {
         let term = status(cluster, old).term;
-        let left = others(cluster, old);
-        let (candidate, voter) = (left[0], left[1]);
+        let survivors = others(cluster, old);
+        let (candidate, voter) = (survivors[0], survivors[1]);
         cluster.member(old).crash(usize::MAX);
-        assert!(forget(cluster, candidate));
+        assert!(forget_leader(cluster, candidate));
         campaign(cluster, candidate);
-        assert_eq!(state(cluster, candidate), (Role::PreCandidate, term));
+        assert_eq!(role_and_term(cluster, candidate), (Role::PreCandidate, term));
 
-        assert!(forget(cluster, voter));
+        assert!(forget_leader(cluster, voter));
         cluster.held_disks.insert(voter);
         campaign(cluster, candidate);
-        assert_eq!(state(cluster, candidate), (Role::Candidate, term.next()));
+        assert_eq!(role_and_term(cluster, candidate), (Role::Candidate, term.next()));
 
         // The vote is lost, because it never becomes durable.
         cluster.member(voter).crash(0);
         cluster.held_disks.clear();
         cluster.with(voter, Member::start);
         campaign(cluster, candidate);
-        assert_eq!(state(cluster, candidate), (Role::Leader, term.next().next()));
+        assert_eq!(role_and_term(cluster, candidate), (Role::Leader, term.next().next()));
     });
 }
 
 /// An early campaign without answers does not delay the ordinary election.
 pub fn an_early_campaign_leaves_the_timer_running(make: Make) {
-    with_leader(make, 3, unchanged, |cluster, leader| {
+    with_leader(make, 3, with_defaults, |cluster, leader| {
         let follower = others(cluster, leader)[0];
         isolate(cluster, follower);
         let deadline = cluster.member(follower).deadline();
         cluster.skip(&[follower], HEARTBEAT);
-        assert!(forget(cluster, follower));
+        assert!(forget_leader(cluster, follower));
         campaign(cluster, follower);
         assert_eq!(status(cluster, follower).role, Role::PreCandidate);
         assert_eq!(cluster.member(follower).deadline(), deadline);
@@ -96,11 +96,12 @@ pub fn an_early_campaign_leaves_the_timer_running(make: Make) {
 
 /// A follower keeps its leader if reads rely on a lease, or if a wrong report could depose it.
 pub fn a_leader_is_not_forgotten_if_that_is_unsafe(make: Make) {
-    let settings: [fn(&mut Config); 3] = [by_lease, without_pre_votes, without_check_quorum];
+    let settings: [fn(&mut Config); 3] =
+        [with_lease_reads, without_pre_votes, without_check_quorum];
     for adjust in settings {
         with_leader(make, 3, adjust, |cluster, leader| {
             let follower = others(cluster, leader)[0];
-            assert!(!forget(cluster, follower));
+            assert!(!forget_leader(cluster, follower));
             campaign(cluster, follower);
             let status = status(cluster, follower);
             assert_eq!((status.role, status.leader), (Role::Follower, Some(leader)));
@@ -120,29 +121,29 @@ pub fn an_early_campaign_needs_pre_votes_and_check_quorum(make: Make) {
             assert_eq!(status(cluster, follower).role, expected);
         });
     };
-    check(unchanged, Role::PreCandidate);
+    check(with_defaults, Role::PreCandidate);
     check(without_pre_votes, Role::Follower);
     check(without_check_quorum, Role::Follower);
 }
 
 /// While the leader's writes never finish, its followers commit, and one of them can take over.
 pub fn a_transfer_needs_no_write_of_the_leader(make: Make) {
-    with_leader(make, 3, unchanged, |cluster, old| {
+    with_leader(make, 3, with_defaults, |cluster, old| {
         let followers = others(cluster, old);
-        let chosen = followers[0];
+        let transferee = followers[0];
         cluster.held_disks.insert(old);
         propose(cluster, old, &["a"]).expect("the member leads");
-        rest(cluster, 1);
-        assert_eq!(commands(cluster, chosen), ["a"]);
+        idle_for(cluster, 1);
+        assert_eq!(commands(cluster, transferee), ["a"]);
 
-        let begun = cluster.call(old, |machine, now| machine.transfer(now, chosen));
-        assert_eq!(begun, Some(Ok(())));
+        let result = cluster.call(old, |machine, now| machine.transfer(now, transferee));
+        assert_eq!(result, Some(Ok(())));
         cluster.run();
-        assert_eq!(cluster.leader(), Some(chosen));
-        assert_eq!(status(cluster, old).leader, Some(chosen));
-        propose(cluster, chosen, &["b"]).expect("the member leads");
-        rest(cluster, 3);
-        assert_eq!(cluster.leader(), Some(chosen));
+        assert_eq!(cluster.leader(), Some(transferee));
+        assert_eq!(status(cluster, old).leader, Some(transferee));
+        propose(cluster, transferee, &["b"]).expect("the member leads");
+        idle_for(cluster, 3);
+        assert_eq!(cluster.leader(), Some(transferee));
         for id in followers {
             assert_eq!(commands(cluster, id), ["a", "b"], "at {id}");
         }
@@ -152,7 +153,7 @@ pub fn a_transfer_needs_no_write_of_the_leader(make: Make) {
 
 /// Writes and reads finish without any timeout while one follower answers nothing.
 pub fn a_silent_follower_delays_nothing(make: Make) {
-    with_leader(make, 3, unchanged, |cluster, leader| {
+    with_leader(make, 3, with_defaults, |cluster, leader| {
         let followers = others(cluster, leader);
         isolate(cluster, followers[0]);
         for (count, id) in [(1, leader), (2, followers[1])] {
@@ -160,10 +161,10 @@ pub fn a_silent_follower_delays_nothing(make: Make) {
             cluster.run();
             assert_eq!(commands(cluster, id).len(), count, "at {id}");
             cluster.seen.clear();
-            ask(cluster, id, id.0);
+            request_read_index(cluster, id, id.0);
             cluster.run();
             let is_ready = |effect: &Effect| matches!(effect, Effect::ReadReady { .. });
-            assert!(effects(cluster, id).iter().any(is_ready), "at {id}");
+            assert!(take_effects(cluster, id).iter().any(is_ready), "at {id}");
         }
     });
 }
@@ -171,30 +172,30 @@ pub fn a_silent_follower_delays_nothing(make: Make) {
 /// A former leader whose disk stalls acknowledges nothing. Its successor does not send it the same
 /// entries again with each read.
 pub fn reads_do_not_flood_a_stalled_follower(make: Make) {
-    with_leader(make, 3, unchanged, |cluster, old| {
-        let chosen = others(cluster, old)[0];
+    with_leader(make, 3, with_defaults, |cluster, old| {
+        let transferee = others(cluster, old)[0];
         cluster.held_disks.insert(old);
-        let begun = cluster.call(old, |machine, now| machine.transfer(now, chosen));
-        assert_eq!(begun, Some(Ok(())));
+        let result = cluster.call(old, |machine, now| machine.transfer(now, transferee));
+        assert_eq!(result, Some(Ok(())));
         cluster.run();
-        propose(cluster, chosen, &["a"]).expect("the member leads");
+        propose(cluster, transferee, &["a"]).expect("the member leads");
         cluster.run();
 
         cluster.seen.clear();
         for ticket in 1..=10 {
-            ask(cluster, chosen, ticket);
+            request_read_index(cluster, transferee, ticket);
             cluster.run();
         }
         let is_append = |effect: &Effect| match effect {
             Effect::Send(sent) => sent.to == old && matches!(sent.body, Body::Append { .. }),
             _ => false,
         };
-        let appends = effects(cluster, chosen).into_iter().filter(is_append).count();
+        let appends = take_effects(cluster, transferee).into_iter().filter(is_append).count();
         assert!(appends <= 1, "ten reads have caused {appends} messages with entries");
 
         cluster.held_disks.clear();
         cluster.run();
-        rest(cluster, 1);
+        idle_for(cluster, 1);
         assert_eq!(commands(cluster, old), ["a"]);
     });
 }
@@ -206,7 +207,7 @@ fn with_leader(
     adjust: fn(&mut Config),
     test: impl FnOnce(&mut Cluster, NodeId),
 ) {
-    let mut cluster = started(make, voters, adjust);
+    let mut cluster = start_cluster(make, voters, adjust);
     let timing = cluster.call(NodeId(1), |machine, _| machine.failover_timing());
     if let Some(timing) = timing.expect("the member runs") {
         assert_eq!((timing.heartbeat, timing.election_timeout), (HEARTBEAT, ELECTION_TIMEOUT));
@@ -215,9 +216,9 @@ fn with_leader(
     }
 }
 
-fn unchanged(_: &mut Config) {}
+fn with_defaults(_: &mut Config) {}
 
-fn by_lease(config: &mut Config) {
+fn with_lease_reads(config: &mut Config) {
     config.reads = ReadPolicy::Lease;
 }
 
@@ -229,7 +230,7 @@ fn without_check_quorum(config: &mut Config) {
     config.check_quorum = false;
 }
 
-fn forget(cluster: &mut Cluster, id: NodeId) -> bool {
+fn forget_leader(cluster: &mut Cluster, id: NodeId) -> bool {
     cluster.call(id, |machine, now| machine.forget_leader(now)).expect("the member runs")
 }
 
@@ -239,7 +240,7 @@ fn campaign(cluster: &mut Cluster, id: NodeId) {
     cluster.run();
 }
 
-fn state(cluster: &mut Cluster, id: NodeId) -> (Role, Term) {
+fn role_and_term(cluster: &mut Cluster, id: NodeId) -> (Role, Term) {
     let leadership = cluster.call(id, |machine, _| machine.leadership()).expect("the member runs");
     (leadership.role, leadership.term)
 }

@@ -36,8 +36,8 @@ impl Image {
 
     /// The entry at the index, if the log contains it.
     pub fn entry(&self, index: Index) -> Option<&Entry> {
-        let place = index.0.checked_sub(self.head.index.0 + 1)?;
-        self.entries.get(usize::try_from(place).ok()?)
+        let offset = index.0.checked_sub(self.head.index.0 + 1)?;
+        self.entries.get(usize::try_from(offset).ok()?)
     }
 
     /// The term at the index, if the log contains the entry or it is the head.
@@ -96,7 +96,7 @@ impl Image {
 
 /// Work of the disk, done in order.
 #[derive(Clone, Debug)]
-enum Work {
+enum DiskOperation {
     Append { ticket: WriteTicket, entries: Vec<Entry>, state: Option<HardState> },
     Install(Marker),
 }
@@ -114,7 +114,7 @@ pub struct Member {
     pub disk: Image,
     /// The log with all writes, durable or not. The machine has the same in memory.
     pub given: Image,
-    work: VecDeque<Work>,
+    disk_queue: VecDeque<DiskOperation>,
     applies: VecDeque<Vec<Entry>>,
     log_reads: VecDeque<(Index, Index, usize)>,
     /// The entries applied since the last installed snapshot, in order.
@@ -124,7 +124,7 @@ pub struct Member {
     /// The applied index as a crash would leave it.
     pub engine_durable: Index,
     /// The configuration from each index on.
-    confs: BTreeMap<Index, ConfState>,
+    configurations: BTreeMap<Index, ConfState>,
 }
 
 impl Member {
@@ -138,13 +138,13 @@ impl Member {
             now: Time::ZERO,
             disk: Image::default(),
             given: Image::default(),
-            work: VecDeque::new(),
+            disk_queue: VecDeque::new(),
             applies: VecDeque::new(),
             log_reads: VecDeque::new(),
             history: Vec::new(),
             applied: Position::default(),
             engine_durable: Index(0),
-            confs: BTreeMap::from([(Index(0), conf)]),
+            configurations: BTreeMap::from([(Index(0), conf)]),
         }
     }
 
@@ -155,7 +155,7 @@ impl Member {
 
     /// The configuration after this entry was applied, as far as this member knows.
     pub fn conf_at(&self, index: Index) -> ConfState {
-        let (_, conf) = self.confs.range(..=index).next_back().expect("index 0 has one");
+        let (_, conf) = self.configurations.range(..=index).next_back().expect("index 0 has one");
         conf.clone()
     }
 
@@ -164,7 +164,7 @@ impl Member {
         assert!(self.machine.is_none(), "the member runs already");
         let applied = self.engine_durable;
         let conf_state = self.conf_at(applied);
-        self.confs.retain(|index, _| *index <= applied);
+        self.configurations.retain(|index, _| *index <= applied);
         self.history.retain(|entry| entry.index <= applied);
         let term = self.disk.term(applied).expect("the log contains the engine's applied index");
         self.applied = Position { term, index: applied };
@@ -177,10 +177,10 @@ impl Member {
     /// unfinished writes become durable before that.
     pub fn crash(&mut self, writes_kept: usize) {
         self.machine = None;
-        for _ in 0..writes_kept.min(self.work.len()) {
+        for _ in 0..writes_kept.min(self.disk_queue.len()) {
             self.finish_write();
         }
-        self.work.clear();
+        self.disk_queue.clear();
         self.applies.clear();
         self.log_reads.clear();
     }
@@ -208,10 +208,16 @@ impl Member {
         match effect.clone() {
             Effect::Append { ticket, entries, hard_state, .. } => {
                 self.given.append(&entries, hard_state);
-                self.work.push_back(Work::Append { ticket, entries, state: hard_state });
+                self.disk_queue.push_back(DiskOperation::Append {
+                    ticket,
+                    entries,
+                    state: hard_state,
+                });
             }
             Effect::Apply { entries } => self.applies.push_back(entries),
-            Effect::InstallSnapshot { marker } => self.work.push_back(Work::Install(marker)),
+            Effect::InstallSnapshot { marker } => {
+                self.disk_queue.push_back(DiskOperation::Install(marker))
+            }
             Effect::ReadLog { first, last, bytes_max } => {
                 self.log_reads.push_back((first, last, bytes_max));
             }
@@ -221,7 +227,7 @@ impl Member {
 
     /// The number of unfinished writes.
     pub fn writes(&self) -> usize {
-        self.work.len()
+        self.disk_queue.len()
     }
 
     /// The number of groups that wait to be applied.
@@ -237,10 +243,10 @@ impl Member {
     /// Finishes the oldest writes and reports them to the machine in one call.
     pub fn sync(&mut self, writes: usize) {
         let mut newest = None;
-        for _ in 0..writes.min(self.work.len()) {
+        for _ in 0..writes.min(self.disk_queue.len()) {
             match self.finish_write() {
-                Work::Append { ticket, .. } => newest = Some(ticket),
-                Work::Install(marker) => {
+                DiskOperation::Append { ticket, .. } => newest = Some(ticket),
+                DiskOperation::Install(marker) => {
                     if let Some(ticket) = newest.take() {
                         self.call(|machine, now| machine.persisted(now, ticket));
                     }
@@ -253,22 +259,22 @@ impl Member {
         }
     }
 
-    fn finish_write(&mut self) -> Work {
-        let work = self.work.pop_front().expect("a write is unfinished");
-        match &work {
-            Work::Append { entries, state, .. } => self.disk.append(entries, *state),
-            Work::Install(marker) => {
+    fn finish_write(&mut self) -> DiskOperation {
+        let operation = self.disk_queue.pop_front().expect("a write is unfinished");
+        match &operation {
+            DiskOperation::Append { entries, state, .. } => self.disk.append(entries, *state),
+            DiskOperation::Install(marker) => {
                 let index = marker.position.index;
                 self.applies.clear();
                 self.history.clear();
                 self.applied = marker.position;
                 self.engine_durable = index;
-                self.confs.insert(index, marker.conf_state.clone());
+                self.configurations.insert(index, marker.conf_state.clone());
                 self.disk.install(marker.position);
                 self.given.install(marker.position);
             }
         }
-        work
+        operation
     }
 
     /// Applies the oldest group of entries that was handed out.
@@ -280,7 +286,7 @@ impl Member {
             if entry.kind != EntryKind::Normal {
                 let change = decode(&entry.data);
                 let conf = self.call(|machine, now| machine.apply_change(now, &change));
-                self.confs.insert(entry.index, conf.expect("the member runs"));
+                self.configurations.insert(entry.index, conf.expect("the member runs"));
             }
         }
         self.history.extend_from_slice(&entries);
@@ -297,7 +303,8 @@ impl Member {
     /// Trims the log up to the index, which the engine must hold durably.
     pub fn trim(&mut self, index: Index) {
         assert!(index <= self.engine_durable, "the engine may still need entries up to {index}");
-        if index <= self.disk.head.index || self.work.iter().any(|w| matches!(w, Work::Install(_)))
+        if index <= self.disk.head.index
+            || self.disk_queue.iter().any(|w| matches!(w, DiskOperation::Install(_)))
         {
             return;
         }
@@ -338,14 +345,14 @@ impl Member {
 
 /// Encodes a configuration change, written like `add 4` or `explicit: remove 1, learn 5`. The empty
 /// string is a change without steps.
-pub fn encode(words: &str) -> Bytes {
-    Bytes::copy_from_slice(words.as_bytes())
+pub fn encode(text: &str) -> Bytes {
+    Bytes::copy_from_slice(text.as_bytes())
 }
 
 fn decode(data: &Bytes) -> Change {
-    let words = core::str::from_utf8(data).expect("a change is UTF-8 text");
-    let (transition, steps) = match words.split_once(':') {
-        None => (Transition::Auto, words),
+    let text = core::str::from_utf8(data).expect("a change is UTF-8 text");
+    let (transition, steps) = match text.split_once(':') {
+        None => (Transition::Auto, text),
         Some(("auto", steps)) => (Transition::Auto, steps),
         Some(("implicit", steps)) => (Transition::JointImplicit, steps),
         Some(("explicit", steps)) => (Transition::JointExplicit, steps),
@@ -355,8 +362,8 @@ fn decode(data: &Bytes) -> Change {
     Change { transition, steps: steps.map(step).collect() }
 }
 
-fn step(words: &str) -> ChangeStep {
-    let (kind, node) = words.split_once(' ').expect("a step has a kind and a member");
+fn step(text: &str) -> ChangeStep {
+    let (kind, node) = text.split_once(' ').expect("a step has a kind and a member");
     let kind = match kind {
         "add" => ConfChangeKind::AddNode,
         "learn" => ConfChangeKind::AddLearnerNode,

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use units::{EntryKind, Index, NodeId, Term};
 
 use super::{
-    Cluster, ELECTION_TIMEOUT, HEARTBEAT, Make, Member, Seen, commands, config, effects, elect,
-    encode, led, propose, rest, started,
+    Cluster, ELECTION_TIMEOUT, HEARTBEAT, Make, Member, Seen, commands, config, elect, encode,
+    idle_for, propose, start_cluster, start_with_leader, take_effects,
 };
 use crate::{Body, Effect, Message, PeerState, ReadTicket, Role, Status};
 
@@ -15,8 +15,8 @@ pub(super) fn status(cluster: &mut Cluster, id: NodeId) -> Status {
     cluster.member(id).status().expect("the member runs")
 }
 
-pub(super) fn others(cluster: &Cluster, but: NodeId) -> Vec<NodeId> {
-    cluster.ids().into_iter().filter(|id| *id != but).collect()
+pub(super) fn others(cluster: &Cluster, except: NodeId) -> Vec<NodeId> {
+    cluster.ids().into_iter().filter(|id| *id != except).collect()
 }
 
 pub(super) fn isolate(cluster: &mut Cluster, id: NodeId) {
@@ -25,41 +25,41 @@ pub(super) fn isolate(cluster: &mut Cluster, id: NodeId) {
     }
 }
 
-fn change(cluster: &mut Cluster, id: NodeId, kind: EntryKind, words: &str) {
-    let data = encode(words);
-    let taken = cluster.call(id, |machine, now| machine.propose_change(now, kind, data));
-    assert_eq!(taken, Some(Ok(())), "{words}");
+fn propose_change(cluster: &mut Cluster, id: NodeId, kind: EntryKind, text: &str) {
+    let data = encode(text);
+    let result = cluster.call(id, |machine, now| machine.propose_change(now, kind, data));
+    assert_eq!(result, Some(Ok(())), "{text}");
     cluster.run();
 }
 
 /// Waits until another member leads while `old` is cut off.
-fn succeed(cluster: &mut Cluster, old: NodeId) -> NodeId {
-    let rest = others(cluster, old);
+fn wait_for_new_leader(cluster: &mut Cluster, old: NodeId) -> NodeId {
+    let remaining = others(cluster, old);
     for _ in 0..100 {
-        cluster.elapse(&rest, HEARTBEAT);
+        cluster.elapse(&remaining, HEARTBEAT);
         let leads = |id: &&NodeId| {
             let status = cluster.members[*id].status();
             status.is_some_and(|status| status.role == Role::Leader)
         };
-        if let Some(leader) = rest.iter().find(leads) {
+        if let Some(leader) = remaining.iter().find(leads) {
             return *leader;
         }
     }
     panic!("no member has succeeded {old} as leader");
 }
 
-pub(super) fn ask(cluster: &mut Cluster, id: NodeId, ticket: u64) {
+pub(super) fn request_read_index(cluster: &mut Cluster, id: NodeId, ticket: u64) {
     let ticket = ReadTicket(ticket);
-    let asked = cluster.call(id, |machine, now| machine.read_index(now, ticket));
-    assert_eq!(asked, Some(Ok(())));
+    let result = cluster.call(id, |machine, now| machine.read_index(now, ticket));
+    assert_eq!(result, Some(Ok(())));
 }
 
 /// Every member applies the same entries and knows the leader.
 pub fn entries_reach_everybody(make: Make) {
-    let (mut cluster, leader) = led(make, 5);
+    let (mut cluster, leader) = start_with_leader(make, 5);
     propose(&mut cluster, leader, &["a", "b"]).expect("the member leads");
     propose(&mut cluster, leader, &["c"]).expect("the member leads");
-    rest(&mut cluster, 1);
+    idle_for(&mut cluster, 1);
     for id in cluster.ids() {
         assert_eq!(commands(&mut cluster, id), ["a", "b", "c"], "at {id}");
         assert_eq!(status(&mut cluster, id).leader, Some(leader));
@@ -69,13 +69,13 @@ pub fn entries_reach_everybody(make: Make) {
 
 /// A leader without a quorum commits nothing, no matter how long it waits.
 pub fn a_leader_without_quorum_commits_nothing(make: Make) {
-    let (mut cluster, leader) = led(make, 3);
+    let (mut cluster, leader) = start_with_leader(make, 3);
     for other in others(&cluster, leader) {
         cluster.member(other).crash(usize::MAX);
     }
     let commit = status(&mut cluster, leader).commit;
     propose(&mut cluster, leader, &["x"]).expect("the member still leads");
-    rest(&mut cluster, 5);
+    idle_for(&mut cluster, 5);
     assert_eq!(status(&mut cluster, leader).commit, commit);
     assert!(commands(&mut cluster, leader).is_empty());
 }
@@ -83,7 +83,7 @@ pub fn a_leader_without_quorum_commits_nothing(make: Make) {
 /// A peer that has lost acknowledged entries rejects every message. The leader continues without
 /// it, and does not answer each rejection with another message.
 pub fn a_leader_is_calm_if_a_peer_loses_entries(make: Make) {
-    let (mut cluster, leader) = led(make, 3);
+    let (mut cluster, leader) = start_with_leader(make, 3);
     let peer = others(&cluster, leader)[0];
     let copy = cluster.member(peer).disk.clone();
     propose(&mut cluster, leader, &["a"]).expect("the member leads");
@@ -93,13 +93,13 @@ pub fn a_leader_is_calm_if_a_peer_loses_entries(make: Make) {
     cluster.with(peer, Member::start);
     propose(&mut cluster, leader, &["b"]).expect("the member leads");
     // This panics if the members exchange messages without end.
-    rest(&mut cluster, 1);
+    idle_for(&mut cluster, 1);
     assert_eq!(commands(&mut cluster, leader), ["a", "b"]);
 }
 
 /// Committed entries survive a change of leaders, and the new leader continues after them.
 pub fn what_is_committed_outlives_its_leader(make: Make) {
-    let (mut cluster, first) = led(make, 3);
+    let (mut cluster, first) = start_with_leader(make, 3);
     propose(&mut cluster, first, &["a"]).expect("the member leads");
     cluster.run();
     cluster.member(first).crash(usize::MAX);
@@ -109,7 +109,7 @@ pub fn what_is_committed_outlives_its_leader(make: Make) {
     cluster.run();
     cluster.member(first).flush_engine();
     cluster.with(first, Member::start);
-    rest(&mut cluster, 3);
+    idle_for(&mut cluster, 3);
     for id in cluster.ids() {
         assert_eq!(commands(&mut cluster, id), ["a", "b"], "at {id}");
     }
@@ -118,12 +118,12 @@ pub fn what_is_committed_outlives_its_leader(make: Make) {
 /// The caller may report a timeout right after a message and before it polls. If that message made
 /// the member leader, the timeout must not end its leadership.
 pub fn an_election_and_a_timeout_may_come_together(make: Make) {
-    let (mut cluster, old) = led(make, 3);
-    rest(&mut cluster, 3);
+    let (mut cluster, old) = start_with_leader(make, 3);
+    idle_for(&mut cluster, 3);
     cluster.member(old).crash(usize::MAX);
-    let left = others(&cluster, old);
-    let candidate = left[0];
-    cluster.skip(&left, ELECTION_TIMEOUT * 2);
+    let survivors = others(&cluster, old);
+    let candidate = survivors[0];
+    cluster.skip(&survivors, ELECTION_TIMEOUT * 2);
     cluster.time_out(candidate);
     while !cluster.network.is_empty() {
         for message in core::mem::take(&mut cluster.network) {
@@ -138,7 +138,7 @@ pub fn an_election_and_a_timeout_may_come_together(make: Make) {
                 }
             });
         }
-        for id in &left {
+        for id in &survivors {
             cluster.with(*id, |member| member.sync(usize::MAX));
         }
     }
@@ -148,7 +148,7 @@ pub fn an_election_and_a_timeout_may_come_together(make: Make) {
 
 /// After all members have crashed, every answered entry is still there.
 pub fn all_may_restart_at_once(make: Make) {
-    let (mut cluster, leader) = led(make, 3);
+    let (mut cluster, leader) = start_with_leader(make, 3);
     propose(&mut cluster, leader, &["a", "b"]).expect("the member leads");
     cluster.run();
     assert_eq!(commands(&mut cluster, leader), ["a", "b"]);
@@ -160,7 +160,7 @@ pub fn all_may_restart_at_once(make: Make) {
     }
     let leader = elect(&mut cluster);
     propose(&mut cluster, leader, &["c"]).expect("the member leads");
-    rest(&mut cluster, 1);
+    idle_for(&mut cluster, 1);
     for id in cluster.ids() {
         assert_eq!(commands(&mut cluster, id), ["a", "b", "c"], "at {id}");
     }
@@ -168,7 +168,7 @@ pub fn all_may_restart_at_once(make: Make) {
 
 /// A member whose disk hangs sends no acknowledgement and no vote.
 pub fn a_follower_promises_only_what_is_durable(make: Make) {
-    let (mut cluster, leader) = led(make, 3);
+    let (mut cluster, leader) = start_with_leader(make, 3);
     let slow = others(&cluster, leader)[0];
     cluster.held_disks.insert(slow);
     let before = cluster.member(slow).disk.last().index;
@@ -179,7 +179,7 @@ pub fn a_follower_promises_only_what_is_durable(make: Make) {
     let fast: Vec<_> = others(&cluster, leader).into_iter().filter(|id| *id != slow).collect();
     cluster.member(slow).now = cluster.member(slow).now + ELECTION_TIMEOUT * 2;
     cluster.elapse(&fast, ELECTION_TIMEOUT * 4);
-    for effect in effects(&mut cluster, slow) {
+    for effect in take_effects(&mut cluster, slow) {
         let Effect::Send(message) = effect else { continue };
         match message.body {
             Body::AppendAccepted { matched } => assert!(matched <= before, "{message:?}"),
@@ -196,16 +196,16 @@ pub fn a_follower_promises_only_what_is_durable(make: Make) {
 
 /// A follower forwards proposals and reads to its leader.
 pub fn followers_pass_on_what_they_are_asked(make: Make) {
-    let (mut cluster, leader) = led(make, 3);
+    let (mut cluster, leader) = start_with_leader(make, 3);
     let follower = others(&cluster, leader)[0];
     propose(&mut cluster, follower, &["x"]).expect("the follower knows its leader");
-    rest(&mut cluster, 1);
+    idle_for(&mut cluster, 1);
     assert_eq!(commands(&mut cluster, follower), ["x"]);
     let applied = cluster.member(leader).applied.index;
-    effects(&mut cluster, follower);
-    ask(&mut cluster, follower, 1);
+    take_effects(&mut cluster, follower);
+    request_read_index(&mut cluster, follower, 1);
     cluster.run();
-    let ready = effects(&mut cluster, follower).into_iter().find_map(|effect| match effect {
+    let ready = take_effects(&mut cluster, follower).into_iter().find_map(|effect| match effect {
         Effect::ReadReady { index, .. } => Some(index),
         _ => None,
     });
@@ -215,35 +215,35 @@ pub fn followers_pass_on_what_they_are_asked(make: Make) {
 /// A leader that was replaced without noticing it answers no read. It reports the read as lost when
 /// it steps down.
 pub fn a_stale_leader_answers_no_read(make: Make) {
-    let (mut cluster, old) = led(make, 3);
+    let (mut cluster, old) = start_with_leader(make, 3);
     isolate(&mut cluster, old);
-    let new = succeed(&mut cluster, old);
+    let new = wait_for_new_leader(&mut cluster, old);
     propose(&mut cluster, new, &["newer"]).expect("the member leads");
     cluster.run();
-    effects(&mut cluster, old);
-    ask(&mut cluster, old, 1);
+    take_effects(&mut cluster, old);
+    request_read_index(&mut cluster, old, 1);
     cluster.run();
     cluster.cut.clear();
-    rest(&mut cluster, 3);
-    let answers: Vec<_> = effects(&mut cluster, old)
+    idle_for(&mut cluster, 3);
+    let outcomes: Vec<_> = take_effects(&mut cluster, old)
         .into_iter()
         .filter(|it| matches!(it, Effect::ReadReady { .. } | Effect::ReadLost { .. }))
         .collect();
-    assert_eq!(answers, [Effect::ReadLost { ticket: ReadTicket(1) }]);
+    assert_eq!(outcomes, [Effect::ReadLost { ticket: ReadTicket(1) }]);
 }
 
 /// A learner gets read indexes, but it and the leader are no quorum.
 pub fn a_learner_reads_only_through_a_quorum(make: Make) {
-    let (mut cluster, old) = led(make, 3);
+    let (mut cluster, old) = start_with_leader(make, 3);
     let (voters, learner) = (others(&cluster, old), NodeId(4));
-    change(&mut cluster, old, EntryKind::ConfChange, "learn 4");
+    propose_change(&mut cluster, old, EntryKind::ConfChange, "learn 4");
     cluster.add(config(learner));
-    rest(&mut cluster, 1);
+    idle_for(&mut cluster, 1);
     let read = |cluster: &mut Cluster, ticket| {
-        effects(cluster, learner);
-        ask(cluster, learner, ticket);
+        take_effects(cluster, learner);
+        request_read_index(cluster, learner, ticket);
         cluster.run();
-        effects(cluster, learner).into_iter().find_map(|effect| match effect {
+        take_effects(cluster, learner).into_iter().find_map(|effect| match effect {
             Effect::ReadReady { index, .. } => Some(index),
             _ => None,
         })
@@ -259,7 +259,7 @@ pub fn a_learner_reads_only_through_a_quorum(make: Make) {
 
 /// A leader that receives nothing from a quorum steps down by itself.
 pub fn a_stale_leader_steps_down(make: Make) {
-    let (mut cluster, leader) = led(make, 3);
+    let (mut cluster, leader) = start_with_leader(make, 3);
     isolate(&mut cluster, leader);
     cluster.elapse(&[leader], ELECTION_TIMEOUT * 3);
     let status = status(&mut cluster, leader);
@@ -268,49 +268,49 @@ pub fn a_stale_leader_steps_down(make: Make) {
 
 /// A member that returns after a long time follows the leader in the current term.
 pub fn a_returning_member_raises_no_term(make: Make) {
-    let (mut cluster, leader) = led(make, 3);
-    let away = others(&cluster, leader)[0];
+    let (mut cluster, leader) = start_with_leader(make, 3);
+    let absent = others(&cluster, leader)[0];
     let term = status(&mut cluster, leader).term;
-    isolate(&mut cluster, away);
-    rest(&mut cluster, 10);
+    isolate(&mut cluster, absent);
+    idle_for(&mut cluster, 10);
     cluster.cut.clear();
-    rest(&mut cluster, 2);
-    let status = status(&mut cluster, away);
+    idle_for(&mut cluster, 2);
+    let status = status(&mut cluster, absent);
     assert_eq!((status.term, status.leader), (term, Some(leader)));
 }
 
 /// The leader transfers its leadership to the requested voter.
 pub fn a_successor_is_chosen(make: Make) {
-    let (mut cluster, old) = led(make, 3);
+    let (mut cluster, old) = start_with_leader(make, 3);
     propose(&mut cluster, old, &["a"]).expect("the member leads");
     cluster.run();
-    let chosen = others(&cluster, old)[1];
-    let begun = cluster.call(old, |machine, now| machine.transfer(now, chosen));
-    assert_eq!(begun, Some(Ok(())));
+    let transferee = others(&cluster, old)[1];
+    let result = cluster.call(old, |machine, now| machine.transfer(now, transferee));
+    assert_eq!(result, Some(Ok(())));
     cluster.run();
-    rest(&mut cluster, 1);
-    assert_eq!(status(&mut cluster, chosen).role, Role::Leader);
-    assert_eq!(status(&mut cluster, old).leader, Some(chosen));
-    propose(&mut cluster, chosen, &["b"]).expect("the member leads");
-    rest(&mut cluster, 1);
+    idle_for(&mut cluster, 1);
+    assert_eq!(status(&mut cluster, transferee).role, Role::Leader);
+    assert_eq!(status(&mut cluster, old).leader, Some(transferee));
+    propose(&mut cluster, transferee, &["b"]).expect("the member leads");
+    idle_for(&mut cluster, 1);
     assert_eq!(commands(&mut cluster, old), ["a", "b"]);
 }
 
 /// A learner receives all entries before it counts. Once it is a voter, it is needed for a quorum.
 pub fn a_learner_becomes_a_voter(make: Make) {
-    let (mut cluster, leader) = led(make, 1);
+    let (mut cluster, leader) = start_with_leader(make, 1);
     let new = NodeId(2);
     propose(&mut cluster, leader, &["a"]).expect("the member leads");
-    change(&mut cluster, leader, EntryKind::ConfChange, "learn 2");
+    propose_change(&mut cluster, leader, EntryKind::ConfChange, "learn 2");
     let conf = status(&mut cluster, leader).conf_state;
     assert_eq!((conf.voters, conf.learners), (alloc::vec![leader], alloc::vec![new]));
     propose(&mut cluster, leader, &["b"]).expect("the member leads");
     cluster.run();
     assert_eq!(commands(&mut cluster, leader).last().map(|last| &last[..]), Some(&b"b"[..]));
     cluster.add(config(new));
-    rest(&mut cluster, 1);
+    idle_for(&mut cluster, 1);
     assert_eq!(cluster.members[&new].applied, cluster.members[&leader].applied);
-    change(&mut cluster, leader, EntryKind::ConfChange, "add 2");
+    propose_change(&mut cluster, leader, EntryKind::ConfChange, "add 2");
     assert_eq!(status(&mut cluster, leader).conf_state.voters, [leader, new]);
     cluster.member(new).crash(usize::MAX);
     propose(&mut cluster, leader, &["c"]).expect("the member leads");
@@ -323,13 +323,13 @@ pub fn a_learner_becomes_a_voter(make: Make) {
 /// end of its log. The new voter's log is longer then, but it does not know that it may campaign.
 /// It learns that from the old voter's vote request.
 pub fn a_new_voter_learns_that_it_is_one(make: Make) {
-    let (mut cluster, old) = led(make, 1);
+    let (mut cluster, old) = start_with_leader(make, 1);
     let new = NodeId(2);
-    change(&mut cluster, old, EntryKind::ConfChange, "learn 2");
+    propose_change(&mut cluster, old, EntryKind::ConfChange, "learn 2");
     cluster.add(config(new));
-    rest(&mut cluster, 1);
+    idle_for(&mut cluster, 1);
     cluster.held_disks.insert(old);
-    change(&mut cluster, old, EntryKind::ConfChange, "add 2");
+    propose_change(&mut cluster, old, EntryKind::ConfChange, "add 2");
     cluster.with(old, |member| member.sync(usize::MAX));
     propose(&mut cluster, old, &["x"]).expect("the member leads");
     cluster.run();
@@ -343,7 +343,7 @@ pub fn a_new_voter_learns_that_it_is_one(make: Make) {
     cluster.with(old, Member::start);
     let leader = elect(&mut cluster);
     propose(&mut cluster, leader, &["y"]).expect("the member leads");
-    rest(&mut cluster, 1);
+    idle_for(&mut cluster, 1);
     for id in [old, new] {
         assert_eq!(status(&mut cluster, id).conf_state.voters, [old, new]);
         assert_eq!(commands(&mut cluster, id).last().map(|last| &last[..]), Some(&b"y"[..]));
@@ -352,13 +352,18 @@ pub fn a_new_voter_learns_that_it_is_one(make: Make) {
 
 /// A removed voter is not needed for a quorum.
 pub fn a_removed_voter_is_not_needed(make: Make) {
-    let (mut cluster, leader) = led(make, 3);
+    let (mut cluster, leader) = start_with_leader(make, 3);
     let others = others(&cluster, leader);
-    change(&mut cluster, leader, EntryKind::ConfChange, &alloc::format!("remove {}", others[0]));
-    rest(&mut cluster, 1);
+    propose_change(
+        &mut cluster,
+        leader,
+        EntryKind::ConfChange,
+        &alloc::format!("remove {}", others[0]),
+    );
+    idle_for(&mut cluster, 1);
     cluster.member(others[0]).crash(usize::MAX);
     propose(&mut cluster, leader, &["x"]).expect("the member leads");
-    rest(&mut cluster, 1);
+    idle_for(&mut cluster, 1);
     assert_eq!(commands(&mut cluster, others[1]).last().map(|last| &last[..]), Some(&b"x"[..]));
     assert_eq!(status(&mut cluster, leader).conf_state.voters.len(), 2);
 }
@@ -367,10 +372,10 @@ pub fn a_removed_voter_is_not_needed(make: Make) {
 /// in a crash and began the same term again, it would write other entries at indexes that a learner
 /// has already received.
 pub fn a_term_is_durable_before_it_has_entries(make: Make) {
-    let (mut cluster, leader) = led(make, 1);
-    change(&mut cluster, leader, EntryKind::ConfChange, "learn 2");
+    let (mut cluster, leader) = start_with_leader(make, 1);
+    propose_change(&mut cluster, leader, EntryKind::ConfChange, "learn 2");
     cluster.add(config(NodeId(2)));
-    rest(&mut cluster, 1);
+    idle_for(&mut cluster, 1);
     cluster.member(leader).flush_engine();
     cluster.member(leader).crash(usize::MAX);
     cluster.held_disks.insert(leader);
@@ -378,135 +383,137 @@ pub fn a_term_is_durable_before_it_has_entries(make: Make) {
     cluster.run();
     propose(&mut cluster, leader, &["forgotten"]).ok();
     let before = cluster.member(leader).disk.last();
-    rest(&mut cluster, 3);
+    idle_for(&mut cluster, 3);
     assert_eq!(cluster.member(leader).given.last(), before, "the new term is not durable");
     assert_eq!(cluster.members[&NodeId(2)].given.last(), before);
     cluster.held_disks.clear();
     cluster.member(leader).crash(0);
     cluster.with(leader, Member::start);
-    rest(&mut cluster, 3);
+    idle_for(&mut cluster, 3);
     propose(&mut cluster, leader, &["x"]).expect("the member leads");
-    rest(&mut cluster, 1);
+    idle_for(&mut cluster, 1);
     assert_eq!(cluster.members[&NodeId(2)].history, cluster.members[&leader].history);
 }
 
 /// Several voters change at once through a joint configuration, which the leader leaves
 /// automatically.
 pub fn a_joint_change_is_left_by_itself(make: Make) {
-    let (mut cluster, leader) = led(make, 3);
+    let (mut cluster, leader) = start_with_leader(make, 3);
     let old = others(&cluster, leader);
     cluster.add(config(NodeId(4)));
     cluster.add(config(NodeId(5)));
-    let words = alloc::format!("add 4, add 5, remove {}, remove {}", old[0], old[1]);
-    change(&mut cluster, leader, EntryKind::ConfChangeV2, &words);
-    rest(&mut cluster, 1);
+    let text = alloc::format!("add 4, add 5, remove {}, remove {}", old[0], old[1]);
+    propose_change(&mut cluster, leader, EntryKind::ConfChangeV2, &text);
+    idle_for(&mut cluster, 1);
     let status = status(&mut cluster, leader);
     assert_eq!(status.conf_state.voters, [leader, NodeId(4), NodeId(5)]);
     assert!(!status.conf_state.is_joint() && !status.conf_state.auto_leave, "{status:?}");
     propose(&mut cluster, leader, &["x"]).expect("the member leads");
-    rest(&mut cluster, 1);
+    idle_for(&mut cluster, 1);
     assert_eq!(cluster.members[&NodeId(5)].applied, cluster.members[&leader].applied);
 }
 
 /// A peer that needs trimmed entries receives a snapshot, and later entries from the log.
 pub fn a_laggard_is_brought_back_by_a_snapshot(make: Make) {
-    let (mut cluster, leader) = led(make, 3);
-    let away = others(&cluster, leader)[0];
-    fall_behind(&mut cluster, leader, away);
+    let (mut cluster, leader) = start_with_leader(make, 3);
+    let absent = others(&cluster, leader)[0];
+    fall_behind(&mut cluster, leader, absent);
     cluster.cut.clear();
-    rest(&mut cluster, 2);
+    idle_for(&mut cluster, 2);
     propose(&mut cluster, leader, &["z"]).expect("the member leads");
-    rest(&mut cluster, 1);
-    let wanted = cluster
-        .seen
-        .iter()
-        .any(|seen| matches!(seen, Seen::Effect(_, Effect::SnapshotWanted { to }) if *to == away));
+    idle_for(&mut cluster, 1);
+    let wanted = cluster.seen.iter().any(
+        |seen| matches!(seen, Seen::Effect(_, Effect::SnapshotWanted { to }) if *to == absent),
+    );
     assert!(wanted, "the leader requested a snapshot");
-    assert_eq!(cluster.members[&away].applied, cluster.members[&leader].applied);
-    assert_eq!(commands(&mut cluster, away).last().map(|last| &last[..]), Some(&b"z"[..]));
+    assert_eq!(cluster.members[&absent].applied, cluster.members[&leader].applied);
+    assert_eq!(commands(&mut cluster, absent).last().map(|last| &last[..]), Some(&b"z"[..]));
 }
 
 /// The log may be trimmed while it is read for a peer. Then the leader does not know the entry
 /// before those that were read, so the peer receives a snapshot.
 pub fn a_log_may_be_trimmed_while_it_is_read(make: Make) {
-    let mut cluster = started(make, 3, |config| config.limits.cached_bytes_max = 0);
+    let mut cluster = start_cluster(make, 3, |config| config.limits.cached_bytes_max = 0);
     let leader = elect(&mut cluster);
-    let away = others(&cluster, leader)[0];
-    isolate(&mut cluster, away);
+    let absent = others(&cluster, leader)[0];
+    isolate(&mut cluster, absent);
     for command in ["w", "x", "y"] {
         propose(&mut cluster, leader, &[command]).expect("the member leads");
         cluster.run();
     }
     cluster.held_readers.insert(leader);
     cluster.cut.clear();
-    rest(&mut cluster, 1);
+    idle_for(&mut cluster, 1);
     let read = cluster.member(leader).begin_read();
     let (first, entries) = read.expect("the leader reads what the peer lacks");
     cluster.member(leader).flush_engine();
     cluster.with(leader, |member| member.trim(first));
     cluster.call(leader, |machine, now| machine.entries_read(now, first, entries));
     cluster.held_readers.clear();
-    rest(&mut cluster, 3);
-    assert_eq!(cluster.members[&away].applied, cluster.members[&leader].applied);
+    idle_for(&mut cluster, 3);
+    assert_eq!(cluster.members[&absent].applied, cluster.members[&leader].applied);
 }
 
 /// The leader requests a lost snapshot again after the first attempt has ended.
 pub fn a_lost_snapshot_is_wanted_again(make: Make) {
-    let (mut cluster, leader) = led(make, 3);
-    let away = others(&cluster, leader)[0];
-    fall_behind(&mut cluster, leader, away);
+    let (mut cluster, leader) = start_with_leader(make, 3);
+    let absent = others(&cluster, leader)[0];
+    fall_behind(&mut cluster, leader, absent);
     cluster.held_snapshots = true;
     cluster.cut.clear();
     cluster.seen.clear();
-    rest(&mut cluster, 3);
+    idle_for(&mut cluster, 3);
     assert_eq!(snapshots_wanted(&cluster), 1, "one at a time");
-    let peer = status(&mut cluster, leader).peers.into_iter().find(|peer| peer.id == away);
+    let peer = status(&mut cluster, leader).peers.into_iter().find(|peer| peer.id == absent);
     assert_eq!(peer.map(|peer| peer.state), Some(PeerState::Snapshot));
-    cluster.end_snapshot(leader, away, false);
+    cluster.end_snapshot(leader, absent, false);
     cluster.held_snapshots = false;
-    rest(&mut cluster, 3);
+    idle_for(&mut cluster, 3);
     assert!(snapshots_wanted(&cluster) > 1);
-    assert_eq!(cluster.members[&away].applied, cluster.members[&leader].applied);
+    assert_eq!(cluster.members[&absent].applied, cluster.members[&leader].applied);
 }
 
 /// While a snapshot is being installed, the node may still apply entries that were handed out
 /// before. The configuration changes in them apply to the configuration of that time.
 pub fn a_snapshot_is_not_mixed_with_what_came_before(make: Make) {
-    let (mut cluster, leader) = led(make, 3);
-    let away = others(&cluster, leader)[0];
-    cluster.held_appliers.insert(away);
-    change(&mut cluster, leader, EntryKind::ConfChange, "learn 4");
-    rest(&mut cluster, 1);
-    isolate(&mut cluster, away);
-    change(&mut cluster, leader, EntryKind::ConfChange, "remove 4");
-    change(&mut cluster, leader, EntryKind::ConfChange, "learn 5");
-    fall_behind(&mut cluster, leader, away);
-    cluster.held_disks.insert(away);
+    let (mut cluster, leader) = start_with_leader(make, 3);
+    let absent = others(&cluster, leader)[0];
+    cluster.held_appliers.insert(absent);
+    propose_change(&mut cluster, leader, EntryKind::ConfChange, "learn 4");
+    idle_for(&mut cluster, 1);
+    isolate(&mut cluster, absent);
+    propose_change(&mut cluster, leader, EntryKind::ConfChange, "remove 4");
+    propose_change(&mut cluster, leader, EntryKind::ConfChange, "learn 5");
+    fall_behind(&mut cluster, leader, absent);
+    cluster.held_disks.insert(absent);
     cluster.seen.clear();
     cluster.cut.clear();
-    rest(&mut cluster, 2);
+    idle_for(&mut cluster, 2);
     let installs = |effect: &Effect| matches!(effect, Effect::InstallSnapshot { .. });
-    assert!(effects(&mut cluster, away).iter().any(installs), "the member receives a snapshot");
-    while cluster.member(away).applies() > 0 {
-        cluster.with(away, Member::apply);
+    assert!(
+        take_effects(&mut cluster, absent).iter().any(installs),
+        "the member receives a snapshot"
+    );
+    while cluster.member(absent).applies() > 0 {
+        cluster.with(absent, Member::apply);
     }
-    let applied = cluster.member(away).applied.index;
-    let (here, there) = (&cluster.members[&away], &cluster.members[&leader]);
-    assert_eq!(here.conf_at(applied).learners, [NodeId(4)]);
-    assert_eq!(here.conf_at(applied), there.conf_at(applied));
+    let applied = cluster.member(absent).applied.index;
+    let (follower_member, leader_member) = (&cluster.members[&absent], &cluster.members[&leader]);
+    assert_eq!(follower_member.conf_at(applied).learners, [NodeId(4)]);
+    assert_eq!(follower_member.conf_at(applied), leader_member.conf_at(applied));
     cluster.held_appliers.clear();
     cluster.held_disks.clear();
-    rest(&mut cluster, 1);
-    assert_eq!(status(&mut cluster, away).conf_state.learners, [NodeId(5)]);
+    idle_for(&mut cluster, 1);
+    assert_eq!(status(&mut cluster, absent).conf_state.learners, [NodeId(5)]);
 }
 
-fn fall_behind(cluster: &mut Cluster, leader: NodeId, away: NodeId) {
-    isolate(cluster, away);
+fn fall_behind(cluster: &mut Cluster, leader: NodeId, absent: NodeId) {
+    isolate(cluster, absent);
     for _ in 0..3 {
         propose(cluster, leader, &["x", "y"]).expect("the member leads");
         cluster.run();
     }
-    rest(cluster, 1);
+    idle_for(cluster, 1);
     let applied = cluster.member(leader).applied.index;
     assert!(applied > Index(6), "the others are a quorum");
     cluster.member(leader).flush_engine();
@@ -523,7 +530,7 @@ fn snapshots_wanted(cluster: &Cluster) -> usize {
 ///
 /// Only parts that exchange raft's messages need this, so `suite_of_peers!` does not include it.
 pub fn a_heartbeat_commits_no_entry_of_an_old_copy(make: Make) {
-    let (mut cluster, old) = led(make, 3);
+    let (mut cluster, old) = start_with_leader(make, 3);
     let from = others(&cluster, old)[0];
     isolate(&mut cluster, old);
     propose(&mut cluster, old, &["replaced"]).expect("the member leads");

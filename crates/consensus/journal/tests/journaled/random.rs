@@ -10,7 +10,7 @@ use units::{Index, NodeId, Term};
 
 use crate::world::World;
 
-const MISHAPS: [Mishap; 6] = [
+const JOURNAL_FAULTS: [Mishap; 6] = [
     Mishap::AnswerLost,
     Mishap::HeldBack,
     Mishap::NotDurable,
@@ -19,21 +19,21 @@ const MISHAPS: [Mishap; 6] = [
     Mishap::Unreachable,
 ];
 
-fn disturb(world: &mut World, random: &mut Rng, step: u64) {
+fn inject_random_fault(world: &mut World, random: &mut Rng, step: u64) {
     let ids = world.ids();
     let (id, other) = (ids[random.usize(..ids.len())], ids[random.usize(..ids.len())]);
     match random.u8(..12) {
         0..=3 => {
-            let mishap = MISHAPS[random.usize(..MISHAPS.len())];
+            let mishap = JOURNAL_FAULTS[random.usize(..JOURNAL_FAULTS.len())];
             let target = world.leader().filter(|_| random.bool()).unwrap_or(id);
             world.member(target).mishaps.push_back(mishap);
         }
         4 => world.journal.fail_over(),
         5 if world.journal.held() > 0 => _ = world.journal.release(0),
-        6 => _ = world.cut.insert((id, other)),
-        7 => world.cut.clear(),
-        8 => _ = world.with(id, |machine, now| machine.forget_leader(now)),
-        9 => _ = world.with(id, |machine, now| machine.transfer(now, NodeId(other))),
+        6 => _ = world.broken_links.insert((id, other)),
+        7 => world.broken_links.clear(),
+        8 => _ = world.with_machine(id, |machine, now| machine.forget_leader(now)),
+        9 => _ = world.with_machine(id, |machine, now| machine.transfer(now, NodeId(other))),
         10 => world.trim(id),
         11 if random.u8(..4) == 0 => {
             let former = world.kill(id);
@@ -46,28 +46,32 @@ fn disturb(world: &mut World, random: &mut Rng, step: u64) {
 #[test]
 fn members_agree_and_reads_are_current_under_random_faults() {
     for seed in 0..40 {
-        let (mut world, mut random) = (World::of(3), Rng::with_seed(seed));
+        let (mut world, mut random) = (World::with_leader(3), Rng::with_seed(seed));
         world.latency = Duration::from_millis(10 * random.u64(..3));
-        let (mut asked, mut terms) = (BTreeMap::new(), BTreeMap::new());
+        let (mut applied_at_request, mut terms) = (BTreeMap::new(), BTreeMap::new());
         for step in 0..300 {
-            disturb(&mut world, &mut random, step);
+            inject_random_fault(&mut world, &mut random, step);
             let id = world.ids()[random.usize(..3)];
             // A member without a leader refuses both requests.
             _ = world.propose(id, &step.to_string());
             _ = world.read(id, step);
-            asked.insert(step, world.history.keys().next_back().copied().unwrap_or(Index(0)));
+            applied_at_request
+                .insert(step, world.history.keys().next_back().copied().unwrap_or(Index(0)));
             world.run(10 * random.u64(..10));
             for id in world.ids() {
                 let member = world.member(id);
                 assert_eq!(member.loss, None, "seed {seed}");
                 for (ticket, index) in std::mem::take(&mut member.reads) {
-                    assert!(index.is_none_or(|index| index >= asked[&ticket]), "seed {seed}");
+                    assert!(
+                        index.is_none_or(|index| index >= applied_at_request[&ticket]),
+                        "seed {seed}"
+                    );
                 }
                 let term = member.machine.leadership().term;
                 assert!(terms.insert(id, term).unwrap_or(Term(0)) <= term, "seed {seed}");
             }
         }
-        world.cut.clear();
+        world.broken_links.clear();
         world.ids().into_iter().for_each(|id| world.member(id).mishaps.clear());
         world.run(6000);
         world.assert_led_by(world.leader().expect("the faults have ended"));

@@ -9,7 +9,7 @@ use consensus::{
     Body, Config, Consensus, Effect, JournalEffect, JournalEvent, Limits, Loss, Marker, Message,
     ReadTicket, Refused, Role, WriteTicket,
 };
-use consensus_journal::Journaled;
+use consensus_journal::JournalConsensus;
 use journal::{
     Checkpoint, CheckpointId, Faulty, Fence, Head, Journal, Mishap, Request, RequestTicket,
 };
@@ -39,7 +39,7 @@ pub(crate) struct World {
     /// How long each write of the journal takes.
     pub(crate) latency: Duration,
     /// The links that lose all messages, by sender and receiver.
-    pub(crate) cut: BTreeSet<(u64, u64)>,
+    pub(crate) broken_links: BTreeSet<(u64, u64)>,
     /// The messages that were delivered.
     pub(crate) delivered: Vec<Message>,
     /// The entries that any member has applied. All members must agree on them.
@@ -49,7 +49,7 @@ pub(crate) struct World {
 }
 
 pub(crate) struct Member {
-    pub(crate) machine: Journaled,
+    pub(crate) machine: JournalConsensus,
     /// What happens to its next calls, and to all after those.
     pub(crate) mishaps: VecDeque<Mishap>,
     pub(crate) mishap: Mishap,
@@ -61,13 +61,13 @@ pub(crate) struct Member {
     /// The answer to each read request; `None` if it was lost.
     pub(crate) reads: BTreeMap<u64, Option<Index>>,
     /// The last entry that was handed out.
-    pub(crate) handed: Position,
+    pub(crate) last_applied: Position,
     /// Whether its process, its state machine or its log makes no progress.
     pub(crate) is_frozen: bool,
-    pub(crate) holds_entries: bool,
-    pub(crate) holds_writes: bool,
+    pub(crate) is_apply_stalled: bool,
+    pub(crate) is_log_stalled: bool,
     /// The hard state that it has written last.
-    pub(crate) witness: HardState,
+    pub(crate) hard_state: HardState,
     unapplied: Option<Index>,
     unsynced: Option<WriteTicket>,
     call: Option<(Time, RequestTicket, Request)>,
@@ -82,7 +82,7 @@ impl World {
             now: Time::ZERO,
             journal,
             latency: Duration::ZERO,
-            cut: BTreeSet::new(),
+            broken_links: BTreeSet::new(),
             delivered: Vec::new(),
             history: BTreeMap::new(),
             members: BTreeMap::new(),
@@ -91,7 +91,7 @@ impl World {
     }
 
     /// A quiet cluster that member 1 leads.
-    pub(crate) fn of(count: u64) -> Self {
+    pub(crate) fn with_leader(count: u64) -> Self {
         let mut world = Self::empty(count);
         for id in 1..=count {
             world.start(id);
@@ -108,16 +108,16 @@ impl World {
 
     /// Starts a member with the directory of a former one.
     pub(crate) fn restart(&mut self, id: u64, former: &Member) {
-        self.start_at(id, former.handed, former.witness);
+        self.start_at(id, former.last_applied, former.hard_state);
     }
 
-    fn start_at(&mut self, id: u64, position: Position, witness: HardState) {
+    fn start_at(&mut self, id: u64, position: Position, hard_state: HardState) {
         let config = Config { limits: LIMITS, seed: 1, ..suite::config(NodeId(id)) };
-        let state = HardState { commit: position.index, ..witness };
+        let state = HardState { commit: position.index, ..hard_state };
         let log = Image { head: position, entries: Vec::new(), state };
         let start = log.start(self.conf.clone(), position.index);
         let member = Member {
-            machine: Journaled::new(self.now, config, start, CLUSTER),
+            machine: JournalConsensus::new(self.now, config, start, CLUSTER),
             mishaps: VecDeque::new(),
             mishap: Mishap::None,
             calls: 0,
@@ -125,11 +125,11 @@ impl World {
             failing_fetches: 0,
             loss: None,
             reads: BTreeMap::new(),
-            handed: position,
+            last_applied: position,
             is_frozen: false,
-            holds_entries: false,
-            holds_writes: false,
-            witness,
+            is_apply_stalled: false,
+            is_log_stalled: false,
+            hard_state,
             unapplied: None,
             unsynced: None,
             call: None,
@@ -150,31 +150,35 @@ impl World {
     }
 
     /// Calls a member's machine with the time.
-    pub(crate) fn with<T>(&mut self, id: u64, call: impl FnOnce(&mut Journaled, Time) -> T) -> T {
+    pub(crate) fn with_machine<T>(
+        &mut self,
+        id: u64,
+        call: impl FnOnce(&mut JournalConsensus, Time) -> T,
+    ) -> T {
         let now = self.now;
         call(&mut self.member(id).machine, now)
     }
 
     pub(crate) fn propose(&mut self, id: u64, command: &str) -> Result<(), Refused> {
         let command = Bytes::copy_from_slice(command.as_bytes());
-        self.with(id, |machine, now| machine.propose(now, vec![command]))
+        self.with_machine(id, |machine, now| machine.propose(now, vec![command]))
     }
 
     /// Proposes a command, and lets everything happen that takes no time.
     pub(crate) fn put(&mut self, id: u64, command: &str) {
         self.propose(id, command).expect("the member accepts commands");
-        self.settle();
+        self.run_until_idle();
     }
 
     /// Like [`put`](Self::put), with a command of 1 KiB.
     pub(crate) fn put_large(&mut self, id: u64) -> Result<(), Refused> {
         let result = self.propose(id, &"x".repeat(1 << 10));
-        self.settle();
+        self.run_until_idle();
         result
     }
 
     pub(crate) fn read(&mut self, id: u64, ticket: u64) -> Result<(), Refused> {
-        self.with(id, |machine, now| machine.read_index(now, ReadTicket(ticket)))
+        self.with_machine(id, |machine, now| machine.read_index(now, ReadTicket(ticket)))
     }
 
     pub(crate) fn set_mishap(&mut self, mishap: Mishap) {
@@ -187,7 +191,7 @@ impl World {
 
     /// Stores a checkpoint of the leader's state, and trims the journal.
     pub(crate) fn trim(&mut self, leader: u64) {
-        let position = self.member(leader).handed;
+        let position = self.member(leader).last_applied;
         let fence = Fence { cluster: CLUSTER, term: position.term, leader: NodeId(leader) };
         let checkpoint = Checkpoint { id: CheckpointId(1), position, pieces: 0, bytes: 0 };
         let mut journal = self.journal.connect(Mishap::None);
@@ -224,24 +228,24 @@ impl World {
         for (id, member) in &self.members {
             assert_eq!(member.loss, None, "member {id}");
             assert_eq!(self.leader_of(*id), Some(leader), "member {id}");
-            assert_eq!(member.handed.index, self.head().last, "member {id}");
+            assert_eq!(member.last_applied.index, self.head().last, "member {id}");
         }
     }
 
     pub(crate) fn run(&mut self, millis: u64) {
-        self.settle();
+        self.run_until_idle();
         for _ in 0..millis / STEP_MS {
             self.now = self.now + Duration::from_millis(STEP_MS);
-            self.settle();
+            self.run_until_idle();
         }
     }
 
     /// Lets everything happen that is due.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn run_until_idle(&mut self) {
         for _ in 0..ROUNDS_MAX {
             let mut is_busy = false;
             for id in self.ids() {
-                is_busy |= !self.member(id).is_frozen && self.turn(id);
+                is_busy |= !self.member(id).is_frozen && self.poll_member(id);
             }
             if !is_busy {
                 return;
@@ -251,7 +255,7 @@ impl World {
     }
 
     /// Runs one member. Returns whether it has done anything.
-    fn turn(&mut self, id: u64) -> bool {
+    fn poll_member(&mut self, id: u64) -> bool {
         let now = self.now;
         let is_due = self.member(id).machine.deadline().is_some_and(|at| at <= now);
         if is_due {
@@ -259,52 +263,52 @@ impl World {
         }
         let mut is_busy = is_due;
         while let Some(effect) = self.member(id).machine.poll() {
-            self.carry_out(id, effect);
+            self.execute(id, effect);
             is_busy = true;
         }
         while let Some(effect) = self.member(id).machine.poll_journal() {
-            self.carry_out_journal(id, effect);
+            self.execute_journal_effect(id, effect);
             is_busy = true;
         }
         let member = self.members.get_mut(&id).expect("the member runs");
-        if let Some(ticket) = member.unsynced.take_if(|_| !member.holds_writes) {
+        if let Some(ticket) = member.unsynced.take_if(|_| !member.is_log_stalled) {
             member.machine.persisted(now, ticket);
             is_busy = true;
         }
-        if let Some(index) = member.unapplied.take_if(|_| !member.holds_entries) {
+        if let Some(index) = member.unapplied.take_if(|_| !member.is_apply_stalled) {
             member.machine.applied(now, index);
             is_busy = true;
         }
         if let Some((_, ticket, request)) = member.call.take_if(|(at, ..)| *at <= now) {
             let mishap = member.mishaps.pop_front().unwrap_or(member.mishap);
-            let answer = request.execute(&mut self.journal.connect(mishap));
-            member.machine.handle_journal(now, JournalEvent::Answered { ticket, answer });
+            let response = request.execute(&mut self.journal.connect(mishap));
+            member.machine.handle_journal(now, JournalEvent::Answered { ticket, answer: response });
             is_busy = true;
         }
         is_busy
     }
 
-    fn carry_out(&mut self, id: u64, effect: Effect) {
+    fn execute(&mut self, id: u64, effect: Effect) {
         let now = self.now;
         let member = self.members.get_mut(&id).expect("the member runs");
         match effect {
             Effect::Append { ticket, hard_state, .. } => {
                 member.unsynced = Some(ticket);
-                member.witness = hard_state.unwrap_or(member.witness);
+                member.hard_state = hard_state.unwrap_or(member.hard_state);
             }
             Effect::Apply { entries } => {
                 for entry in entries {
-                    assert_eq!(entry.index, member.handed.index.next());
-                    assert!(entry.term <= member.witness.term, "the witness comes first");
-                    member.handed = Position { term: entry.term, index: entry.index };
+                    assert_eq!(entry.index, member.last_applied.index.next());
+                    assert!(entry.term <= member.hard_state.term, "the witness comes first");
+                    member.last_applied = Position { term: entry.term, index: entry.index };
                     let agreed = self.history.entry(entry.index).or_insert_with(|| entry.clone());
                     assert_eq!(*agreed, entry, "member {id} applies another entry");
                 }
-                member.unapplied = Some(member.handed.index);
+                member.unapplied = Some(member.last_applied.index);
             }
             Effect::Changed(_) => {}
             Effect::InstallSnapshot { marker } => {
-                (member.handed, member.unapplied) = (marker.position, None);
+                (member.last_applied, member.unapplied) = (marker.position, None);
                 member.machine.snapshot_installed(now, &marker);
             }
             Effect::ReadReady { ticket, index } => _ = member.reads.insert(ticket.0, Some(index)),
@@ -313,7 +317,7 @@ impl World {
                 let to = message.to.0;
                 if let Some(receiver) = self.members.get_mut(&to)
                     && !receiver.is_frozen
-                    && !self.cut.contains(&(id, to))
+                    && !self.broken_links.contains(&(id, to))
                 {
                     self.delivered.push(message.clone());
                     receiver.machine.step(now, message);
@@ -323,7 +327,7 @@ impl World {
         }
     }
 
-    fn carry_out_journal(&mut self, id: u64, effect: JournalEffect) {
+    fn execute_journal_effect(&mut self, id: u64, effect: JournalEffect) {
         let now = self.now;
         let member = self.members.get_mut(&id).expect("the member runs");
         match effect {

@@ -6,7 +6,7 @@ use units::{ConfState, Entry, EntryKind, Index, NodeId, Position, Term};
 
 use super::{conf_from_library, conf_to_library, from_library, to_library};
 
-fn place(term: u64, index: u64) -> Position {
+fn position(term: u64, index: u64) -> Position {
     Position { term: Term(term), index: Index(index) }
 }
 
@@ -31,12 +31,12 @@ fn bodies() -> Vec<Body> {
     };
     let entries: Vec<_> = kinds.into_iter().zip(8..).map(entry).collect();
     let context = Bytes::from_static(b"any bytes");
-    let (last, ticket) = (place(4, 7), ReadTicket(u64::MAX - 1));
+    let (last, ticket) = (position(4, 7), ReadTicket(u64::MAX - 1));
     let mut bodies = vec![
-        Body::Append { previous: place(3, 7), entries, commit: Index(6) },
-        Body::Append { previous: place(0, 0), entries: Vec::new(), commit: Index(0) },
+        Body::Append { previous: position(3, 7), entries, commit: Index(6) },
+        Body::Append { previous: position(0, 0), entries: Vec::new(), commit: Index(0) },
         Body::AppendAccepted { matched: Index(9) },
-        Body::AppendRejected { refused: Index(9), hint: place(2, 5) },
+        Body::AppendRejected { refused: Index(9), hint: position(2, 5) },
         Body::Heartbeat { commit: Index(3), context: context.clone() },
         Body::HeartbeatAnswer { context },
         Body::ReadIndexAnswer { ticket, index: Index(8) },
@@ -45,28 +45,28 @@ fn bodies() -> Vec<Body> {
     ];
     for flag in [false, true] {
         bodies.extend([
-            Body::PreVote { last, transfer: flag, committed: place(3, 6) },
-            Body::PreVoteAnswer { granted: flag, committed: place(3, 6) },
-            Body::Vote { last, transfer: flag, committed: place(3, 6) },
-            Body::VoteAnswer { granted: flag, committed: place(3, 6) },
+            Body::PreVote { last, transfer: flag, committed: position(3, 6) },
+            Body::PreVoteAnswer { granted: flag, committed: position(3, 6) },
+            Body::Vote { last, transfer: flag, committed: position(3, 6) },
+            Body::VoteAnswer { granted: flag, committed: position(3, 6) },
         ]);
     }
     bodies
 }
 
 #[test]
-fn messages_come_back_as_they_went() {
+fn messages_survive_a_round_trip() {
     let with_term = bodies().into_iter().map(|body| (Some(Term(4)), body));
-    let without = [(None, Body::ReadIndex { ticket: ReadTicket(3) })];
-    for (term, body) in with_term.chain(without) {
+    let without_term = [(None, Body::ReadIndex { ticket: ReadTicket(3) })];
+    for (term, body) in with_term.chain(without_term) {
         let message = Message { from: NodeId(2), to: NodeId(1), term, body };
-        let there = to_library(message.clone()).expect("the library has an equivalent");
-        assert_eq!(from_library(there), Some(message));
+        let converted = to_library(message.clone()).expect("the library has an equivalent");
+        assert_eq!(from_library(converted), Some(message));
     }
 }
 
 #[test]
-fn proposals_and_transfers_are_not_for_the_library() {
+fn proposals_and_transfers_are_not_converted() {
     let entries = vec![(EntryKind::Normal, Bytes::new())];
     for body in [Body::Propose { entries }, Body::TransferLeader { transferee: NodeId(3) }] {
         let message = Message { from: NodeId(2), to: NodeId(1), term: None, body };
@@ -75,7 +75,7 @@ fn proposals_and_transfers_are_not_for_the_library() {
 }
 
 #[test]
-fn members_come_back_sorted() {
+fn member_ids_from_raft_rs_are_sorted() {
     let mut unsorted = conf_to_library(&conf());
     unsorted.voters.reverse();
     unsorted.voters_outgoing.reverse();

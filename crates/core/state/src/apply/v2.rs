@@ -72,6 +72,6 @@ impl ApplyContext<'_> {
             self.track_v2_write(&request, written.events);
             (self.v2, remaining) = (written.summary, written.rest);
         }
-        Ok(first.answer)
+        Ok(first.result)
     }
 }

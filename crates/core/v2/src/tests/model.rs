@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use fastrand::Rng;
 
-use super::world::{World, request};
+use super::fixture::{TestStore, request};
 use crate::{Listing, Path, Scope};
 
 /// For each path, whether it is a directory, and its expiry.
@@ -36,8 +36,8 @@ impl Model {
     }
 
     fn remove(&mut self, path: &str) -> bool {
-        let (exists, below) = (self.nodes.remove(path).is_some(), format!("{path}/"));
-        self.nodes.retain(|other, _| !other.starts_with(&below));
+        let (exists, prefix) = (self.nodes.remove(path).is_some(), format!("{path}/"));
+        self.nodes.retain(|other, _| !other.starts_with(&prefix));
         self.events += u64::from(exists);
         exists
     }
@@ -61,9 +61,10 @@ fn flatten(listing: &Listing, into: &mut BTreeMap<String, (bool, i64)>) {
 }
 
 #[test]
-fn the_store_follows_the_model_wherever_removals_pause() {
+fn the_store_matches_the_model_with_and_without_incremental_removal() {
     let (mut random, mut model) = (Rng::with_seed(2), Model::default());
-    let (mut whole, mut paused) = (World::new(), World { bytes_max: 1, ..World::new() });
+    let (mut unbounded, mut incremental) =
+        (TestStore::new(), TestStore { bytes_max: 1, ..TestStore::new() });
     for now in 1..1500 {
         let names = ["/a", "/a!", "/a0", "/b"];
         let path: String = (0..random.u8(1..4)).map(|_| names[random.usize(..4)]).collect();
@@ -74,17 +75,20 @@ fn the_store_follows_the_model_wherever_removals_pause() {
             3..6 => (format!("PUT {path} dir expiry={expiry}"), model.set(&path, (true, expiry))),
             _ => (format!("PUT {path} expiry={expiry}"), model.set(&path, (false, expiry))),
         };
-        let answer = whole.apply(&request(&line));
-        assert_eq!(answer.is_ok(), succeeds, "{line}");
-        assert_eq!(paused.apply(&request(&line)), answer, "{line}");
-        let (store, mut nodes) = (whole.store(), BTreeMap::new());
+        let result = unbounded.apply(&request(&line));
+        assert_eq!(result.is_ok(), succeeds, "{line}");
+        assert_eq!(incremental.apply(&request(&line)), result, "{line}");
+        let (store, mut nodes) = (unbounded.store(), BTreeMap::new());
         let root = store.get(&Path::key(b"/"), Scope::Tree).expect("no faults");
         flatten(&root.expect("the root exists"), &mut nodes);
         assert_eq!((&nodes, store.summary().index), (&model.nodes, 3 + model.events), "{line}");
     }
-    assert_eq!(paused.records(), whole.records());
+    assert_eq!(incremental.records(), unbounded.records());
     for name in ["a", "a!", "a0", "b"] {
-        whole.run(&format!("DELETE /{name} recursive"));
+        unbounded.run(&format!("DELETE /{name} recursive"));
     }
-    assert_eq!((whole.store().summary().bytes, whole.store().next_expiry_ns()), (0, Ok(None)));
+    assert_eq!(
+        (unbounded.store().summary().bytes, unbounded.store().next_expiry_ns()),
+        (0, Ok(None))
+    );
 }

@@ -8,15 +8,15 @@ use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
 use mvcc::Overlay;
 
-use super::world::World;
+use super::fixture::TestStore;
 
 /// A view that counts the records that its scans visit.
-struct Counting {
+struct CountingView {
     records: Overlay,
     visited: AtomicUsize,
 }
 
-impl View for Counting {
+impl View for CountingView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         self.records.get(table, key)
     }
@@ -38,12 +38,12 @@ impl View for Counting {
 
 #[test]
 fn the_work_of_a_sync_is_linear_in_the_expired_nodes() {
-    let mut filled = World::new();
+    let mut filled = TestStore::new();
     for number in 1..=200 {
         filled.run(&format!("PUT /{number} expiry={number}"));
     }
-    let engine = Arc::new(Counting { records: filled.tables, visited: AtomicUsize::new(0) });
-    let mut world = World { tables: Overlay::new(engine.clone()), ..World::new() };
+    let engine = Arc::new(CountingView { records: filled.tables, visited: AtomicUsize::new(0) });
+    let mut world = TestStore { tables: Overlay::new(engine.clone()), ..TestStore::new() };
     world.run("SYNC 200");
     assert_eq!(world.store().summary().bytes, 0);
     assert!(engine.visited.load(Ordering::Relaxed) < 1000);

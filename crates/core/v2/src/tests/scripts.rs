@@ -2,12 +2,12 @@
 
 use alloc::format;
 
-use super::world::World;
+use super::fixture::TestStore;
 use crate::{Action, DEPTH_MAX, Method, Node, Path, Request, Scope, load};
 
 #[test]
-fn a_set_replaces_and_an_update_keeps_the_index_of_creation() {
-    World::new().script(
+fn set_resets_the_created_index_and_update_keeps_it() {
+    TestStore::new().script(
         "GET / => /:0:0
          PUT /a/b value=1 => set /a/b=1:4:4
          PUT /a/b value=2 => set /a/b=2:5:5 was /a/b=1:4:4
@@ -29,8 +29,8 @@ fn a_set_replaces_and_an_update_keeps_the_index_of_creation() {
 }
 
 #[test]
-fn comparisons_name_the_parts_that_fail() {
-    let mut world = World::new();
+fn a_failed_comparison_reports_each_mismatch() {
+    let mut world = TestStore::new();
     world.script("PUT /d/k value=v => set /d/k=v:4:4");
     for method in ["PUT", "DELETE"] {
         world.script(&format!(
@@ -55,7 +55,7 @@ fn comparisons_name_the_parts_that_fail() {
 
 #[test]
 fn listings_are_sorted_and_omit_hidden_nodes() {
-    World::new().script(
+    TestStore::new().script(
         "POST /q value=a => create /q/00000000000000000004=a:4:4
          POST /q value=b => create /q/00000000000000000005=b:5:5
          GET /q => /q/:4:4 [/q/00000000000000000004=a:4:4 /q/00000000000000000005=b:5:5]
@@ -72,7 +72,7 @@ fn listings_are_sorted_and_omit_hidden_nodes() {
 
 #[test]
 fn a_watch_gets_an_expiry_but_no_refresh() {
-    let mut world = World::new();
+    let mut world = TestStore::new();
     world.script("PUT /k value=v expiry=20 => set /k=v:4:4~20");
     let mut watch = world.watch("/k", Scope::Node, 0);
     world.script(
@@ -89,7 +89,7 @@ fn a_watch_gets_an_expiry_but_no_refresh() {
 
 #[test]
 fn a_watch_gets_the_removal_of_a_parent_but_no_hidden_node() {
-    let mut world = World::new();
+    let mut world = TestStore::new();
     world.run("PUT /a/b value=1");
     let mut child = world.watch("/a/b", Scope::Node, 0);
     let mut directory = world.watch("/a", Scope::Node, 0);
@@ -107,7 +107,7 @@ fn a_watch_gets_the_removal_of_a_parent_but_no_hidden_node() {
 
 #[test]
 fn the_history_is_limited_in_events_and_in_bytes() {
-    let mut world = World::new();
+    let mut world = TestStore::new();
     for _ in 0..1001 {
         world.run("PUT /k value=v");
     }
@@ -124,7 +124,7 @@ fn the_history_is_limited_in_events_and_in_bytes() {
 
 #[test]
 fn keys_may_be_long_but_not_too_deep() {
-    let mut world = World::new();
+    let mut world = TestStore::new();
     assert!(world.run(&format!("PUT {}", "/d".repeat(DEPTH_MAX + 1))).starts_with("209"));
     let long = "k".repeat(70_000);
     for end in ["b", "a/c"] {
@@ -137,8 +137,8 @@ fn keys_may_be_long_but_not_too_deep() {
 }
 
 #[test]
-fn no_key_leads_to_users_and_roles() {
-    let mut world = World::new();
+fn key_paths_cannot_reach_the_auth_subtree() {
+    let mut world = TestStore::new();
     let mut watch = world.watch("/", Scope::Tree, 0);
     let mut enable = Request::new(Method::Put, &Path::auth(b"/enabled"));
     enable.value = "true".into();
@@ -151,14 +151,14 @@ fn no_key_leads_to_users_and_roles() {
 
 #[test]
 fn a_sync_without_ttls_leaves_the_table_empty() {
-    let mut world = World::new();
+    let mut world = TestStore::new();
     world.run("SYNC 9");
     assert!(world.records().is_empty());
 }
 
 #[test]
-fn an_import_does_not_depend_on_where_it_begins() {
-    let (mut early, mut late) = (World::new(), World::new());
+fn an_import_gives_the_same_table_from_any_log_position() {
+    let (mut early, mut late) = (TestStore::new(), TestStore::new());
     early.run("PUT /gone value=1 after=3");
     early.run("DELETE /gone after=4");
     assert!(early.records().is_empty());
@@ -167,7 +167,7 @@ fn an_import_does_not_depend_on_where_it_begins() {
     load(&mut late.tables, &nodes, 8);
     assert_eq!(early.records(), late.records());
     // Restarts of members have pushed the last write out of this member's history.
-    let mut latest = World::new();
+    let mut latest = TestStore::new();
     load(&mut latest.tables, &nodes, 5_000);
     assert_eq!(early.records(), latest.records());
     assert!(late.poll(&mut late.watch("/k", Scope::Node, 11)).starts_with("401"));

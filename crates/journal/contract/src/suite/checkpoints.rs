@@ -6,12 +6,12 @@ use std::thread;
 use units::{Index, Term};
 
 use super::{
-    CLUSTER, FENCE, FENCED, LEADER, World, append, checkpoint, commands, has_pieces, head, led,
-    put_pieces, read,
+    CLUSTER, FENCE, FENCED, LEADER, World, append, checkpoint, commands, create_with_leader,
+    has_pieces, head, put_pieces, read,
 };
 use crate::{Batch, Checkpoint, Error, Head, PIECE_BYTES_MAX};
 
-pub(super) fn a_cluster_begins_with_a_complete_checkpoint(world: &mut dyn World) {
+pub(super) fn a_cluster_is_created_only_from_a_complete_checkpoint(world: &mut dyn World) {
     let journal = &mut *world.connect("restored");
     let from = checkpoint(1, 70);
     let large = vec![0xff_u8; PIECE_BYTES_MAX];
@@ -41,8 +41,8 @@ pub(super) fn a_cluster_begins_with_a_complete_checkpoint(world: &mut dyn World)
     assert_eq!(read(journal, 71, 1).entries, Batch::opening(Term(2), index).entries);
 }
 
-pub(super) fn a_checkpoint_has_conditions(world: &mut dyn World) {
-    let journal = &mut *led(world, "checkpointed");
+pub(super) fn an_incomplete_or_out_of_range_checkpoint_is_fenced(world: &mut dyn World) {
+    let journal = &mut *create_with_leader(world, "checkpointed");
     let before = append(journal, 2, 5);
     let new = checkpoint(1, 4);
     assert_eq!(journal.put_checkpoint(FENCE, new), FENCED);
@@ -62,8 +62,8 @@ pub(super) fn a_checkpoint_has_conditions(world: &mut dyn World) {
     assert_eq!(journal.put_checkpoint(FENCE, checkpoint(2, 4)), Ok(after));
 }
 
-pub(super) fn a_trim_keeps_what_is_needed(world: &mut dyn World) {
-    let journal = &mut *led(world, "trimmed");
+pub(super) fn a_trim_keeps_the_newest_checkpoint_and_later_entries(world: &mut dyn World) {
+    let journal = &mut *create_with_leader(world, "trimmed");
     append(journal, 2, 4);
     let before = append(journal, 5, 7);
     let [abandoned, old, new] = [checkpoint(1, 2), checkpoint(2, 3), checkpoint(3, 5)];
@@ -89,7 +89,7 @@ pub(super) fn a_trim_keeps_what_is_needed(world: &mut dyn World) {
 
 /// A trim with an unknown outcome can run while the leader completes the next checkpoint.
 pub(super) fn a_late_trim_does_not_damage_a_checkpoint(world: &mut dyn World) {
-    let journal = &mut *led(world, "late");
+    let journal = &mut *create_with_leader(world, "late");
     let late = &mut *world.connect("late");
     for id in 0..20 {
         let new = checkpoint(id, 1);

@@ -6,34 +6,34 @@ use std::thread;
 use units::Index;
 
 use super::{
-    FENCE, FENCED, World, append, batch, checkpoint, commands, has_pieces, head, led, put_pieces,
-    read,
+    FENCE, FENCED, World, append, batch, checkpoint, commands, create_with_leader, has_pieces,
+    head, put_pieces, read,
 };
 use crate::{Batch, Head};
 
 pub(super) fn an_append_takes_effect_once(world: &mut dyn World) {
-    let journal = &mut *led(world, "appended");
-    let again = &mut *world.connect("appended");
+    let journal = &mut *create_with_leader(world, "appended");
+    let other_connection = &mut *world.connect("appended");
     let before = head(journal);
     let after = append(journal, 2, 4);
     let Head { beat, bytes, .. } = after;
     assert_eq!(after, Head { last: Index(4), commit: Index(1), beat, bytes, ..before });
     assert!(beat > before.beat && bytes > before.bytes);
     for wrong in [batch(2, 4), batch(2, 5), batch(4, 4), batch(6, 6)] {
-        assert_eq!(again.append(FENCE, &wrong), FENCED);
+        assert_eq!(other_connection.append(FENCE, &wrong), FENCED);
     }
-    let page = read(again, 2, usize::MAX);
+    let page = read(other_connection, 2, usize::MAX);
     assert_eq!((page.head, page.entries), (after, commands(2, 4)));
 
     let mut large = batch(5, 6);
     large.entries[0].data = vec![0xff_u8; 4 << 20].into();
     large.entries[1].data.clear();
     journal.append(FENCE, &large).expect("a batch may have some MiB");
-    assert!(read(again, 5, 1).entries == large.entries, "a large batch has changed");
+    assert!(read(other_connection, 5, 1).entries == large.entries, "a large batch has changed");
 }
 
-pub(super) fn an_empty_batch_raises_beat_and_commit(world: &mut dyn World) {
-    let journal = &mut *led(world, "idle");
+pub(super) fn an_empty_batch_advances_the_heartbeat_and_commit_index(world: &mut dyn World) {
+    let journal = &mut *create_with_leader(world, "idle");
     let mut before = append(journal, 2, 3);
     for (reported, commit) in [(3, 3), (3, 3), (1, 3)] {
         let empty = Batch { after: Index(3), commit: Index(reported), entries: vec![] };
@@ -47,7 +47,7 @@ pub(super) fn an_empty_batch_raises_beat_and_commit(world: &mut dyn World) {
 }
 
 pub(super) fn reads_stay_within_their_bounds(world: &mut dyn World) {
-    let journal = &mut *led(world, "read");
+    let journal = &mut *create_with_leader(world, "read");
     for first in [2, 5, 8] {
         append(journal, first, first + 2);
     }
@@ -61,8 +61,8 @@ pub(super) fn reads_stay_within_their_bounds(world: &mut dyn World) {
     assert!(read(journal, u64::MAX, usize::MAX).entries.is_empty());
 }
 
-pub(super) fn a_page_is_from_one_moment(world: &mut dyn World) {
-    let writer = &mut *led(world, "busy");
+pub(super) fn a_read_is_consistent_during_concurrent_writes(world: &mut dyn World) {
+    let writer = &mut *create_with_leader(world, "busy");
     let reader = &mut *world.connect("busy");
     head(reader);
     thread::scope(|scope| {
@@ -89,19 +89,19 @@ pub(super) fn a_page_is_from_one_moment(world: &mut dyn World) {
 }
 
 pub(super) fn clusters_do_not_affect_each_other(world: &mut dyn World) {
-    let mut journals = [led(world, "one"), led(world, "One")];
+    let mut journals = [create_with_leader(world, "one"), create_with_leader(world, "One")];
     for journal in &mut journals {
         append(&mut **journal, 2, 3);
         put_pieces(&mut **journal, checkpoint(1, 2));
     }
-    let [changed, same] = &mut journals;
-    let (changed, same) = (&mut **changed, &mut **same);
-    let before = read(same, 1, usize::MAX);
+    let [changed, untouched] = &mut journals;
+    let (changed, untouched) = (&mut **changed, &mut **untouched);
+    let before = read(untouched, 1, usize::MAX);
     append(changed, 4, 4);
     put_pieces(changed, checkpoint(2, 4));
     changed.put_checkpoint(FENCE, checkpoint(2, 4)).expect("the checkpoint is complete");
     changed.trim(FENCE).expect("the fence holds");
-    assert_eq!(read(same, 1, usize::MAX), before);
-    assert!(has_pieces(same, checkpoint(1, 2)));
-    assert_eq!(same.put_checkpoint(FENCE, checkpoint(2, 3)), FENCED);
+    assert_eq!(read(untouched, 1, usize::MAX), before);
+    assert!(has_pieces(untouched, checkpoint(1, 2)));
+    assert_eq!(untouched.put_checkpoint(FENCE, checkpoint(2, 3)), FENCED);
 }

@@ -3,36 +3,36 @@
 use units::Term;
 
 use super::{
-    FENCE, FENCED, OTHER, World, append, batch, checkpoint, commands, has_pieces, head, led,
-    put_pieces, read,
+    FENCE, FENCED, OTHER, World, append, batch, checkpoint, commands, create_with_leader,
+    has_pieces, head, put_pieces, read,
 };
 use crate::Error;
 
 /// A call can fail on the old connection, and another one on that of a pooler.
 const ATTEMPTS: usize = 3;
 
-pub(super) fn writes_that_are_done_survive(world: &mut dyn World) {
-    let journal = &mut *led(world, "failed over");
+pub(super) fn acknowledged_writes_survive_a_failover(world: &mut dyn World) {
+    let journal = &mut *create_with_leader(world, "failed over");
     append(journal, 2, 4);
     let stored = checkpoint(1, 3);
     put_pieces(journal, stored);
     journal.put_checkpoint(FENCE, stored).expect("the checkpoint is complete");
     journal.trim(FENCE).expect("the fence holds");
-    let done = append(journal, 5, 6);
+    let acknowledged = append(journal, 5, 6);
 
     world.withhold_durability();
-    let doubtful = journal.append(FENCE, &batch(7, 8));
-    assert_ne!(doubtful, FENCED);
+    let uncertain = journal.append(FENCE, &batch(7, 8));
+    assert_ne!(uncertain, FENCED);
     world.fail_over();
     assert!((0..ATTEMPTS).any(|_| journal.head().is_ok()), "the journal connects again");
 
     let found = head(journal);
-    match doubtful {
+    match uncertain {
         Ok(head) => assert_eq!(found, head),
-        Err(_) => assert!(found == done || found.last.0 == 8, "{found:?}"),
+        Err(_) => assert!(found == acknowledged || found.last.0 == 8, "{found:?}"),
     }
     match journal.append(FENCE, &batch(7, 8)) {
-        Ok(_) => assert_eq!(found, done),
+        Ok(_) => assert_eq!(found, acknowledged),
         Err(error) => assert_eq!((error, found.last.0), (Error::Fenced, 8)),
     }
     let seen = append(journal, 9, 9);

@@ -7,8 +7,8 @@ use std::thread;
 use units::{ClusterId, Index, NodeId, Term};
 
 use super::{
-    CLUSTER, FENCE, FENCED, LEADER, OTHER, World, append, batch, checkpoint, has_pieces, head, led,
-    put_pieces, read,
+    CLUSTER, FENCE, FENCED, LEADER, OTHER, World, append, batch, checkpoint, create_with_leader,
+    has_pieces, head, put_pieces, read,
 };
 use crate::{Batch, Error, Fence, Head, Journal, Page, Reign};
 
@@ -39,8 +39,8 @@ pub(super) fn a_cluster_is_created_once(world: &mut dyn World) {
     assert_eq!(read(journal, 1, 1), Page { head: empty, reigns: Vec::new(), entries: Vec::new() });
 }
 
-pub(super) fn an_acquisition_needs_an_unchanged_head(world: &mut dyn World) {
-    let journal = &mut *led(world, "acquired");
+pub(super) fn acquiring_a_term_requires_an_unchanged_head(world: &mut dyn World) {
+    let journal = &mut *create_with_leader(world, "acquired");
     let seen = append(journal, 2, 3);
     let others = [
         Head { cluster: ClusterId(2), ..seen },
@@ -73,7 +73,7 @@ pub(super) fn an_acquisition_needs_an_unchanged_head(world: &mut dyn World) {
     }
 }
 
-pub(super) fn one_of_racing_members_wins(world: &mut dyn World) {
+pub(super) fn exactly_one_of_several_racing_members_wins(world: &mut dyn World) {
     let mut racers: Vec<_> = (0..RACERS).map(|_| world.connect("raced")).collect();
     let mut race = |call: &(dyn Fn(&mut dyn Journal, u64) -> Result<Head, Error> + Sync)| {
         let start = &Barrier::new(racers.len());
@@ -101,10 +101,10 @@ pub(super) fn one_of_racing_members_wins(world: &mut dyn World) {
     assert_eq!((page.head, page.reigns.len(), page.entries.len()), (seen, 10, 10));
 }
 
-pub(super) fn a_write_needs_the_whole_fence(world: &mut dyn World) {
-    let journal = &mut *led(world, "fenced");
+pub(super) fn a_write_is_fenced_if_cluster_term_or_leader_differs(world: &mut dyn World) {
+    let journal = &mut *create_with_leader(world, "fenced");
     put_pieces(journal, checkpoint(1, 1));
-    let is_fenced = |journal: &mut dyn Journal, fence: Fence| {
+    let assert_fenced = |journal: &mut dyn Journal, fence: Fence| {
         let before = head(journal);
         let mut next = batch(before.last.0 + 1, before.last.0 + 1);
         next.entries[0].term = fence.term;
@@ -116,10 +116,10 @@ pub(super) fn a_write_needs_the_whole_fence(world: &mut dyn World) {
         assert_eq!(head(journal), before);
         assert!(has_pieces(journal, checkpoint(1, 1)));
     };
-    is_fenced(journal, Fence { cluster: ClusterId(2), ..FENCE });
-    is_fenced(journal, Fence { term: Term(2), ..FENCE });
-    is_fenced(journal, Fence { leader: OTHER, ..FENCE });
+    assert_fenced(journal, Fence { cluster: ClusterId(2), ..FENCE });
+    assert_fenced(journal, Fence { term: Term(2), ..FENCE });
+    assert_fenced(journal, Fence { leader: OTHER, ..FENCE });
     let seen = head(journal);
     journal.acquire(&seen, Term(2), LEADER).expect("the head is unchanged");
-    is_fenced(journal, FENCE);
+    assert_fenced(journal, FENCE);
 }

@@ -9,13 +9,13 @@ use journal::{CheckpointId, Error, FaultKind, Journal};
 use journal_postgres::Database;
 use units::{Index, Term};
 
-use crate::{FENCE, append, led, open, unknown};
+use crate::{FENCE, append, create_with_leader, expect_unknown_outcome, open};
 
 #[test]
 fn a_read_only_database_is_reported_until_it_accepts_writes() {
     let server = Postgres::start();
     let url = url_of(&[&free_address(), server.address()]);
-    let mut journal = led(&url, "a");
+    let mut journal = create_with_leader(&url, "a");
     let mut reader = open(&url, "a");
     reader.head().unwrap();
     server.set("default_transaction_read_only", "on");
@@ -23,7 +23,7 @@ fn a_read_only_database_is_reported_until_it_accepts_writes() {
     let fault = eventually(PATIENCE, "a fault", || reader.head().err().ok_or("none"));
     assert_eq!(fault.kind, FaultKind::ReadOnly, "{fault}");
     journal.rest();
-    assert_eq!(unknown(append(&mut journal, 1)).kind, FaultKind::ReadOnly);
+    assert_eq!(expect_unknown_outcome(append(&mut journal, 1)).kind, FaultKind::ReadOnly);
     server.set("default_transaction_read_only", "off");
     append(&mut journal, 1).unwrap();
 }
@@ -32,7 +32,7 @@ fn a_read_only_database_is_reported_until_it_accepts_writes() {
 fn a_standby_is_never_read() {
     let mut primary = Postgres::start();
     let standby = primary.standby(Replication::Asynchronous);
-    led(&primary.url(), "a");
+    create_with_leader(&primary.url(), "a");
     primary.wait_for_replay(&standby);
     assert_eq!(open(&standby.url(), "a").head().unwrap_err().kind, FaultKind::ReadOnly);
     primary.kill();
@@ -43,7 +43,7 @@ fn a_standby_is_never_read() {
 }
 
 #[test]
-fn a_silent_host_does_not_hide_the_next_one() {
+fn a_silent_host_is_skipped() {
     let server = Postgres::start();
     let silent = TcpListener::bind(free_address()).unwrap();
     let silent_address = silent.local_addr().unwrap().to_string();
@@ -51,32 +51,32 @@ fn a_silent_host_does_not_hide_the_next_one() {
 }
 
 #[test]
-fn a_call_times_out_and_the_next_one_gets_its_own_answer() {
+fn the_call_after_a_timeout_gets_its_own_response() {
     let server = Postgres::start();
-    let mut journal = led(&server.url(), "a");
+    let mut journal = create_with_leader(&server.url(), "a");
     server.freeze();
-    let fault = unknown(append(&mut journal, 1));
+    let fault = expect_unknown_outcome(append(&mut journal, 1));
     server.thaw();
     assert_eq!(fault.kind, FaultKind::Unreachable);
     assert_eq!(append(&mut journal, 7), Err(Error::Fenced));
 }
 
 #[test]
-fn a_cancelled_wait_for_the_standby_is_unknown_with_any_settings_of_the_role() {
+fn a_cancelled_standby_wait_is_an_unknown_outcome_despite_role_settings() {
     let primary = Postgres::start();
     primary.sql(&format!(
         "alter role {USER} set synchronous_commit = off;
          alter role {USER} set client_min_messages = error"
     ));
     let mut standby = primary.standby(Replication::Synchronous);
-    let mut journal = led(&primary.url(), "a");
+    let mut journal = create_with_leader(&primary.url(), "a");
     standby.kill();
     let fault = thread::scope(|scope| {
         let writing = scope.spawn(|| append(&mut journal, 1));
         let cancel =
             "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'";
         primary.wait_for(cancel, "t");
-        unknown(writing.join().unwrap())
+        expect_unknown_outcome(writing.join().unwrap())
     });
     assert!(fault.detail.contains("canceling wait for synchronous replication"), "{fault}");
     assert_eq!(journal.head().unwrap().unwrap().last, Index(2));
@@ -85,7 +85,7 @@ fn a_cancelled_wait_for_the_standby_is_unknown_with_any_settings_of_the_role() {
 #[test]
 fn a_warning_before_the_commit_does_not_fail_a_write() {
     let server = Postgres::start();
-    let mut journal = led(&server.url(), "a");
+    let mut journal = create_with_leader(&server.url(), "a");
     server.sql(
         "create function warn() returns trigger language plpgsql
              as $$ begin raise warning 'the database must be vacuumed'; return null; end $$;
@@ -95,9 +95,9 @@ fn a_warning_before_the_commit_does_not_fail_a_write() {
 }
 
 #[test]
-fn new_connections_leave_a_host_that_lacks_the_newer_data() {
+fn new_connections_avoid_a_host_that_lacks_the_newer_data() {
     let (current, deposed) = (Postgres::start(), Postgres::start());
-    led(&current.url(), "a").put_piece(CheckpointId(1), 0, b"piece").unwrap();
+    create_with_leader(&current.url(), "a").put_piece(CheckpointId(1), 0, b"piece").unwrap();
     let url = url_of(&[current.address(), deposed.address()]);
     let database = Database::new(&url, "a", None).unwrap();
     let mut leader = database.open();
@@ -113,20 +113,23 @@ fn new_connections_leave_a_host_that_lacks_the_newer_data() {
 }
 
 #[test]
-fn a_migration_behind_one_that_waits_for_the_standby_leaves_no_session() {
+fn a_blocked_migration_leaves_no_session_waiting_for_the_lock() {
     let primary = Postgres::start();
     primary.standby(Replication::Synchronous).kill();
     let mut journal = open(&primary.url(), "a");
     for _ in 0..2 {
-        assert_eq!(unknown(journal.create(FENCE.cluster, None)).kind, FaultKind::Unreachable);
+        assert_eq!(
+            expect_unknown_outcome(journal.create(FENCE.cluster, None)).kind,
+            FaultKind::Unreachable
+        );
     }
     primary.wait_for("select count(*) from pg_locks where not granted", "0");
 }
 
 #[test]
-fn changed_and_missing_data_is_damage() {
+fn corrupt_or_missing_rows_are_reported_as_damage() {
     let server = Postgres::start();
-    let mut journal = led(&server.url(), "a");
+    let mut journal = create_with_leader(&server.url(), "a");
     for after in 1..6 {
         append(&mut journal, after).unwrap();
     }

@@ -18,10 +18,10 @@ fn accepts(server: &Postgres, query: &str) -> bool {
 }
 
 #[test]
-fn the_password_file_is_read_for_each_connection_and_no_text_has_the_password() {
+fn the_password_file_is_reread_on_connect_and_the_password_is_never_printed() {
     let server = Postgres::start();
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("password");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let file = temp_dir.path().join("password");
     fs::write(&file, format!("{PASSWORD}-old")).unwrap();
     let url = without_password(&server.url());
     let mut journal = Database::new(&url, "a", Some(&file)).unwrap().open();
@@ -47,7 +47,7 @@ fn a_server_without_tls_is_used_only_if_the_mode_allows_it() {
 }
 
 #[test]
-fn the_modes_verify_what_libpq_verifies() {
+fn each_sslmode_verifies_what_libpq_verifies() {
     let mut server = Postgres::start_with(ServerTls::Required, &[]);
     let other = Authority::new("other");
     fs::write(server.data_dir().join("other.pem"), other.certificate()).unwrap();
@@ -73,7 +73,7 @@ fn the_modes_verify_what_libpq_verifies() {
 }
 
 #[test]
-fn a_certificate_is_presented_to_a_server_that_demands_one() {
+fn a_client_certificate_is_presented_to_a_server_that_requires_one() {
     let server = Postgres::start_with(ServerTls::Mutual, &[]);
     assert!(!accepts(&server, "sslmode=require"));
     assert!(accepts(&server, "sslmode=require&sslcert=DIR/client.pem&sslkey=DIR/client-key.pem"));

@@ -6,17 +6,17 @@ mod suite;
 mod tables;
 
 use journal::{Batch, Error, Fault, Fence, Head, Journal};
-use journal_postgres::{Database, Postgres};
+use journal_postgres::{Database, PostgresJournal};
 use units::{ClusterId, Index, NodeId, Term};
 
 const FENCE: Fence = Fence { cluster: ClusterId(1), term: Term(1), leader: NodeId(1) };
 
-fn open(url: &str, cluster: &str) -> Postgres {
+fn open(url: &str, cluster: &str) -> PostgresJournal {
     Database::new(url, cluster, None).expect("the settings are valid").open()
 }
 
 /// A new cluster in which [`FENCE`] holds. It ends at index 1.
-fn led(url: &str, cluster: &str) -> Postgres {
+fn create_with_leader(url: &str, cluster: &str) -> PostgresJournal {
     let mut journal = open(url, cluster);
     let created = journal.create(FENCE.cluster, None).expect("the name is new");
     journal.acquire(&created, FENCE.term, FENCE.leader).expect("the head is unchanged");
@@ -24,12 +24,12 @@ fn led(url: &str, cluster: &str) -> Postgres {
 }
 
 /// Appends one empty entry.
-fn append(journal: &mut Postgres, after: u64) -> Result<Head, Error> {
+fn append(journal: &mut PostgresJournal, after: u64) -> Result<Head, Error> {
     journal.append(FENCE, &Batch::opening(FENCE.term, Index(after)))
 }
 
 #[track_caller]
-fn unknown(written: Result<Head, Error>) -> Fault {
+fn expect_unknown_outcome(written: Result<Head, Error>) -> Fault {
     match written {
         Err(Error::Unknown(fault)) => fault,
         other => panic!("the outcome is known: {other:?}"),

@@ -7,17 +7,17 @@ use harness::postgres::{PASSWORD, Postgres, ServerTls, USER};
 use journal::{Batch, Checkpoint, CheckpointId, Error, FaultKind, Journal, PIECE_BYTES_MAX};
 use units::{Index, Position, Term};
 
-use crate::{FENCE, append, led, open, unknown};
+use crate::{FENCE, append, create_with_leader, expect_unknown_outcome, open};
 
 #[test]
-fn members_that_start_at_once_create_the_tables_once() {
+fn members_that_start_concurrently_create_the_tables_once() {
     let server = Postgres::start();
     let (url, start) = (&server.url(), &Barrier::new(8));
     thread::scope(|scope| {
         for member in 0..8 {
             scope.spawn(move || {
                 start.wait();
-                led(url, &format!("cluster {member}"));
+                create_with_leader(url, &format!("cluster {member}"));
             });
         }
     });
@@ -25,20 +25,23 @@ fn members_that_start_at_once_create_the_tables_once() {
 }
 
 #[test]
-fn existing_tables_need_no_right_to_create() {
+fn using_existing_tables_needs_no_create_privilege() {
     let server = Postgres::start();
     server.sql(&format!("create role guest login password '{PASSWORD}'"));
     let url = format!("{}?user=guest", server.url());
-    assert_eq!(unknown(open(&url, "a").create(FENCE.cluster, None)).kind, FaultKind::Refused);
-    led(&server.url(), "other");
+    assert_eq!(
+        expect_unknown_outcome(open(&url, "a").create(FENCE.cluster, None)).kind,
+        FaultKind::Refused
+    );
+    create_with_leader(&server.url(), "other");
     server.sql("grant select, insert, update, delete on all tables in schema public to guest");
-    led(&url, "a").trim(FENCE).unwrap();
+    create_with_leader(&url, "a").trim(FENCE).unwrap();
 }
 
 #[test]
-fn a_later_version_and_another_isolation_level_are_refused() {
+fn a_newer_schema_or_another_isolation_level_is_rejected() {
     let server = Postgres::start();
-    led(&server.url(), "a");
+    create_with_leader(&server.url(), "a");
     let changes = [
         ("insert into etcdd_schema values (99)".to_owned(), "version 99"),
         (
@@ -46,38 +49,38 @@ fn a_later_version_and_another_isolation_level_are_refused() {
             "isolation",
         ),
     ];
-    for (change, named) in changes {
+    for (change, expected) in changes {
         server.sql(&change);
         let fault = open(&server.url(), "a").head().unwrap_err();
-        assert!(fault.kind == FaultKind::Refused && fault.detail.contains(named), "{fault}");
+        assert!(fault.kind == FaultKind::Refused && fault.detail.contains(expected), "{fault}");
     }
 }
 
 #[test]
-fn a_name_is_only_a_value() {
+fn a_cluster_name_cannot_inject_sql() {
     let server = Postgres::start();
     let long = "n".repeat(255);
     let names =
         ["'; drop table etcdd_heads; --", "\"", "\\", "%", "$$", "a\nb", "名", long.as_str()];
     for name in names {
-        append(&mut led(&server.url(), name), 1).unwrap();
+        append(&mut create_with_leader(&server.url(), name), 1).unwrap();
     }
     assert_eq!(server.sql("select count(*) from etcdd_heads where last_index = 2"), "8");
 }
 
 #[test]
-fn a_term_that_the_database_cannot_order_is_refused() {
+fn a_term_that_overflows_bigint_is_rejected() {
     let server = Postgres::start();
-    let mut journal = led(&server.url(), "a");
+    let mut journal = create_with_leader(&server.url(), "a");
     let seen = journal.head().unwrap().unwrap();
-    let fault = unknown(journal.acquire(&seen, Term(1 << 63), FENCE.leader));
+    let fault = expect_unknown_outcome(journal.acquire(&seen, Term(1 << 63), FENCE.leader));
     assert_eq!(fault.kind, FaultKind::Refused);
 }
 
 #[test]
 fn an_operator_deletes_one_cluster() {
     let server = Postgres::start();
-    let [mut deleted, mut kept] = ["a", "b"].map(|name| led(&server.url(), name));
+    let [mut deleted, mut kept] = ["a", "b"].map(|name| create_with_leader(&server.url(), name));
     deleted.put_piece(CheckpointId(1), 0, b"piece").unwrap();
     assert_eq!(server.sql("select etcdd_delete('a')"), "t");
     assert_eq!(deleted.head(), Ok(None));
@@ -90,7 +93,7 @@ fn an_operator_deletes_one_cluster() {
 #[test]
 fn only_one_vacuum_waits_for_a_locked_table() {
     let server = Postgres::start_with(ServerTls::Off, &["max_prepared_transactions=1"]);
-    let mut journal = led(&server.url(), "a");
+    let mut journal = create_with_leader(&server.url(), "a");
     server.sql(
         "begin; lock etcdd_pieces in share update exclusive mode; prepare transaction 'vacuum'",
     );
@@ -101,10 +104,10 @@ fn only_one_vacuum_waits_for_a_locked_table() {
 }
 
 #[test]
-fn trimmed_space_is_used_again_without_autovacuum() {
+fn trimmed_space_is_reused_without_autovacuum() {
     let server = Postgres::start();
     server.set("autovacuum", "off");
-    let mut journal = led(&server.url(), "a");
+    let mut journal = create_with_leader(&server.url(), "a");
     let data = vec![7_u8; PIECE_BYTES_MAX];
     for round in 1..=8 {
         let mut batch = Batch::opening(FENCE.term, Index(round));
@@ -125,10 +128,11 @@ fn trimmed_space_is_used_again_without_autovacuum() {
 }
 
 #[test]
-fn an_open_snapshot_does_not_make_appends_read_the_old_versions_of_the_head() {
+fn appends_do_not_scan_old_row_versions_while_a_snapshot_is_open() {
     const APPENDS: u64 = 4_000;
     let server = Postgres::start_with(ServerTls::Off, &["max_prepared_transactions=1"]);
-    let (mut journal, mut other) = (led(&server.url(), "a"), open(&server.url(), "a"));
+    let (mut journal, mut other) =
+        (create_with_leader(&server.url(), "a"), open(&server.url(), "a"));
     for after in 1..=APPENDS {
         if after == 300 {
             // Like an open snapshot, this keeps all later versions of rows.

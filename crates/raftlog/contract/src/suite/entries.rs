@@ -6,23 +6,25 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use units::{Entry, EntryKind, HardState, Index, Position, Term};
 
-use super::{Subject, contents, created, entries, hard_state, marker, opened, position, store};
+use super::{
+    Subject, contents, create_log, entries, hard_state, marker, open_log, position, store,
+};
 use crate::{Marker, TermRun};
 
 /// A new log is empty, also after a restart.
 pub fn a_new_log_is_empty<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     for start in 0..3 {
-        let found = match start {
+        let state = match start {
             0 => subject.create(super::IDENTITY).expect("a log can be created in an empty place"),
-            _ => opened(&subject),
+            _ => open_log(&subject),
         };
-        assert_eq!(found.hard_state, HardState::default());
-        assert_eq!(found.marker, Marker::default());
-        assert_eq!(found.runs, []);
-        assert_eq!(found.last, Position::default());
-        assert_eq!(found.repaired, None);
-        assert_eq!(found.log.reader().bounds(), (Index(1), Index(0)));
+        assert_eq!(state.hard_state, HardState::default());
+        assert_eq!(state.marker, Marker::default());
+        assert_eq!(state.runs, []);
+        assert_eq!(state.last, Position::default());
+        assert_eq!(state.repaired, None);
+        assert_eq!(state.log.reader().bounds(), (Index(1), Index(0)));
     }
     assert!(subject.create(super::IDENTITY).is_err(), "a log never replaces another one");
 }
@@ -30,29 +32,29 @@ pub fn a_new_log_is_empty<S: Subject>(subject: impl Fn() -> S) {
 /// Appended entries are readable at once, after a sync, and after a restart.
 pub fn entries_are_found_again<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
-    let mut log = created(&subject);
+    let mut log = create_log(&subject);
     let reader = log.reader();
     let mut expected = Vec::new();
     for round in 0..20 {
-        let new = entries(1 + round / 5, round * 10 + 1, round * 10 + 10);
-        log.append(&new, None).expect("appends");
-        expected.extend(new);
+        let appended = entries(1 + round / 5, round * 10 + 1, round * 10 + 10);
+        log.append(&appended, None).expect("appends");
+        expected.extend(appended);
         assert_eq!(contents(&*reader), expected, "read before the sync");
         log.sync().expect("syncs");
         assert_eq!(contents(&*reader), expected, "read after the sync");
     }
     drop((log, reader));
-    let found = opened(&subject);
-    assert_eq!(found.last, position(4, 200));
-    assert_eq!(found.repaired, None);
-    assert_eq!(contents(&*found.log.reader()), expected, "read after a start");
+    let reopened = open_log(&subject);
+    assert_eq!(reopened.last, position(4, 200));
+    assert_eq!(reopened.repaired, None);
+    assert_eq!(contents(&*reopened.log.reader()), expected, "read after a start");
 }
 
 /// An append at an index that the log holds truncates the log from there on, synced entries
 /// included.
 pub fn an_append_truncates<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
-    let mut log = created(&subject);
+    let mut log = create_log(&subject);
     store(&mut *log, &entries(1, 1, 20), None);
     log.append(&entries(2, 11, 30), None).expect("appends over synced entries");
     log.append(&entries(3, 25, 26), None).expect("appends over entries that are not synced");
@@ -62,20 +64,20 @@ pub fn an_append_truncates<S: Subject>(subject: impl Fn() -> S) {
     log.append(&entries(4, 27, 27), None).expect("appends after a truncation");
     log.sync().expect("syncs");
     drop(log);
-    let mut found = opened(&subject);
-    assert_eq!(found.last, position(4, 27));
-    assert_eq!(contents(&*found.log.reader()), [expected, entries(4, 27, 27)].concat());
-    found.log.append(&entries(5, 1, 1), None).expect("appends over everything");
-    found.log.sync().expect("syncs");
-    drop(found);
-    let found = opened(&subject);
-    assert_eq!(contents(&*found.log.reader()), entries(5, 1, 1));
+    let mut reopened = open_log(&subject);
+    assert_eq!(reopened.last, position(4, 27));
+    assert_eq!(contents(&*reopened.log.reader()), [expected, entries(4, 27, 27)].concat());
+    reopened.log.append(&entries(5, 1, 1), None).expect("appends over everything");
+    reopened.log.sync().expect("syncs");
+    drop(reopened);
+    let reopened = open_log(&subject);
+    assert_eq!(contents(&*reopened.log.reader()), entries(5, 1, 1));
 }
 
 /// Entries of all kinds, and entries larger than any buffer, are read back unchanged.
 pub fn big_entries_are_kept<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
-    let mut log = created(&subject);
+    let mut log = create_log(&subject);
     let kinds = [EntryKind::Normal, EntryKind::ConfChange, EntryKind::ConfChangeV2];
     let sizes = [0, 1, 7, 8, 511, 512, 513, 4096, 65_537, 1 << 20, 3 << 20, 5, 0];
     let big: Vec<Entry> = (0..)
@@ -87,8 +89,8 @@ pub fn big_entries_are_kept<S: Subject>(subject: impl Fn() -> S) {
             data: Bytes::from(vec![if nth % 2 == 0 { 0 } else { 0xa5 }; size]),
         })
         .collect();
-    for (nth, one) in big.iter().enumerate() {
-        log.append(core::slice::from_ref(one), None).expect("appends");
+    for (nth, entry) in big.iter().enumerate() {
+        log.append(core::slice::from_ref(entry), None).expect("appends");
         if nth % 3 == 0 {
             log.sync().expect("syncs");
         }
@@ -96,31 +98,31 @@ pub fn big_entries_are_kept<S: Subject>(subject: impl Fn() -> S) {
     log.sync().expect("syncs");
     assert_eq!(contents(&*log.reader()), big);
     drop(log);
-    assert_eq!(contents(&*opened(&subject).log.reader()), big);
+    assert_eq!(contents(&*open_log(&subject).log.reader()), big);
 }
 
 /// Opening a log returns the term of every readable entry.
 pub fn terms_are_known_after_a_start<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
-    let mut log = created(&subject);
+    let mut log = create_log(&subject);
     log.append(&entries(1, 1, 40), None).expect("appends");
     log.append(&entries(2, 41, 80), None).expect("appends");
     store(&mut *log, &entries(5, 61, 120), Some(hard_state(5, 60)));
     drop(log);
     let runs = [(1, 1), (41, 2), (61, 5)]
         .map(|(first, term)| TermRun { first: Index(first), term: Term(term) });
-    let mut found = opened(&subject);
-    assert_eq!(found.runs, runs);
-    found.log.trim(&marker(2, 50)).expect("trims");
-    drop(found);
-    let found = opened(&subject);
-    let (first, last) = found.log.reader().bounds();
+    let mut reopened = open_log(&subject);
+    assert_eq!(reopened.runs, runs);
+    reopened.log.trim(&marker(2, 50)).expect("trims");
+    drop(reopened);
+    let reopened = open_log(&subject);
+    let (first, last) = reopened.log.reader().bounds();
     assert!(first <= Index(51), "entries after the marker are kept");
-    assert_eq!(found.last, position(5, 120));
+    assert_eq!(reopened.last, position(5, 120));
     assert_eq!(last, Index(120));
-    for one in contents(&*found.log.reader()) {
-        let run = found.runs.iter().rfind(|run| run.first <= one.index);
-        assert_eq!(run.map(|run| run.term), Some(one.term), "the term of {}", one.index);
+    for entry in contents(&*reopened.log.reader()) {
+        let run = reopened.runs.iter().rfind(|run| run.first <= entry.index);
+        assert_eq!(run.map(|run| run.term), Some(entry.term), "the term of {}", entry.index);
     }
-    assert_eq!(found.runs.first().map(|run| run.first), Some(first), "runs begin with the log");
+    assert_eq!(reopened.runs.first().map(|run| run.first), Some(first), "runs begin with the log");
 }

@@ -6,38 +6,38 @@ use std::vec::Vec;
 
 use units::{Index, Position};
 
-use super::{EVERYTHING, Subject, created, entries, entry, hard_state, marker, store};
+use super::{NO_SIZE_LIMIT, Subject, create_log, entries, entry, hard_state, marker, store};
 use crate::{LogReader, ReadError};
 
 /// A read respects its limits on bytes and indexes, and returns at least one entry.
 pub fn reads_stay_within_their_bounds<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
-    let mut log = created(&subject);
+    let mut log = create_log(&subject);
     store(&mut *log, &entries(1, 1, 100), None);
     log.append(&entries(1, 101, 200), None).expect("appends");
     let reader = log.reader();
     assert_eq!(reader.bounds(), (Index(1), Index(200)));
     for (first, last) in [(1, 1), (1, 200), (99, 103), (100, 101), (150, 150), (200, 200)] {
-        for bytes_max in [0, 1, 50, 64, 100, 500, 2000, EVERYTHING] {
+        for bytes_max in [0, 1, 50, 64, 100, 500, 2000, NO_SIZE_LIMIT] {
             let mut bytes = 0;
             let expected: Vec<_> = entries(1, first, last)
                 .into_iter()
                 .enumerate()
-                .take_while(|(nth, one)| {
-                    bytes += one.data.len();
+                .take_while(|(nth, item)| {
+                    bytes += item.data.len();
                     *nth == 0 || bytes <= bytes_max
                 })
-                .map(|(_, one)| one)
+                .map(|(_, item)| item)
                 .collect();
             let found = reader.read(Index(first), Index(last), bytes_max);
             assert_eq!(found, Ok(expected), "{first} to {last} within {bytes_max}");
         }
     }
-    assert_eq!(reader.read(Index(199), Index(900), EVERYTHING), Ok(entries(1, 199, 200)));
+    assert_eq!(reader.read(Index(199), Index(900), NO_SIZE_LIMIT), Ok(entries(1, 199, 200)));
     let missing = Err(ReadError::Missing { last: Index(200) });
-    assert_eq!(reader.read(Index(201), Index(201), EVERYTHING), missing);
+    assert_eq!(reader.read(Index(201), Index(201), NO_SIZE_LIMIT), missing);
     assert_eq!(
-        reader.read(Index(0), Index(5), EVERYTHING),
+        reader.read(Index(0), Index(5), NO_SIZE_LIMIT),
         Err(ReadError::Trimmed { first: Index(1) })
     );
 }
@@ -46,22 +46,22 @@ pub fn reads_stay_within_their_bounds<S: Subject>(subject: impl Fn() -> S) {
 /// entries, each as it was appended.
 pub fn readers_run_beside_the_owner<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
-    let mut log = created(&subject);
+    let mut log = create_log(&subject);
     let readers = [log.reader(), log.reader()];
     // The readers stop when this value is dropped. It is also dropped when this thread panics,
     // because the scope would otherwise wait for them forever.
-    let going_on = Arc::new(());
-    let is_going_on = Arc::downgrade(&going_on);
+    let running = Arc::new(());
+    let is_running = Arc::downgrade(&running);
     thread::scope(|scope| {
-        let threads = readers.map(|reader| scope.spawn(|| read_while(&is_going_on, reader)));
+        let threads = readers.map(|reader| scope.spawn(|| read_while(&is_running, reader)));
         let mut last = Position::default();
         for round in 0..120 {
             let term = 1 + round / 30;
             // A new leader truncates a few entries.
             let first =
                 if round % 30 == 0 { last.index.0.saturating_sub(3) + 1 } else { last.index.0 + 1 };
-            let new = entries(term, first, first + 15);
-            log.append(&new, Some(hard_state(term, first - 1))).expect("appends");
+            let appended = entries(term, first, first + 15);
+            log.append(&appended, Some(hard_state(term, first - 1))).expect("appends");
             last = Position { term: units::Term(term), index: Index(first + 15) };
             log.sync().expect("syncs");
             if round % 20 == 19 {
@@ -70,15 +70,15 @@ pub fn readers_run_beside_the_owner<S: Subject>(subject: impl Fn() -> S) {
                 log.trim(&marker(term, commit)).expect("trims");
             }
         }
-        drop(going_on);
+        drop(running);
         for thread in threads {
             thread.join().expect("every reader saw only appended entries");
         }
     });
 }
 
-fn read_while(is_going_on: &Weak<()>, reader: Arc<dyn LogReader>) {
-    while is_going_on.strong_count() > 0 {
+fn read_while(is_running: &Weak<()>, reader: Arc<dyn LogReader>) {
+    while is_running.strong_count() > 0 {
         let (first, last) = reader.bounds();
         if first > last {
             thread::yield_now();
@@ -88,8 +88,8 @@ fn read_while(is_going_on: &Weak<()>, reader: Arc<dyn LogReader>) {
         match reader.read(middle, last, 1000) {
             Ok(found) => {
                 assert!(!found.is_empty(), "a read returns at least one entry");
-                for (one, index) in found.iter().zip(middle.0..) {
-                    assert_eq!(*one, entry(one.term.0, index), "an entry is read as appended");
+                for (item, index) in found.iter().zip(middle.0..) {
+                    assert_eq!(*item, entry(item.term.0, index), "an entry is read as appended");
                 }
             }
             // The owner trimmed or truncated the log after `bounds` returned.

@@ -6,7 +6,7 @@ use home::testing::incompressible_value;
 use raftlog::{Fault, Identity, Marker, Opened, RaftLog};
 use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Position, Term};
 
-use crate::{KeyedLog, Store};
+use crate::{KeyValueStore, KeyedLog};
 
 const IDENTITY: Identity = Identity { node: NodeId(3), cluster: ClusterId(4) };
 /// With these numbers, a store writes several files, and uses the space of trimmed entries again.
@@ -14,10 +14,10 @@ const STEPS: u64 = 60;
 const GROUP_ENTRIES: u64 = 24;
 
 /// The states that a log has had, each with the disk's number of syncs when it was acknowledged.
-pub struct LogHistory(Vec<(u64, State)>);
+pub struct LogHistory(Vec<(u64, ExpectedLogState)>);
 
 #[derive(Clone, Default, PartialEq)]
-struct State {
+struct ExpectedLogState {
     hard_state: HardState,
     marker: Marker,
     /// The entries after the marker.
@@ -27,14 +27,14 @@ struct State {
 impl LogHistory {
     /// Creates a log, and lets it append, truncate, trim and install. `disk_syncs` returns the
     /// number of syncs that the disk has completed.
-    pub fn record<S: Store>(
+    pub fn record<S: KeyValueStore>(
         directory: &Path,
         options: &S::Options,
         disk_syncs: &dyn Fn() -> u64,
     ) -> Self {
         let mut log =
             KeyedLog::<S>::create(directory, IDENTITY, options).expect("it is created").log;
-        let mut state = State::default();
+        let mut state = ExpectedLogState::default();
         let mut states = vec![(disk_syncs(), state.clone())];
         for step in 1..=STEPS {
             match step {
@@ -54,7 +54,7 @@ impl LogHistory {
     /// # Errors
     ///
     /// The log refuses to open.
-    pub fn check<S: Store>(
+    pub fn check<S: KeyValueStore>(
         &self,
         directory: &Path,
         options: &S::Options,
@@ -68,22 +68,28 @@ impl LogHistory {
         } else {
             KeyedLog::<S>::create(directory, IDENTITY, options)?
         };
-        let mut found = State::of(&opened);
-        let step = self.0.iter().rposition(|(_, state)| *state == found);
+        let mut recovered = ExpectedLogState::read_from(&opened);
+        let step = self.0.iter().rposition(|(_, state)| *state == recovered);
         assert!(step.is_some() && step >= synced, "step {synced:?} was synced, {step:?} is left");
         // A member acknowledges the entries that it finds, without writing them again.
         crash(opened.log);
         opened = open()?;
-        assert!(State::of(&opened) == found, "the state that was found was not durable");
-        found.append(&mut *opened.log);
+        assert!(
+            ExpectedLogState::read_from(&opened) == recovered,
+            "the state that was found was not durable"
+        );
+        recovered.append(&mut *opened.log);
         crash(opened.log);
-        assert!(State::of(&open()?) == found, "the further group was not durable");
+        assert!(
+            ExpectedLogState::read_from(&open()?) == recovered,
+            "the further group was not durable"
+        );
         Ok(())
     }
 }
 
-impl State {
-    fn of(opened: &Opened) -> Self {
+impl ExpectedLogState {
+    fn read_from(opened: &Opened) -> Self {
         let (reader, mut entries) = (opened.log.reader(), Vec::new());
         let (first, last) = (opened.marker.position.index.next(), opened.last.index);
         if first <= last {

@@ -1,6 +1,6 @@
 //! Which files are removed immediately, and which are kept.
 
-use keyedlog::Store;
+use keyedlog::KeyValueStore;
 use rocksdb::CompactOptions;
 use tempfile::TempDir;
 
@@ -10,28 +10,28 @@ const SMALL: Options =
     Options { cache_bytes: 64 << 10, memtable_bytes: 64 << 10, skips_syncs: false };
 
 /// The key of an entry with this number.
-fn key(number: u32) -> Key {
-    let mut key = [0xff; size_of::<Key>()];
+fn key(number: u32) -> EntryKey {
+    let mut key = [0xff; size_of::<EntryKey>()];
     let at = key.len() - size_of::<u32>();
     key[at..].copy_from_slice(&number.to_be_bytes());
     key
 }
 
 /// Creates a store with ten keys in a single file, below the level for new files.
-fn in_one_file() -> (TempDir, RocksdbStore) {
-    let holder = tempfile::tempdir().expect("there is room for a directory");
-    let store = RocksdbStore::create(holder.path(), &SMALL).expect("there is room");
+fn store_with_one_file() -> (TempDir, RocksdbStore) {
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    let store = RocksdbStore::create(temp_dir.path(), &SMALL).expect("there is room");
     let puts = (0..10).map(|number| (key(number).to_vec(), vec![7])).collect();
-    store.write(Group { puts, gone: None }).expect("it is written");
+    store.write(WriteGroup { puts, deleted: None }).expect("it is written");
     store.database.flush().expect("it is written");
-    let mut everything = CompactOptions::default();
+    let mut options = CompactOptions::default();
     // Otherwise, RocksDB only moves a file from which it would omit nothing, and leaves it in its
     // level.
-    everything.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::Force);
-    store.database.compact_range_opt(None::<&[u8]>, None::<&[u8]>, &everything);
+    options.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::Force);
+    store.database.compact_range_opt(None::<&[u8]>, None::<&[u8]>, &options);
     let files = store.database.live_files().expect("they are listed");
     assert!(matches!(&*files, [file] if file.level > 0), "one file below level 0");
-    (holder, store)
+    (temp_dir, store)
 }
 
 fn files(store: &RocksdbStore) -> usize {
@@ -39,8 +39,8 @@ fn files(store: &RocksdbStore) -> usize {
 }
 
 #[test]
-fn a_file_that_ends_with_what_stays_is_kept() {
-    let (_holder, store) = in_one_file();
+fn a_file_whose_last_key_is_retained_is_not_deleted() {
+    let (_temp_dir, store) = store_with_one_file();
     store.remove(key(0)..key(9)).expect("they are removed");
     assert_eq!(store.get(&key(8)), Ok(None));
     assert_eq!(store.get(&key(9)), Ok(Some(vec![7])), "the first key after the range is kept");
@@ -48,16 +48,16 @@ fn a_file_that_ends_with_what_stays_is_kept() {
 }
 
 #[test]
-fn a_file_with_nothing_else_goes_at_once() {
-    let (_holder, store) = in_one_file();
+fn a_fully_trimmed_file_is_deleted_immediately() {
+    let (_temp_dir, store) = store_with_one_file();
     store.remove(key(0)..key(10)).expect("they are removed");
     assert_eq!(store.get(&key(9)), Ok(None));
     assert_eq!(files(&store), 0);
 }
 
 #[test]
-fn before_returns_the_preceding_key() {
-    assert_eq!(before(key(1)), key(0));
-    assert_eq!(before(key(0x0200)), key(0x01ff));
-    assert_eq!(before(key(0x0100_0000)), key(0x00ff_ffff));
+fn predecessor_borrows_across_bytes() {
+    assert_eq!(predecessor(key(1)), key(0));
+    assert_eq!(predecessor(key(0x0200)), key(0x01ff));
+    assert_eq!(predecessor(key(0x0100_0000)), key(0x00ff_ffff));
 }

@@ -10,7 +10,7 @@ const SMALL: Options =
 mod directories {
     use std::path::Path;
 
-    use keyedlog::testing::Filled;
+    use keyedlog::testing::PopulatedLog;
     use raftlog::Fault;
     use raftlog_rocksdb::{Options, RocksdbLog, RocksdbStore};
     use store_rocksdb::testing::truncate_wal_files;
@@ -19,29 +19,29 @@ mod directories {
 
     /// RocksDB itself would silently continue with the remaining data.
     #[test]
-    fn a_journal_that_lost_what_was_synced_is_damage() {
-        for part in [0, 40, 95] {
-            let filled = Filled::new::<RocksdbStore>(&SMALL);
-            let store = filled.files();
-            truncate_wal_files(&store, part);
-            let Fault::Corrupt { file, what, .. } = filled.fault::<RocksdbStore>(&SMALL) else {
+    fn losing_synced_entries_from_the_wal_is_corruption() {
+        for percent in [0, 40, 95] {
+            let log = PopulatedLog::new::<RocksdbStore>(&SMALL);
+            let store = log.store_dir();
+            truncate_wal_files(&store, percent);
+            let Fault::Corrupt { file, what, .. } = log.open_fault::<RocksdbStore>(&SMALL) else {
                 panic!("the loss was not detected");
             };
             assert!(what.contains("; replace this member"), "the text lacks advice: {what}");
             assert_eq!(Path::new(&file), store);
         }
-        let filled = Filled::new::<RocksdbStore>(&SMALL);
-        truncate_wal_files(&filled.files(), 100);
-        assert!(RocksdbLog::open(&filled.directory, &SMALL).is_ok(), "no data is missing");
+        let log = PopulatedLog::new::<RocksdbStore>(&SMALL);
+        truncate_wal_files(&log.store_dir(), 100);
+        assert!(RocksdbLog::open(&log.directory, &SMALL).is_ok(), "no data is missing");
     }
 
     /// A process that ends without syncs loses nothing. The log would detect a loss and fail to
     /// open.
     #[test]
-    fn the_end_of_a_process_costs_nothing_that_was_not_synced() {
+    fn without_fsync_a_process_exit_loses_no_entries() {
         let options = Options { skips_syncs: true, ..SMALL };
-        let filled = Filled::new::<RocksdbStore>(&options);
-        assert!(RocksdbLog::open(&filled.directory, &options).is_ok());
+        let log = PopulatedLog::new::<RocksdbStore>(&options);
+        assert!(RocksdbLog::open(&log.directory, &options).is_ok());
     }
 }
 

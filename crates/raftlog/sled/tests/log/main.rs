@@ -10,7 +10,7 @@ mod directories {
     use std::fs;
     use std::path::Path;
 
-    use keyedlog::testing::Filled;
+    use keyedlog::testing::PopulatedLog;
     use raftlog::Fault;
     use raftlog_sled::SledStore;
 
@@ -18,10 +18,10 @@ mod directories {
 
     /// `sled` itself would silently continue with the remaining data.
     #[test]
-    fn a_log_that_lost_what_was_synced_is_damage() {
-        for part in [0, 40, 60] {
-            let filled = Filled::new::<SledStore>(&OPTIONS);
-            let store = filled.files();
+    fn losing_synced_entries_from_the_sled_log_is_corruption() {
+        for percent in [0, 40, 60] {
+            let populated = PopulatedLog::new::<SledStore>(&OPTIONS);
+            let store = populated.store_dir();
             for name in fs::read_dir(&store).expect("the directory exists") {
                 let path = name.expect("the directory is readable").path();
                 if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("snap")) {
@@ -30,8 +30,9 @@ mod directories {
             }
             let log = fs::read(store.join("db")).expect("the file exists");
             let end = log.iter().rposition(|byte| *byte != 0).expect("the log is not empty");
-            fs::write(store.join("db"), &log[..end * part / 100]).expect("the file is writable");
-            let Fault::Corrupt { file, what, .. } = filled.fault::<SledStore>(&OPTIONS) else {
+            fs::write(store.join("db"), &log[..end * percent / 100]).expect("the file is writable");
+            let Fault::Corrupt { file, what, .. } = populated.open_fault::<SledStore>(&OPTIONS)
+            else {
                 panic!("the loss was not detected");
             };
             assert!(what.contains("; replace this member"), "the text lacks advice: {what}");

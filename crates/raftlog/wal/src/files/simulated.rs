@@ -11,7 +11,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{File, Files};
-use node::{Change, Directory, FileData, Node, Random, Sector};
+use node::{DirectoryChange, DirectoryData, FileData, Inode, Sector, SectorRng};
 
 const ROOT: u64 = 0;
 
@@ -23,17 +23,17 @@ const ROOT: u64 = 0;
 /// decisions are independent. So a file can keep its new length and lose its content, or lose its
 /// name and keep both. The same seed and the same calls produce the same disk.
 #[derive(Clone)]
-pub struct SimulatedDisk(Arc<Mutex<Disk>>);
+pub struct SimulatedDisk(Arc<Mutex<SimulatedDiskState>>);
 
 /// The kinds of calls to a disk, for [`SimulatedDisk::fail_next`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Call {
+pub enum DiskCallKind {
     /// Reading a file or a directory.
     Read,
     /// Writing, truncating or allocating.
     Write,
     /// Creating, renaming or removing.
-    Name,
+    Namespace,
     /// Syncing a file or a directory.
     Sync,
 }
@@ -42,7 +42,7 @@ pub enum Call {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HiddenFailures {
     /// Truncated files that had their old length again after a crash.
-    pub cuts_undone: u64,
+    pub truncations_undone: u64,
     /// Extended files whose new length a crash discarded.
     pub lengths_lost: u64,
     /// Writes of which one sector went to another place.
@@ -62,30 +62,30 @@ pub struct HiddenFailures {
 }
 
 #[derive(Clone)]
-struct Disk {
-    random: Random,
-    nodes: BTreeMap<u64, Node>,
+struct SimulatedDiskState {
+    random: SectorRng,
+    nodes: BTreeMap<u64, Inode>,
     next_node: u64,
     next_handle: u64,
     /// Increases with each crash. Handles of an earlier boot return errors.
     boot: u64,
     /// The number of calls so far that change or sync something.
-    changes: u64,
+    change_count: u64,
     /// The number of the call during which the power fails, if a failure is scheduled.
-    power_off: Option<u64>,
-    failing: Option<Call>,
+    power_off_at: Option<u64>,
+    failing_call: Option<DiskCallKind>,
     /// Whether the next write is misdirected.
-    misdirects: bool,
+    misdirect_pending: bool,
     capacity: u64,
     /// Whether any call of the running programs has failed.
     has_failed: bool,
     hidden_failures: HiddenFailures,
 }
 
-struct Handle {
+struct SimulatedFile {
     disk: SimulatedDisk,
     node: u64,
-    handle: u64,
+    handle_id: u64,
     boot: u64,
 }
 
@@ -93,16 +93,16 @@ impl SimulatedDisk {
     /// Creates an empty disk.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self(Arc::new(Mutex::new(Disk {
-            random: Random(seed),
-            nodes: BTreeMap::from([(ROOT, Node::Directory(Directory::default()))]),
+        Self(Arc::new(Mutex::new(SimulatedDiskState {
+            random: SectorRng(seed),
+            nodes: BTreeMap::from([(ROOT, Inode::Directory(DirectoryData::default()))]),
             next_node: ROOT + 1,
             next_handle: 0,
             boot: 0,
-            changes: 0,
-            power_off: None,
-            failing: None,
-            misdirects: false,
+            change_count: 0,
+            power_off_at: None,
+            failing_call: None,
+            misdirect_pending: false,
             capacity: u64::MAX,
             has_failed: false,
             hidden_failures: HiddenFailures::default(),
@@ -118,13 +118,13 @@ impl SimulatedDisk {
     /// Ends the programs that use the disk, without a power failure. Unsynced changes stay visible,
     /// and they stay unsynced.
     pub fn kill(&self) {
-        self.disk().end_programs();
+        self.disk().kill_processes();
     }
 
     /// The number of calls so far that changed or synced something.
     #[must_use]
-    pub fn changes(&self) -> u64 {
-        self.disk().changes
+    pub fn change_count(&self) -> u64 {
+        self.disk().change_count
     }
 
     /// Makes the power fail after `changes` more calls that change or sync something. The next such
@@ -132,28 +132,28 @@ impl SimulatedDisk {
     /// [`Self::crash`].
     pub fn power_off_after(&self, changes: u64) {
         let mut disk = self.disk();
-        disk.power_off = Some(disk.changes + changes);
+        disk.power_off_at = Some(disk.change_count + changes);
     }
 
     /// Makes the power fail during the next call that changes or syncs something, unless a failure
     /// is scheduled earlier. Programs that still run cannot change anything afterwards.
-    pub fn power_fails(&self) {
+    pub fn power_off_now(&self) {
         let mut disk = self.disk();
-        let now = disk.changes;
-        disk.power_off = Some(disk.power_off.map_or(now, |last| last.min(now)));
+        let now = disk.change_count;
+        disk.power_off_at = Some(disk.power_off_at.map_or(now, |last| last.min(now)));
     }
 
     /// Misdirects one sector of the next write: it replaces another sector of the same or another
     /// file, and its own place keeps the old content. The write reports success.
     /// [`Self::hidden_failures`] tells whether a write was misdirected.
     pub fn misdirect_next(&self) {
-        self.disk().misdirects = true;
+        self.disk().misdirect_pending = true;
     }
 
     /// Whether the misdirected write that [`Self::misdirect_next`] requested has not happened yet.
     #[must_use]
-    pub fn misdirects(&self) -> bool {
-        self.disk().misdirects
+    pub fn is_misdirect_pending(&self) -> bool {
+        self.disk().misdirect_pending
     }
 
     /// Whether any call of the programs that use the disk has failed.
@@ -162,19 +162,23 @@ impl SimulatedDisk {
         self.disk().has_failed
     }
 
-    /// Whether a file contains a damaged byte: one that [`Self::rot`] changed, or that a
+    /// Whether a file contains a damaged byte: one that [`Self::flip_bits`] changed, or that a
     /// misdirected write replaced or failed to write. Damage ends when the byte is overwritten or
     /// truncated, or when the file is removed.
     #[must_use]
     pub fn is_damaged(&self) -> bool {
         let disk = self.disk();
-        let mut files = disk.nodes.values().filter_map(Node::file);
+        let mut files = disk.nodes.values().filter_map(Inode::file);
         files.any(FileData::is_damaged)
     }
 
     /// Declares the current content correct, so that the disk has no damage.
     pub fn forget_damage(&self) {
-        self.disk().nodes.values_mut().filter_map(Node::file_mut).for_each(FileData::accept);
+        self.disk()
+            .nodes
+            .values_mut()
+            .filter_map(Inode::file_mut)
+            .for_each(FileData::forget_damage);
     }
 
     /// Returns a copy of the disk without the damage, on which no failures are scheduled. Returns
@@ -185,9 +189,9 @@ impl SimulatedDisk {
             return None;
         }
         let mut disk = self.disk().clone();
-        disk.nodes.values_mut().filter_map(Node::file_mut).for_each(FileData::mend);
+        disk.nodes.values_mut().filter_map(Inode::file_mut).for_each(FileData::repair_damage);
         disk.capacity = u64::MAX;
-        disk.end_programs();
+        disk.kill_processes();
         Some(Self(Arc::new(Mutex::new(disk))))
     }
 
@@ -199,8 +203,8 @@ impl SimulatedDisk {
 
     /// Makes the next call of this kind fail. A failed write may have written some of its data. A
     /// failed sync loses some of the unsynced data, and the next sync does not report that.
-    pub fn fail_next(&self, call: Call) {
-        self.disk().failing = Some(call);
+    pub fn fail_next(&self, call: DiskCallKind) {
+        self.disk().failing_call = Some(call);
     }
 
     /// Limits the sum of the lengths of all files.
@@ -213,24 +217,24 @@ impl SimulatedDisk {
     /// # Errors
     ///
     /// An error if the file has no such byte.
-    pub fn rot(&self, path: &Path, offset: u64, bits: u8) -> io::Result<()> {
+    pub fn flip_bits(&self, path: &Path, offset: u64, bits: u8) -> io::Result<()> {
         let mut disk = self.disk();
         let node = disk.find(path)?;
-        if !disk.content(node)?.rot(offset, bits) {
-            return Err(failed(io::ErrorKind::InvalidInput, "the file has no such byte"));
+        if !disk.file_data(node)?.flip_bits(offset, bits) {
+            return Err(io_error(io::ErrorKind::InvalidInput, "the file has no such byte"));
         }
         Ok(())
     }
 
-    fn disk(&self) -> MutexGuard<'_, Disk> {
+    fn disk(&self) -> MutexGuard<'_, SimulatedDiskState> {
         self.0.lock()
     }
 
-    fn handle(&self, disk: &mut Disk, node: u64) -> io::Result<Box<dyn File>> {
-        disk.content(node)?.handles += 1;
+    fn new_handle(&self, disk: &mut SimulatedDiskState, node: u64) -> io::Result<Box<dyn File>> {
+        disk.file_data(node)?.handles += 1;
         disk.next_handle += 1;
         let (handle, boot) = (disk.next_handle, disk.boot);
-        Ok(Box::new(Handle { disk: self.clone(), node, handle, boot }))
+        Ok(Box::new(SimulatedFile { disk: self.clone(), node, handle_id: handle, boot }))
     }
 }
 
@@ -239,39 +243,40 @@ impl Files for SimulatedDisk {
         let mut disk = self.disk();
         disk.check_read()?;
         let node = disk.find(path)?;
-        self.handle(&mut disk, node)
+        self.new_handle(&mut disk, node)
     }
 
     fn create(&self, path: &Path) -> io::Result<Box<dyn File>> {
         let mut disk = self.disk();
-        let fate = disk.fate(Call::Name)?;
+        let outcome = disk.next_outcome(DiskCallKind::Namespace)?;
         let (parent, name) = disk.parent(path)?;
-        let there = disk.directory(parent)?.names.get(&name).copied();
-        let node = match there {
+        let existing = disk.directory(parent)?.names.get(&name).copied();
+        let node = match existing {
             Some(node) => node,
             None => {
-                let node = disk.add(Node::File(FileData::default()));
+                let node = disk.add_node(Inode::File(FileData::default()));
                 let added = Some((name, node));
-                disk.directory(parent)?.change(Change { removed: None, added });
+                disk.directory(parent)?.apply_change(DirectoryChange { removed: None, added });
                 node
             }
         };
-        disk.content(node)?.set_length(0);
-        fate.answer()?;
-        self.handle(&mut disk, node)
+        disk.file_data(node)?.set_length(0);
+        outcome.into_result()?;
+        self.new_handle(&mut disk, node)
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         let mut disk = self.disk();
-        let fate = disk.fate(Call::Name)?;
+        let outcome = disk.next_outcome(DiskCallKind::Namespace)?;
         if let Ok(node) = disk.find(path) {
             disk.directory(node)?;
-            return fate.answer();
+            return outcome.into_result();
         }
         let (parent, name) = disk.parent(path)?;
-        let node = disk.add(Node::Directory(Directory::default()));
-        disk.directory(parent)?.change(Change { removed: None, added: Some((name, node)) });
-        fate.answer()
+        let node = disk.add_node(Inode::Directory(DirectoryData::default()));
+        disk.directory(parent)?
+            .apply_change(DirectoryChange { removed: None, added: Some((name, node)) });
+        outcome.into_result()
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
@@ -283,214 +288,222 @@ impl Files for SimulatedDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut disk = self.disk();
-        let fate = disk.fate(Call::Name)?;
+        let outcome = disk.next_outcome(DiskCallKind::Namespace)?;
         let node = disk.find(from)?;
         let ((parent, removed), (parent_to, added)) = (disk.parent(from)?, disk.parent(to)?);
         assert_eq!(parent, parent_to, "a log renames within one directory");
         let replaced = disk.directory(parent)?.names.get(&added).copied();
-        if let Some(Node::Directory(replaced)) = replaced.and_then(|node| disk.nodes.get(&node))
+        if let Some(Inode::Directory(replaced)) = replaced.and_then(|node| disk.nodes.get(&node))
             && !replaced.names.is_empty()
         {
-            return Err(failed(io::ErrorKind::DirectoryNotEmpty, "the directory is not empty"));
+            return Err(io_error(io::ErrorKind::DirectoryNotEmpty, "the directory is not empty"));
         }
-        let change = Change { removed: Some(removed), added: Some((added, node)) };
-        disk.directory(parent)?.change(change);
-        fate.answer()
+        let change = DirectoryChange { removed: Some(removed), added: Some((added, node)) };
+        disk.directory(parent)?.apply_change(change);
+        outcome.into_result()
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut disk = self.disk();
-        let fate = disk.fate(Call::Name)?;
+        let outcome = disk.next_outcome(DiskCallKind::Namespace)?;
         let node = disk.find(path)?;
-        disk.content(node)?;
+        disk.file_data(node)?;
         let (parent, name) = disk.parent(path)?;
-        disk.directory(parent)?.change(Change { removed: Some(name), added: None });
-        fate.answer()
+        disk.directory(parent)?.apply_change(DirectoryChange { removed: Some(name), added: None });
+        outcome.into_result()
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mut disk = self.disk();
-        let fate = disk.fate(Call::Sync)?;
+        let outcome = disk.next_outcome(DiskCallKind::Sync)?;
         let node = disk.find(path)?;
-        if fate == Fate::Done || disk.random.coin() {
-            disk.directory(node)?.settle();
-            disk.sweep();
+        if outcome == DiskCallOutcome::Done || disk.random.coin_flip() {
+            disk.directory(node)?.persist();
+            disk.remove_orphans();
         }
-        fate.answer()
+        outcome.into_result()
     }
 
-    fn in_background(&self, task: Box<dyn FnOnce() + Send>) {
+    fn run_in_background(&self, task: Box<dyn FnOnce() + Send>) {
         task();
     }
 }
 
-impl File for Handle {
+impl File for SimulatedFile {
     fn lock(&self) -> io::Result<bool> {
-        self.with(|_, content| {
-            let owner = *content.locked_by.get_or_insert(self.handle);
-            Ok(owner == self.handle)
+        self.with_file(|_, content| {
+            let owner = *content.locked_by.get_or_insert(self.handle_id);
+            Ok(owner == self.handle_id)
         })
     }
 
     fn length(&self) -> io::Result<u64> {
-        self.with(|_, content| Ok(content.len))
+        self.with_file(|_, content| Ok(content.len))
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.disk.disk().check_read()?;
-        self.with(|_, content| Ok(content.read(buffer, offset)))
+        self.with_file(|_, content| Ok(content.read(buffer, offset)))
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let fate = self.change(Call::Write, offset + bytes.len() as u64)?;
+        let outcome = self.start_change(DiskCallKind::Write, offset + bytes.len() as u64)?;
         let end = offset + bytes.len() as u64;
-        let before = self.disk.disk().picks_misdirected(self.node, offset..end);
+        let before = self.disk.disk().pick_misdirected_sector(self.node, offset..end);
         let mut is_short = false;
-        let answer = self.with(|random, content| {
-            let done = match fate {
-                Fate::Refused => node::whole_sectors(offset, random.below(bytes.len() as u64 + 1)),
-                Fate::Done | Fate::Unknown => bytes.len() as u64,
+        let result = self.with_file(|random, content| {
+            let done = match outcome {
+                DiskCallOutcome::Failed => {
+                    node::whole_sector_prefix(offset, random.below(bytes.len() as u64 + 1))
+                }
+                DiskCallOutcome::Done | DiskCallOutcome::PowerLost => bytes.len() as u64,
             };
             is_short = 0 < done && done < bytes.len() as u64;
             let done = usize::try_from(done).expect("not above the length");
             content.write(&bytes[..done], offset, random);
-            fate.answer()
+            outcome.into_result()
         });
         let mut disk = self.disk.disk();
         disk.hidden_failures.writes_short += u64::from(is_short);
-        if let Some((sector, before)) = before.filter(|_| fate == Fate::Done) {
+        if let Some((sector, before)) = before.filter(|_| outcome == DiskCallOutcome::Done) {
             disk.misdirect(self.node, sector, &before);
         }
-        answer
+        result
     }
 
     fn set_length(&self, len: u64) -> io::Result<()> {
-        let fate = self.change(Call::Write, len)?;
-        self.with(|_, content| {
-            if fate != Fate::Refused {
+        let outcome = self.start_change(DiskCallKind::Write, len)?;
+        self.with_file(|_, content| {
+            if outcome != DiskCallOutcome::Failed {
                 content.set_length(len);
             }
-            fate.answer()
+            outcome.into_result()
         })
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        let fate = self.change(Call::Write, len)?;
-        self.with(|_, content| {
-            if fate != Fate::Refused {
+        let outcome = self.start_change(DiskCallKind::Write, len)?;
+        self.with_file(|_, content| {
+            if outcome != DiskCallOutcome::Failed {
                 content.len = content.len.max(len);
             }
-            fate.answer()
+            outcome.into_result()
         })
     }
 
     fn sync(&self) -> io::Result<()> {
-        let fate = self.change(Call::Sync, 0)?;
+        let outcome = self.start_change(DiskCallKind::Sync, 0)?;
         let mut dropped = false;
-        let answer = self.with(|random, content| {
-            match fate {
-                Fate::Done => content.settle(|_| true, || true),
-                Fate::Unknown => content.settle_some(random),
-                Fate::Refused => dropped = content.refuse(random),
+        let result = self.with_file(|random, content| {
+            match outcome {
+                DiskCallOutcome::Done => content.persist(|_| true, || true),
+                DiskCallOutcome::PowerLost => content.persist_random_subset(random),
+                DiskCallOutcome::Failed => dropped = content.fail_sync(random),
             }
-            fate.answer()
+            outcome.into_result()
         });
         self.disk.disk().hidden_failures.pages_dropped += u64::from(dropped);
-        answer
+        result
     }
 }
 
-impl Handle {
+impl SimulatedFile {
     /// Determines the result of a change after which the file has at least the length `len`.
-    fn change(&self, call: Call, len: u64) -> io::Result<Fate> {
+    fn start_change(&self, call: DiskCallKind, len: u64) -> io::Result<DiskCallOutcome> {
         let mut disk = self.disk.disk();
         disk.check_boot(self.boot)?;
-        let grown = len.saturating_sub(disk.content(self.node)?.len);
-        if grown > 0 && disk.used() + grown > disk.capacity {
+        let grown = len.saturating_sub(disk.file_data(self.node)?.len);
+        if grown > 0 && disk.used_bytes() + grown > disk.capacity {
             disk.has_failed = true;
-            return Err(failed(io::ErrorKind::StorageFull, "no room"));
+            return Err(io_error(io::ErrorKind::StorageFull, "no room"));
         }
-        disk.fate(call)
+        disk.next_outcome(call)
     }
 
-    fn with<T>(
+    fn with_file<T>(
         &self,
-        act: impl FnOnce(&mut Random, &mut FileData) -> io::Result<T>,
+        act: impl FnOnce(&mut SectorRng, &mut FileData) -> io::Result<T>,
     ) -> io::Result<T> {
         let mut disk = self.disk.disk();
         disk.check_boot(self.boot)?;
-        let Disk { nodes, random, .. } = &mut *disk;
+        let SimulatedDiskState { nodes, random, .. } = &mut *disk;
         match nodes.get_mut(&self.node) {
-            Some(Node::File(content)) => act(random, content),
-            _ => Err(failed(io::ErrorKind::NotFound, "no such file")),
+            Some(Inode::File(content)) => act(random, content),
+            _ => Err(io_error(io::ErrorKind::NotFound, "no such file")),
         }
     }
 }
 
-impl Drop for Handle {
+impl Drop for SimulatedFile {
     fn drop(&mut self) {
         let mut disk = self.disk.disk();
         // A crash or `kill` has already closed this handle and released its lock.
         if disk.boot != self.boot {
             return;
         }
-        if let Ok(content) = disk.content(self.node) {
+        if let Ok(content) = disk.file_data(self.node) {
             content.handles -= 1;
-            content.locked_by = content.locked_by.filter(|owner| *owner != self.handle);
+            content.locked_by = content.locked_by.filter(|owner| *owner != self.handle_id);
         }
     }
 }
 
 /// The result of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum DiskCallOutcome {
     Done,
     /// The power fails during the call. The change may have happened, and the caller gets an error.
-    Unknown,
+    PowerLost,
     /// The disk reports a failure.
-    Refused,
+    Failed,
 }
 
-impl Fate {
-    fn answer(self) -> io::Result<()> {
+impl DiskCallOutcome {
+    fn into_result(self) -> io::Result<()> {
         match self {
             Self::Done => Ok(()),
-            Self::Unknown => Err(no_power()),
-            Self::Refused => Err(disk_failed()),
+            Self::PowerLost => Err(no_power()),
+            Self::Failed => Err(disk_failed()),
         }
     }
 }
 
-impl Disk {
+impl SimulatedDiskState {
     /// Counts a change and determines its result.
-    fn fate(&mut self, call: Call) -> io::Result<Fate> {
-        let nth = self.changes;
-        self.changes += 1;
-        if self.failing != Some(call) && self.power_off.is_none_or(|last| nth < last) {
-            return Ok(Fate::Done);
+    fn next_outcome(&mut self, call: DiskCallKind) -> io::Result<DiskCallOutcome> {
+        let call_number = self.change_count;
+        self.change_count += 1;
+        if self.failing_call != Some(call)
+            && self.power_off_at.is_none_or(|power_off_call| call_number < power_off_call)
+        {
+            return Ok(DiskCallOutcome::Done);
         }
         self.has_failed = true;
-        match self.power_off {
-            Some(last) if nth > last => return Err(no_power()),
-            Some(last) if nth == last => return Ok(Fate::Unknown),
+        match self.power_off_at {
+            Some(power_off_call) if call_number > power_off_call => return Err(no_power()),
+            Some(power_off_call) if call_number == power_off_call => {
+                return Ok(DiskCallOutcome::PowerLost);
+            }
             _ => {}
         }
-        self.failing = None;
+        self.failing_call = None;
         match call {
             // A change of a name happens completely or not at all. The other calls can fail
             // halfway.
-            Call::Name => Err(disk_failed()),
-            Call::Read | Call::Sync | Call::Write => Ok(Fate::Refused),
+            DiskCallKind::Namespace => Err(disk_failed()),
+            DiskCallKind::Read | DiskCallKind::Sync | DiskCallKind::Write => {
+                Ok(DiskCallOutcome::Failed)
+            }
         }
     }
 
     fn check_read(&mut self) -> io::Result<()> {
-        if self.power_off.is_some_and(|last| self.changes > last) {
+        if self.power_off_at.is_some_and(|last| self.change_count > last) {
             self.has_failed = true;
             return Err(no_power());
         }
-        if self.failing == Some(Call::Read) {
-            self.failing = None;
+        if self.failing_call == Some(DiskCallKind::Read) {
+            self.failing_call = None;
             self.has_failed = true;
             return Err(disk_failed());
         }
@@ -505,89 +518,89 @@ impl Disk {
         let Self { nodes, random, hidden_failures, .. } = self;
         for node in nodes.values_mut() {
             match node {
-                Node::Directory(directory) => directory.crash(random, hidden_failures),
-                Node::File(content) => content.crash(random, hidden_failures),
+                Inode::Directory(directory) => directory.crash(random, hidden_failures),
+                Inode::File(content) => content.crash(random, hidden_failures),
             }
         }
-        self.end_programs();
+        self.kill_processes();
     }
 
     /// Picks the sector of a write that will be misdirected, and returns its current content. The
     /// sector is one of the first of the write.
-    fn picks_misdirected(&mut self, node: u64, written: Range<u64>) -> Option<(u64, Sector)> {
+    fn pick_misdirected_sector(&mut self, node: u64, written: Range<u64>) -> Option<(u64, Sector)> {
         /// A page.
-        const SECTORS: u64 = 8;
-        if !self.misdirects || written.is_empty() {
+        const CANDIDATE_SECTORS: u64 = 8;
+        if !self.misdirect_pending || written.is_empty() {
             return None;
         }
         let (first, last) = (node::sector_of(written.start), node::sector_of(written.end - 1));
-        let sector = first + self.random.below((last - first + 1).min(SECTORS));
-        Some((sector, self.content(node).ok()?.sector(sector)))
+        let sector = first + self.random.below((last - first + 1).min(CANDIDATE_SECTORS));
+        Some((sector, self.file_data(node).ok()?.sector(sector)))
     }
 
     /// Moves the data just written to a sector to another sector that is in use, if there is one.
     fn misdirect(&mut self, node: u64, sector: u64, before: &Sector) {
         let in_use = self.nodes.iter().flat_map(|(id, node)| {
             let sectors = match node {
-                Node::Directory(_) => 0..0,
-                Node::File(content) => 0..content.len.div_ceil(node::SECTOR_BYTES),
+                Inode::Directory(_) => 0..0,
+                Inode::File(content) => 0..content.len.div_ceil(node::SECTOR_BYTES),
             };
             sectors.map(move |sector| (*id, sector))
         });
         let others: Vec<(u64, u64)> = in_use.filter(|other| *other != (node, sector)).collect();
-        let Ok(content) = self.content(node) else { return };
+        let Ok(content) = self.file_data(node) else { return };
         let written = content.sector(sector);
         // Misdirected data must make a difference, where it is missing or where it was written.
-        if others.is_empty() || written.shows_as(before) {
+        if others.is_empty() || written.reads_same_as(before) {
             return;
         }
-        content.leave_out(sector, before);
+        content.undo_write(sector, before);
         let (other, at) = others[self.random.below(others.len() as u64) as usize];
-        if let Ok(content) = self.content(other) {
-            content.spoil(at, &written);
+        if let Ok(content) = self.file_data(other) {
+            content.overwrite_misdirected(at, &written);
         }
-        self.misdirects = false;
+        self.misdirect_pending = false;
         self.hidden_failures.misdirected += 1;
     }
 
-    fn end_programs(&mut self) {
+    fn kill_processes(&mut self) {
         for node in self.nodes.values_mut() {
-            if let Node::File(content) = node {
+            if let Inode::File(content) = node {
                 content.close();
             }
         }
         self.boot += 1;
-        self.power_off = None;
-        self.failing = None;
+        self.power_off_at = None;
+        self.failing_call = None;
         self.has_failed = false;
-        self.misdirects = false;
-        self.sweep();
+        self.misdirect_pending = false;
+        self.remove_orphans();
     }
 
     /// Removes files and directories that have neither a name nor an open handle.
-    fn sweep(&mut self) {
+    fn remove_orphans(&mut self) {
         let mut named = BTreeSet::from([ROOT]);
         for node in self.nodes.values() {
-            if let Node::Directory(directory) = node {
+            if let Inode::Directory(directory) = node {
                 named.extend(directory.names.values().chain(directory.durable.values()));
                 let added = directory.unsynced.iter().filter_map(|change| change.added.as_ref());
                 named.extend(added.map(|(_, node)| node));
             }
         }
         self.nodes.retain(|id, node| {
-            named.contains(id) || matches!(node, Node::File(content) if content.handles > 0)
+            named.contains(id) || matches!(node, Inode::File(content) if content.handles > 0)
         });
     }
 
-    fn used(&self) -> u64 {
+    fn used_bytes(&self) -> u64 {
         let files = self.nodes.values().filter_map(|node| match node {
-            Node::Directory(_) => None,
-            Node::File(content) => Some(content.len),
+            Inode::Directory(_) => None,
+            Inode::File(content) => Some(content.len),
         });
         files.sum()
     }
 
-    fn add(&mut self, node: Node) -> u64 {
+    fn add_node(&mut self, node: Inode) -> u64 {
         let id = self.next_node;
         self.next_node += 1;
         self.nodes.insert(id, node);
@@ -600,7 +613,7 @@ impl Disk {
             if let Component::Normal(name) = component {
                 let names = &self.directory(node)?.names;
                 let found = names.get(&*name.to_string_lossy()).copied();
-                node = found.ok_or_else(|| failed(io::ErrorKind::NotFound, "no such name"))?;
+                node = found.ok_or_else(|| io_error(io::ErrorKind::NotFound, "no such name"))?;
             }
         }
         Ok(node)
@@ -610,27 +623,27 @@ impl Disk {
     fn parent(&mut self, path: &Path) -> io::Result<(u64, String)> {
         let name = path.file_name();
         let name =
-            name.ok_or_else(|| failed(io::ErrorKind::InvalidInput, "a path without a name"))?;
+            name.ok_or_else(|| io_error(io::ErrorKind::InvalidInput, "a path without a name"))?;
         let parent = self.find(path.parent().unwrap_or(Path::new("")))?;
         Ok((parent, name.to_string_lossy().into_owned()))
     }
 
-    fn directory(&mut self, node: u64) -> io::Result<&mut Directory> {
+    fn directory(&mut self, node: u64) -> io::Result<&mut DirectoryData> {
         match self.nodes.get_mut(&node) {
-            Some(Node::Directory(directory)) => Ok(directory),
-            _ => Err(failed(io::ErrorKind::NotADirectory, "not a directory")),
+            Some(Inode::Directory(directory)) => Ok(directory),
+            _ => Err(io_error(io::ErrorKind::NotADirectory, "not a directory")),
         }
     }
 
-    fn content(&mut self, node: u64) -> io::Result<&mut FileData> {
+    fn file_data(&mut self, node: u64) -> io::Result<&mut FileData> {
         match self.nodes.get_mut(&node) {
-            Some(Node::File(content)) => Ok(content),
-            _ => Err(failed(io::ErrorKind::IsADirectory, "not a file")),
+            Some(Inode::File(content)) => Ok(content),
+            _ => Err(io_error(io::ErrorKind::IsADirectory, "not a file")),
         }
     }
 }
 
-fn failed(kind: io::ErrorKind, what: &'static str) -> io::Error {
+fn io_error(kind: io::ErrorKind, what: &'static str) -> io::Error {
     io::Error::new(kind, what)
 }
 

@@ -13,14 +13,14 @@ use super::{File, Files};
 
 /// The operating system's files.
 #[derive(Clone, Copy, Debug)]
-pub struct System {
+pub struct OsFiles {
     /// Whether syncs reach the disk.
-    pub syncs: Syncs,
+    pub syncs: FsyncMode,
 }
 
 /// Whether syncs reach the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Syncs {
+pub enum FsyncMode {
     /// A sync waits until the data is durable.
     Real,
     /// A sync does nothing. Acknowledged data survives the end of the process, but not a crash of
@@ -28,21 +28,21 @@ pub enum Syncs {
     Skipped,
 }
 
-struct Open {
+struct OsFile {
     file: LockableFile,
-    syncs: Syncs,
+    syncs: FsyncMode,
     /// Set when the log removes the file.
     removed: OnceLock<Option<SoleLink>>,
 }
 
-impl System {
+impl OsFiles {
     fn open_file(self, path: &Path, options: &mut fs::OpenOptions) -> io::Result<Box<dyn File>> {
         let file = options.read(true).write(true).mode(0o600).open(path)?.into();
-        Ok(Box::new(Open { file, syncs: self.syncs, removed: OnceLock::new() }))
+        Ok(Box::new(OsFile { file, syncs: self.syncs, removed: OnceLock::new() }))
     }
 }
 
-impl Files for System {
+impl Files for OsFiles {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
         self.open_file(path, &mut fs::OpenOptions::new())
     }
@@ -68,8 +68,8 @@ impl Files for System {
         fs::rename(from, to)
     }
 
-    fn keep_name(&self, path: &Path) {
-        let _unneeded = self.create(path);
+    fn create_placeholder(&self, path: &Path) {
+        let _best_effort = self.create(path);
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -78,18 +78,18 @@ impl Files for System {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         match self.syncs {
-            Syncs::Real => home::fsync_dir(path),
-            Syncs::Skipped => Ok(()),
+            FsyncMode::Real => home::fsync_dir(path),
+            FsyncMode::Skipped => Ok(()),
         }
     }
 
-    fn in_background(&self, task: Box<dyn FnOnce() + Send>) {
+    fn run_in_background(&self, task: Box<dyn FnOnce() + Send>) {
         // If no thread can be started, the task is dropped, as `Files` documents.
         let _detached = thread::Builder::new().name("wal-prepare".to_owned()).spawn(task);
     }
 }
 
-impl Drop for Open {
+impl Drop for OsFile {
     fn drop(&mut self) {
         if let Some(name) = self.removed.take().flatten() {
             home::free_gradually(&self.file, name);
@@ -100,16 +100,16 @@ impl Drop for Open {
 /// How often an interrupted allocation is tried. If a timer keeps sending signals, the allocation
 /// may never succeed.
 #[cfg(target_os = "linux")]
-const ALLOCATIONS_MAX: usize = 8;
+const ALLOCATE_ATTEMPTS_MAX: usize = 8;
 
 /// Calls `allocate` until it succeeds. Returns `false` if it cannot succeed, because some file
 /// systems lack the call, and signals may interrupt every attempt. The caller then extends the file
 /// without reserving space, as etcd does.
 #[cfg(target_os = "linux")]
-fn is_allocated(mut allocate: impl FnMut() -> nix::Result<()>) -> io::Result<bool> {
+fn try_allocate(mut allocate: impl FnMut() -> nix::Result<()>) -> io::Result<bool> {
     use nix::errno::Errno;
 
-    for _ in 0..ALLOCATIONS_MAX {
+    for _ in 0..ALLOCATE_ATTEMPTS_MAX {
         match allocate() {
             Ok(()) => return Ok(true),
             Err(Errno::EINTR) => {}
@@ -120,7 +120,7 @@ fn is_allocated(mut allocate: impl FnMut() -> nix::Result<()>) -> io::Result<boo
     Ok(false)
 }
 
-impl File for Open {
+impl File for OsFile {
     /// Takes the same kind of lock as etcd, so that the two programs cannot open one log together.
     fn lock(&self) -> io::Result<bool> {
         match self.file.try_lock_ofd(LockMode::Exclusive) {
@@ -168,7 +168,7 @@ impl File for Open {
             use nix::fcntl::{FallocateFlags, fallocate};
 
             let signed = i64::try_from(len).map_err(io::Error::other)?;
-            if is_allocated(|| fallocate(&*self.file, FallocateFlags::empty(), 0, signed))? {
+            if try_allocate(|| fallocate(&*self.file, FallocateFlags::empty(), 0, signed))? {
                 return Ok(());
             }
         }
@@ -178,8 +178,8 @@ impl File for Open {
     fn sync(&self) -> io::Result<()> {
         match self.syncs {
             // This also makes a new length durable, but skips the timestamps.
-            Syncs::Real => self.file.sync_data(),
-            Syncs::Skipped => Ok(()),
+            FsyncMode::Real => self.file.sync_data(),
+            FsyncMode::Skipped => Ok(()),
         }
     }
 }

@@ -10,11 +10,11 @@ use super::world::{World, contents, entry, fill, hard_state, marker, store};
 
 const SEEDS: u64 = 12;
 
-/// Creates and prepares a log, lets the power fail at each call of `act` in turn, and checks the
-/// log that the next start opens. Ends once `act` completes before the power fails.
-fn at_each_call(
+/// Creates and prepares a log, lets the power fail at each call of `operation` in turn, and checks the
+/// log that the next start opens. Ends once `operation` completes before the power fails.
+fn crash_at_each_call(
     prepare: impl Fn(&mut dyn RaftLog),
-    act: impl Fn(&mut dyn RaftLog) -> bool,
+    operation: impl Fn(&mut dyn RaftLog) -> bool,
     check: impl Fn(&Opened, bool),
 ) {
     for seed in 0..SEEDS {
@@ -23,18 +23,18 @@ fn at_each_call(
             let mut log = world.create().expect("creates").log;
             prepare(&mut *log);
             world.disk.power_off_after(calls);
-            let done = act(&mut *log);
+            let succeeded = operation(&mut *log);
             world.disk.crash();
             drop(log);
             let opened = world.open().unwrap_or_else(|fault| {
                 panic!("seed {seed}, power off after {calls} calls: {fault}")
             });
-            check(&opened, done);
+            check(&opened, succeeded);
             drop(opened);
-            let leftovers = |name: &String| name.ends_with(".tmp");
-            assert!(!world.names().iter().any(leftovers), "a start removes temporary files");
+            let is_temporary = |name: &String| name.ends_with(".tmp");
+            assert!(!world.names().iter().any(is_temporary), "a start removes temporary files");
             world.open().expect("opens again");
-            if done {
+            if succeeded {
                 break;
             }
         }
@@ -42,17 +42,17 @@ fn at_each_call(
 }
 
 /// Enough entries for two segments and the beginning of a third.
-fn some_entries(log: &mut dyn RaftLog) {
+fn write_nine_entries(log: &mut dyn RaftLog) {
     fill(log, 9, 100);
 }
 
 #[test]
-fn creating_leaves_a_log_or_none() {
+fn a_crash_during_create_leaves_an_empty_log_or_none() {
     for seed in 0..SEEDS {
         for calls in 0.. {
             let world = World::new(seed, 512);
             world.disk.power_off_after(calls);
-            let done = world.create().is_ok();
+            let succeeded = world.create().is_ok();
             if seed % 2 == 0 {
                 world.disk.kill();
                 if world.exists() {
@@ -62,14 +62,14 @@ fn creating_leaves_a_log_or_none() {
                 }
             }
             world.disk.crash();
-            assert!(world.exists() || !done, "a created log survives a crash");
+            assert!(world.exists() || !succeeded, "a created log survives a crash");
             let directory = world.files().list(Path::new("/wal"));
             assert!(directory.is_err() || world.exists(), "the directory contains a segment");
             let opened = if world.exists() { world.open() } else { world.create() };
             let opened = opened.unwrap_or_else(|fault| panic!("after {calls} calls: {fault}"));
             assert_eq!(opened.last, Default::default());
             assert_eq!(opened.hard_state, HardState::default());
-            if done {
+            if succeeded {
                 break;
             }
         }
@@ -77,45 +77,45 @@ fn creating_leaves_a_log_or_none() {
 }
 
 #[test]
-fn appending_across_segments_leaves_a_prefix() {
-    at_each_call(
-        some_entries,
+fn a_crash_during_appends_across_segments_leaves_a_prefix() {
+    crash_at_each_call(
+        write_nine_entries,
         |log| {
             (10..=20).all(|index| {
                 let hard_state = Some(hard_state(1, index - 1));
                 log.append(&[entry(1, index, 150)], hard_state).is_ok() && log.sync().is_ok()
             })
         },
-        |opened, done| {
-            let left = contents(&*opened.log.reader());
-            assert!((9..=20).contains(&left.len()), "{}", left.len());
-            assert!(!done || left.len() == 20, "acknowledged entries survive");
-            for (one, index) in left.iter().zip(1..) {
+        |opened, succeeded| {
+            let surviving = contents(&*opened.log.reader());
+            assert!((9..=20).contains(&surviving.len()), "{}", surviving.len());
+            assert!(!succeeded || surviving.len() == 20, "acknowledged entries survive");
+            for (found, index) in surviving.iter().zip(1..) {
                 let length = if index < 10 { 100 } else { 150 };
-                assert_eq!(*one, entry(1, index, length));
+                assert_eq!(*found, entry(1, index, length));
             }
-            assert!(opened.hard_state.commit.0 + 2 >= left.len() as u64);
+            assert!(opened.hard_state.commit.0 + 2 >= surviving.len() as u64);
         },
     );
 }
 
 #[test]
-fn trimming_leaves_the_old_marker_or_the_new() {
-    at_each_call(
+fn a_crash_during_a_trim_leaves_the_old_marker_or_the_new() {
+    crash_at_each_call(
         |log| {
-            some_entries(log);
+            write_nine_entries(log);
             log.trim(&marker(1, 3)).expect("trims");
         },
         |log| log.trim(&marker(1, 9)).is_ok(),
-        |opened, done| {
+        |opened, succeeded| {
             let new = opened.marker == marker(1, 9);
-            assert!(new || (!done && opened.marker == marker(1, 3)), "{:?}", opened.marker);
+            assert!(new || (!succeeded && opened.marker == marker(1, 3)), "{:?}", opened.marker);
             assert_eq!(opened.last.index, Index(9));
-            let left = contents(&*opened.log.reader());
+            let surviving = contents(&*opened.log.reader());
             let first = opened.log.reader().bounds().0;
             assert!(first <= opened.marker.position.index.next());
-            for (one, index) in left.iter().zip(first.0..) {
-                assert_eq!(*one, entry(1, index, 100));
+            for (found, index) in surviving.iter().zip(first.0..) {
+                assert_eq!(*found, entry(1, index, 100));
             }
         },
     );
@@ -123,7 +123,7 @@ fn trimming_leaves_the_old_marker_or_the_new() {
 
 #[test]
 fn a_trim_of_many_segments_keeps_the_later_entries() {
-    at_each_call(
+    crash_at_each_call(
         |log| fill(log, 40, 100),
         |log| log.trim(&marker(1, 35)).is_ok(),
         |opened, _| {
@@ -140,29 +140,29 @@ fn a_trim_does_not_sync_for_each_segment() {
     let world = World::new(0, 512);
     let mut log = world.create().expect("creates").log;
     fill(&mut *log, 200, 100);
-    let (segments, calls) = (world.segments().len(), world.disk.changes());
+    let (segments, calls) = (world.segments().len(), world.disk.change_count());
     log.trim(&marker(1, 200)).expect("trims");
     let removed = (segments - world.segments().len()) as u64;
-    assert!(world.disk.changes() - calls < 2 * removed);
+    assert!(world.disk.change_count() - calls < 2 * removed);
 }
 
 #[test]
-fn installing_leaves_the_old_log_or_the_new() {
+fn a_crash_during_an_install_leaves_the_old_log_or_the_new() {
     for (term, snapshot) in [(5, 40), (5, 10), (5, 9), (5, 8), (1, 8)] {
-        at_each_call(
+        crash_at_each_call(
             |log| {
-                some_entries(log);
+                write_nine_entries(log);
                 log.trim(&marker(1, 3)).expect("trims");
                 log.append(&[entry(1, 10, 30)], None).expect("appends");
             },
             |log| log.install(&marker(term, snapshot)).is_ok(),
-            |opened, done| {
+            |opened, succeeded| {
                 if opened.marker == marker(term, snapshot) {
                     assert_eq!(contents(&*opened.log.reader()), []);
                     assert_eq!(opened.last, marker(term, snapshot).position);
                     assert_eq!(opened.hard_state, hard_state(1, snapshot));
                 } else {
-                    assert!(!done, "an acknowledged install survives");
+                    assert!(!succeeded, "an acknowledged install survives");
                     assert_eq!(opened.marker, marker(1, 3));
                     assert_eq!(opened.last.index, Index(9));
                     assert_eq!(opened.hard_state, hard_state(1, 8));
@@ -173,7 +173,7 @@ fn installing_leaves_the_old_log_or_the_new() {
 }
 
 #[test]
-fn repairing_can_be_interrupted() {
+fn a_crash_during_the_repair_of_a_torn_write_is_harmless() {
     for seed in 0..SEEDS {
         for calls in 0.. {
             let world = World::new(seed, 4096);
@@ -184,11 +184,11 @@ fn repairing_can_be_interrupted() {
             image[512..1024].fill(0);
             world.replace(&path, &image);
             world.disk.power_off_after(calls);
-            let done = world.open().is_ok();
+            let succeeded = world.open().is_ok();
             world.disk.crash();
             let opened = world.open().unwrap_or_else(|fault| panic!("after {calls}: {fault}"));
             assert_eq!(contents(&*opened.log.reader()), [entry(1, 1, 100)]);
-            if done {
+            if succeeded {
                 break;
             }
         }

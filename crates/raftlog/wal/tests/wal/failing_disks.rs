@@ -1,33 +1,33 @@
 //! Disks that report errors, lose or change data, or are full.
 
 use raftlog::{Fault, ReadError};
-use raftlog_wal::files::Call;
+use raftlog_wal::files::DiskCallKind;
 use units::Index;
 
 use super::world::{World, contents, entry, fill, frames, hard_state, marker, store};
 
 #[test]
-fn a_group_is_one_write_and_one_sync() {
+fn a_group_commit_takes_one_write_and_one_sync() {
     let world = World::new(1, 1 << 20);
     let mut log = world.create().expect("creates").log;
     for round in 0..5 {
         let entries: Vec<_> = (1..=100).map(|nth| entry(1, round * 100 + nth, 64)).collect();
-        let before = world.disk.changes();
-        for one in &entries {
-            log.append(std::slice::from_ref(one), Some(hard_state(1, one.index.0 - 1)))
+        let before = world.disk.change_count();
+        for new_entry in &entries {
+            log.append(std::slice::from_ref(new_entry), Some(hard_state(1, new_entry.index.0 - 1)))
                 .expect("appends");
         }
-        assert_eq!(world.disk.changes(), before, "nothing is written before the sync");
+        assert_eq!(world.disk.change_count(), before, "nothing is written before the sync");
         log.sync().expect("syncs");
-        assert_eq!(world.disk.changes(), before + 2, "one write and one sync");
+        assert_eq!(world.disk.change_count(), before + 2, "one write and one sync");
         log.sync().expect("syncs nothing");
-        assert_eq!(world.disk.changes(), before + 2, "there was nothing to sync");
+        assert_eq!(world.disk.change_count(), before + 2, "there was nothing to sync");
     }
 }
 
 #[test]
-fn after_a_failure_nothing_works_any_more() {
-    for call in [Call::Sync, Call::Write] {
+fn every_operation_fails_after_an_io_error() {
+    for call in [DiskCallKind::Sync, DiskCallKind::Write] {
         for seed in 0..20 {
             let world = World::new(seed, 4096);
             let mut log = world.create().expect("creates").log;
@@ -42,8 +42,11 @@ fn after_a_failure_nothing_works_any_more() {
             world.disk.crash();
             drop(log);
             let opened = world.open().expect("opens after a crash");
-            let left = contents(&*opened.log.reader());
-            assert!(left == [entry(1, 1, 600)] || left == [entry(1, 1, 600), entry(1, 2, 1200)]);
+            let surviving = contents(&*opened.log.reader());
+            assert!(
+                surviving == [entry(1, 1, 600)]
+                    || surviving == [entry(1, 1, 600), entry(1, 2, 1200)]
+            );
         }
     }
 }
@@ -53,33 +56,33 @@ fn after_a_failure_nothing_works_any_more() {
 /// have written it again, because the member may acknowledge it without another sync.
 #[test]
 fn entries_that_are_read_after_a_failed_sync_are_durable() {
-    let mut shown = 0;
+    let mut cached_entries = 0;
     for seed in 0..100 {
         let world = World::new(seed, 4096);
         let mut log = world.create().expect("creates").log;
         store(&mut *log, &[entry(1, 1, 600)], Some(hard_state(1, 0)));
         log.append(&[entry(2, 2, 1200)], Some(hard_state(2, 0))).expect("appends");
-        world.disk.fail_next(Call::Sync);
+        world.disk.fail_next(DiskCallKind::Sync);
         log.sync().expect_err("the disk failed");
         world.disk.kill();
         drop(log);
         let opened = world.open().expect("opens what the cache holds");
         let (entries, state) = (contents(&*opened.log.reader()), opened.hard_state);
-        shown += entries.len() - 1;
+        cached_entries += entries.len() - 1;
         world.disk.crash();
         drop(opened);
         let opened = world.open().expect("opens what the disk holds");
         assert_eq!(opened.hard_state, state, "seed {seed}");
         assert_eq!(contents(&*opened.log.reader()), entries, "seed {seed}");
     }
-    assert!(shown > 0, "some start shows data that only the cache held");
+    assert!(cached_entries > 0, "some start shows data that only the cache held");
 }
 
 #[test]
-fn a_read_error_at_the_start_is_a_fault() {
+fn a_read_error_during_open_is_a_fault() {
     let world = World::new(1, 4096);
     drop(world.create().expect("creates"));
-    world.disk.fail_next(Call::Read);
+    world.disk.fail_next(DiskCallKind::Read);
     assert!(matches!(world.open(), Err(Fault::Io { .. })));
     world.open().expect("opens when the disk works");
 }
@@ -91,8 +94,8 @@ fn a_full_disk_is_a_fault_and_loses_nothing() {
     let mut log = world.create().expect("creates").log;
     let mut synced = 0;
     let fault = loop {
-        let one = entry(1, synced + 1, 200);
-        match log.append(&[one], None).and_then(|()| log.sync()) {
+        let new_entry = entry(1, synced + 1, 200);
+        match log.append(&[new_entry], None).and_then(|()| log.sync()) {
             Ok(()) => synced += 1,
             Err(fault) => break fault,
         }
@@ -106,17 +109,17 @@ fn a_full_disk_is_a_fault_and_loses_nothing() {
 }
 
 #[test]
-fn a_log_grows_where_there_is_no_room_for_a_whole_segment() {
+fn a_segment_grows_on_demand_if_it_cannot_be_preallocated() {
     let world = World::new(1, 2048);
     let mut log = world.create().expect("creates").log;
     // This is not enough for a second segment, but for half of one.
     world.disk.set_capacity(3100);
     let mut entries = Vec::new();
     while world.segments().len() == 1 || entries.len() < 11 {
-        let one = entry(1, entries.len() as u64 + 1, 200);
-        log.append(std::slice::from_ref(&one), None).expect("appends");
+        let new_entry = entry(1, entries.len() as u64 + 1, 200);
+        log.append(std::slice::from_ref(&new_entry), None).expect("appends");
         log.sync().expect("there is room for a record");
-        entries.push(one);
+        entries.push(new_entry);
         assert!(!world.names().contains(&"0.tmp".to_string()), "no partial segment is left");
     }
     assert_eq!(contents(&*log.reader()), entries);
@@ -137,7 +140,7 @@ fn a_log_grows_where_there_is_no_room_for_a_whole_segment() {
 }
 
 #[test]
-fn a_torn_end_is_cut_off_also_where_there_is_no_room_for_a_copy() {
+fn a_torn_write_is_truncated_even_without_space_for_a_copy() {
     let world = World::new(1, 4096);
     store(&mut *world.create().expect("creates").log, &[entry(1, 1, 100)], Some(hard_state(1, 0)));
     let path = world.segments().pop().expect("there is a segment");
@@ -149,14 +152,14 @@ fn a_torn_end_is_cut_off_also_where_there_is_no_room_for_a_copy() {
     world.replace(&path, &image);
     world.disk.set_capacity(4096);
     let opened = world.open().expect("opens");
-    let said = opened.repaired.expect("the end was repaired");
-    assert!(said.ends_with("there was no room for a copy"), "{said}");
+    let message = opened.repaired.expect("the end was repaired");
+    assert!(message.ends_with("there was no room for a copy"), "{message}");
     assert_eq!(world.names().len(), 1, "no partial copy is left");
     assert_eq!(contents(&*opened.log.reader()), [entry(1, 1, 100)]);
 }
 
 #[test]
-fn rot_is_never_read() {
+fn a_flipped_bit_never_yields_a_corrupt_entry() {
     let world = World::new(1, 4096);
     let mut log = world.create().expect("creates").log;
     let entries = [entry(1, 1, 40), entry(1, 2, 40), entry(2, 3, 40)];
@@ -168,7 +171,7 @@ fn rot_is_never_read() {
     assert_eq!(frames.len(), 3 + 3 + 1 + 1);
     for at in frames[4]..frames[5] {
         for bit in 0..8 {
-            world.disk.rot(&path, at as u64, 1 << bit).expect("the file has this byte");
+            world.disk.flip_bits(&path, at as u64, 1 << bit).expect("the file has this byte");
             match reader.read(Index(2), Index(2), 1000) {
                 Ok(found) => assert_eq!(found, entries[1..2], "byte {at}"),
                 Err(ReadError::Fault(Fault::Corrupt { offset, .. })) => {
@@ -176,7 +179,7 @@ fn rot_is_never_read() {
                 }
                 Err(other) => panic!("{other}"),
             }
-            world.disk.rot(&path, at as u64, 1 << bit).expect("the file has this byte");
+            world.disk.flip_bits(&path, at as u64, 1 << bit).expect("the file has this byte");
         }
     }
     assert_eq!(contents(&*reader), entries, "the damage is undone");

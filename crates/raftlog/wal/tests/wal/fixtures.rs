@@ -9,7 +9,7 @@ use flate2::read::GzDecoder;
 use prost::Message;
 use proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 use raftlog::Opened;
-use raftlog_wal::files::{Syncs, System};
+use raftlog_wal::files::{FsyncMode, OsFiles};
 use raftlog_wal::{SEGMENT_BYTES, Wal};
 use tempfile::TempDir;
 use units::{Entry, EntryKind, Index, NodeId, Term};
@@ -19,28 +19,28 @@ use super::world::{contents, entry, hard_state, store};
 /// A log of genuine etcd, and the answers that etcd gave when it was recorded.
 struct Fixture {
     directory: TempDir,
-    said: serde_json::Value,
+    recorded: serde_json::Value,
 }
 
 impl Fixture {
     fn unpack(name: &str) -> Self {
         let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
-        let said = fs::read(fixtures.join(format!("{name}.json"))).expect("a fixture");
+        let recorded = fs::read(fixtures.join(format!("{name}.json"))).expect("a fixture");
         let directory = tempfile::tempdir().expect("a directory for a test");
         fs::create_dir(directory.path().join("wal")).expect("a directory for the log");
-        for packed in fs::read_dir(fixtures.join(name)).expect("a fixture") {
-            let packed = packed.expect("a segment").path();
-            let segment = directory.path().join("wal").join(packed.file_stem().expect("a name"));
+        for gzipped in fs::read_dir(fixtures.join(name)).expect("a fixture") {
+            let gzipped = gzipped.expect("a segment").path();
+            let segment = directory.path().join("wal").join(gzipped.file_stem().expect("a name"));
             let mut segment = File::create(segment).expect("a segment");
-            let packed = File::open(packed).expect("a segment");
-            let bytes = io::copy(&mut GzDecoder::new(packed), &mut segment).expect("unpacks");
+            let gzipped = File::open(gzipped).expect("a segment");
+            let bytes = io::copy(&mut GzDecoder::new(gzipped), &mut segment).expect("unpacks");
             segment.set_len(bytes.max(SEGMENT_BYTES)).expect("the zeros at its end");
         }
-        Self { directory, said: serde_json::from_slice(&said).expect("a fixture is JSON") }
+        Self { directory, recorded: serde_json::from_slice(&recorded).expect("a fixture is JSON") }
     }
 
     fn open(&self) -> Opened {
-        let files = Arc::new(System { syncs: Syncs::Skipped });
+        let files = Arc::new(OsFiles { syncs: FsyncMode::Skipped });
         let opened = Wal::open(files, &self.directory.path().join("wal"), SEGMENT_BYTES)
             .expect("a log of etcd can be opened");
         assert_eq!(opened.repaired, None);
@@ -50,17 +50,19 @@ impl Fixture {
     }
 
     fn number(&self, name: &str) -> u64 {
-        self.said[name].as_u64().expect("a number")
+        self.recorded[name].as_u64().expect("a number")
     }
 
     /// The recorded keys and values of all puts, in order.
     fn puts(&self) -> Vec<(String, String)> {
-        let requests = self.said["requests"].as_array().expect("a list");
+        let requests = self.recorded["requests"].as_array().expect("a list");
         let puts = requests.iter().filter_map(|request| request.as_str()?.strip_prefix("put "));
         let pair = |put: &str| {
             let (key, value) = put.split_once(' ').expect("a key and a value");
             match value.split_once('*') {
-                Some((part, times)) => (key.into(), part.repeat(times.parse().expect("a number"))),
+                Some((pattern, times)) => {
+                    (key.into(), pattern.repeat(times.parse().expect("a number")))
+                }
                 None => (key.into(), value.into()),
             }
         };
@@ -68,7 +70,7 @@ impl Fixture {
     }
 
     /// Appends to the log and reads it back.
-    fn goes_on(&self) {
+    fn assert_can_append(&self) {
         let mut opened = self.open();
         let (first, last) = opened.log.reader().bounds();
         let before = contents(&*opened.log.reader());
@@ -95,7 +97,7 @@ fn puts(entries: &[Entry]) -> Vec<(String, String)> {
 }
 
 #[test]
-fn everyday_logs_are_read() {
+fn typical_etcd_logs_are_read() {
     for version in ["3.4.23", "3.5.1"] {
         let fixture = Fixture::unpack(&format!("everyday-{version}"));
         let opened = fixture.open();
@@ -126,7 +128,7 @@ fn everyday_logs_are_read() {
         let voters: &[NodeId] = if version == "3.4.23" { &[] } else { &[opened.identity.node] };
         assert_eq!(opened.marker.conf_state.voters, voters);
         drop(opened);
-        fixture.goes_on();
+        fixture.assert_can_append();
     }
 }
 
@@ -138,18 +140,18 @@ fn a_log_of_several_segments_is_read() {
     let mut found = Vec::new();
     let (mut next, last) = opened.log.reader().bounds();
     while next <= last {
-        let some = opened.log.reader().read(next, last, 5 << 20).expect("reads");
-        assert!(some.len() <= 5 || found.is_empty());
-        next = some.last().expect("one at least").index.next();
-        found.extend(some);
+        let batch = opened.log.reader().read(next, last, 5 << 20).expect("reads");
+        assert!(batch.len() <= 5 || found.is_empty());
+        next = batch.last().expect("one at least").index.next();
+        found.extend(batch);
     }
     assert_eq!(puts(&found), fixture.puts());
     drop(opened);
-    fixture.goes_on();
+    fixture.assert_can_append();
 }
 
 #[test]
-fn a_log_that_began_with_a_snapshot_is_read() {
+fn a_log_that_starts_with_a_received_snapshot_is_read() {
     let fixture = Fixture::unpack("snapshot-received-3.5.1");
     let opened = fixture.open();
     let first = opened.log.reader().bounds().0;
@@ -160,5 +162,5 @@ fn a_log_that_began_with_a_snapshot_is_read() {
     assert_eq!(opened.marker.conf_state.voters.len(), 1);
     assert_eq!(puts(&contents(&*opened.log.reader())), fixture.puts());
     drop(opened);
-    fixture.goes_on();
+    fixture.assert_can_append();
 }

@@ -9,27 +9,27 @@ use raftlog_wal::Wal;
 use crate::world::{World, entry, hard_state, marker, store};
 
 /// The files of a log.
-type Copy = Vec<(PathBuf, Vec<u8>)>;
+type LogCopy = Vec<(PathBuf, Vec<u8>)>;
 
 /// Copies of a log after entry 5, and after entry 20 with a trim at this index.
-fn two_states(trimmed: u64) -> [Copy; 2] {
+fn older_and_newer_copies(trimmed: u64) -> [LogCopy; 2] {
     let world = World::new(1, 4096);
     let mut log = world.create().expect("creates").log;
     let copy =
         || Vec::from_iter(world.segments().into_iter().map(|it| (it.clone(), world.bytes(&it))));
-    let mut earlier = Vec::new();
+    let mut older = Vec::new();
     for index in 1..=20 {
         store(&mut *log, &[entry(1, index, 900)], Some(hard_state(1, index)));
         if index == 5 {
-            earlier = copy();
+            older = copy();
         }
     }
     log.trim(&marker(1, trimmed)).expect("trims");
-    [earlier, copy()]
+    [older, copy()]
 }
 
 /// A directory into which these copies were written, in this order.
-fn merged(copies: [&Copy; 2]) -> World {
+fn overlay(copies: [&LogCopy; 2]) -> World {
     let world = World::new(2, 4096);
     drop(world.create().expect("creates"));
     for (path, bytes) in copies.into_iter().flatten() {
@@ -47,7 +47,7 @@ fn killed_at(applied: u64) -> EngineProgress {
     EngineProgress { applied, term: 1, log_files: Vec::new() }
 }
 
-fn stopped_with(copy: &Copy, applied: u64) -> EngineProgress {
+fn stopped_cleanly_with(copy: &LogCopy, applied: u64) -> EngineProgress {
     EngineProgress {
         log_files: copy.iter().map(|(path, _)| name(path)).collect(),
         ..killed_at(applied)
@@ -63,26 +63,26 @@ fn count_leftovers(world: &World) -> usize {
 }
 
 #[test]
-fn segments_of_an_earlier_state_are_ignored() {
+fn segments_of_an_older_copy_are_ignored() {
     for trimmed in 10..=20 {
-        let [earlier, later] = two_states(trimmed);
-        let world = merged([&earlier, &later]);
+        let [older, newer] = older_and_newer_copies(trimmed);
+        let world = overlay([&older, &newer]);
         assert_eq!(open(&world, &killed_at(20)).expect("opens").last.index.0, 20);
-        assert_eq!((world.segments().len(), count_leftovers(&world)), (later.len(), 0));
-        assert_eq!(merged([&earlier, &later]).open().expect("opens").last.index.0, 20);
+        assert_eq!((world.segments().len(), count_leftovers(&world)), (newer.len(), 0));
+        assert_eq!(overlay([&older, &newer]).open().expect("opens").last.index.0, 20);
     }
 }
 
 #[test]
-fn segments_of_a_later_state_are_set_aside_only_after_a_clean_stop() {
+fn segments_of_a_newer_copy_are_set_aside_only_after_a_clean_shutdown() {
     for trimmed in [0, 6, 10, 20] {
-        let [earlier, later] = two_states(trimmed);
-        let world = merged([&later, &earlier]);
+        let [older, newer] = older_and_newer_copies(trimmed);
+        let world = overlay([&newer, &older]);
         let Err(fault) = open(&world, &killed_at(4)) else { panic!("it opens") };
-        assert!(fault.to_string().contains(&name(&later[later.len() - 1].0)), "{fault}");
+        assert!(fault.to_string().contains(&name(&newer[newer.len() - 1].0)), "{fault}");
         assert_eq!(count_leftovers(&world), 0);
 
-        let opened = open(&world, &stopped_with(&earlier, 5)).expect("opens");
+        let opened = open(&world, &stopped_cleanly_with(&older, 5)).expect("opens");
         assert!(opened.repaired.as_ref().is_some_and(|what| what.contains(".leftover")));
         assert!(opened.last.index.0 == 5 && count_leftovers(&world) > 0);
         drop(opened);
@@ -92,25 +92,25 @@ fn segments_of_a_later_state_are_set_aside_only_after_a_clean_stop() {
 
 #[test]
 fn an_old_log_over_a_newer_one_never_hides_entries() {
-    let [earlier, later] = two_states(0);
-    for engine in [killed_at(4), killed_at(6), stopped_with(&later, 20)] {
-        let world = merged([&later, &earlier]);
+    let [older, newer] = older_and_newer_copies(0);
+    for engine in [killed_at(4), killed_at(6), stopped_cleanly_with(&newer, 20)] {
+        let world = overlay([&newer, &older]);
         assert!(matches!(open(&world, &engine), Err(Fault::Corrupt { .. })), "{engine:?}");
-        assert_eq!((world.segments().len(), count_leftovers(&world)), (later.len(), 0));
+        assert_eq!((world.segments().len(), count_leftovers(&world)), (newer.len(), 0));
     }
 }
 
 #[test]
-fn the_list_of_an_earlier_stop_does_not_shorten_the_log() {
-    let [earlier, later] = two_states(0);
-    let mut stray = later[0].clone();
+fn a_file_list_from_an_earlier_shutdown_does_not_shorten_the_log() {
+    let [older, newer] = older_and_newer_copies(0);
+    let mut stray = newer[0].clone();
     stray.0.set_file_name("0000000000000063-0000000000000063.wal");
-    let world = merged([&vec![stray], &later]);
-    assert_eq!(open(&world, &stopped_with(&earlier, 5)).expect("opens").last.index.0, 20);
+    let world = overlay([&vec![stray], &newer]);
+    assert_eq!(open(&world, &stopped_cleanly_with(&older, 5)).expect("opens").last.index.0, 20);
 }
 
 #[test]
-fn the_log_of_another_history_is_not_taken_although_its_indexes_fit() {
+fn a_log_from_another_history_is_not_chosen_even_if_its_indexes_match() {
     let restored = World::new(3, 4096);
     let mut log = restored.create().expect("creates").log;
     log.append(&[], Some(hard_state(1, 0)))
@@ -119,8 +119,8 @@ fn the_log_of_another_history_is_not_taken_although_its_indexes_fit() {
     (2..=8).for_each(|index| store(&mut *log, &[entry(1, index, 10)], Some(hard_state(1, index))));
     let restored =
         Vec::from_iter(restored.segments().into_iter().map(|it| (it.clone(), restored.bytes(&it))));
-    let [own, _] = two_states(0);
-    let world = merged([&restored, &own]);
+    let [own, _] = older_and_newer_copies(0);
+    let world = overlay([&restored, &own]);
     assert!(matches!(open(&world, &killed_at(5)), Err(Fault::Corrupt { .. })));
-    assert_eq!(open(&world, &stopped_with(&own, 5)).expect("opens").last.index.0, 5);
+    assert_eq!(open(&world, &stopped_cleanly_with(&own, 5)).expect("opens").last.index.0, 5);
 }

@@ -37,7 +37,7 @@ mod on_simulated_disks {
         /// Either the power fails or only the process ends. In the second case, the next start
         /// finds data that was never synced.
         fn crash(&self, log: Box<dyn RaftLog>) {
-            if self.0.changes().is_multiple_of(3) {
+            if self.0.change_count().is_multiple_of(3) {
                 self.0.kill()
             } else {
                 self.0.crash()
@@ -62,7 +62,7 @@ mod on_files {
 
     use raftlog::{Fault, Identity, Opened, RaftLog};
     use raftlog_wal::Wal;
-    use raftlog_wal::files::{Syncs, System};
+    use raftlog_wal::files::{FsyncMode, OsFiles};
     use tempfile::TempDir;
 
     use super::SEGMENT_BYTES;
@@ -87,12 +87,12 @@ mod on_files {
 
     impl raftlog::suite::Subject for Subject {
         fn create(&self, identity: Identity) -> Result<Opened, Fault> {
-            let files = Arc::new(System { syncs: Syncs::Skipped });
+            let files = Arc::new(OsFiles { syncs: FsyncMode::Skipped });
             Wal::create(files, &self.path(), identity, SEGMENT_BYTES)
         }
 
         fn open(&self) -> Result<Opened, Fault> {
-            Wal::open(Arc::new(System { syncs: Syncs::Skipped }), &self.path(), SEGMENT_BYTES)
+            Wal::open(Arc::new(OsFiles { syncs: FsyncMode::Skipped }), &self.path(), SEGMENT_BYTES)
         }
 
         fn crash(&self, log: Box<dyn RaftLog>) {

@@ -11,7 +11,7 @@ use super::world::{World, contents, entry, fill, frames, hard_state, store};
 const SEGMENT_BYTES: u64 = 16_384;
 
 /// A log in one segment, with its entries and the offsets of its frames.
-struct Written {
+struct WrittenLog {
     world: World,
     path: PathBuf,
     image: Vec<u8>,
@@ -20,15 +20,15 @@ struct Written {
 }
 
 /// The result of opening a log.
-enum Found {
-    Whole(Vec<Entry>),
+enum OpenOutcome {
+    Intact(Vec<Entry>),
     Repaired(Vec<Entry>),
-    Refused { offset: usize },
+    Rejected { offset: usize },
 }
 
 /// Writes groups of entries with data of the given lengths, with or without a hard state in every
 /// group.
-fn written(groups: &[&[usize]], with_hard_states: HardStates) -> Written {
+fn write_log(groups: &[&[usize]], with_hard_states: HardStates) -> WrittenLog {
     let world = World::new(1, SEGMENT_BYTES);
     let mut log = world.create().expect("creates").log;
     let mut entries: Vec<Entry> = Vec::new();
@@ -45,7 +45,7 @@ fn written(groups: &[&[usize]], with_hard_states: HardStates) -> Written {
     let path = world.segments().pop().expect("there is a segment");
     let image = world.bytes(&path);
     let frames = frames(&image);
-    Written { world, path, image, entries, frames }
+    WrittenLog { world, path, image, entries, frames }
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -54,129 +54,147 @@ enum HardStates {
     None,
 }
 
-impl Written {
-    fn open_with(&self, image: &[u8]) -> Found {
+impl WrittenLog {
+    fn open_with(&self, image: &[u8]) -> OpenOutcome {
         self.world.replace(&self.path, image);
         match self.world.open() {
             Ok(opened) if opened.repaired.is_none() => {
-                Found::Whole(contents(&*opened.log.reader()))
+                OpenOutcome::Intact(contents(&*opened.log.reader()))
             }
-            Ok(opened) => Found::Repaired(contents(&*opened.log.reader())),
+            Ok(opened) => OpenOutcome::Repaired(contents(&*opened.log.reader())),
             Err(Fault::Corrupt { file, offset, what }) => {
                 assert_eq!(file, self.path.display().to_string());
                 assert!(what.contains("replace this member"), "{what}");
-                Found::Refused { offset: usize::try_from(offset).expect("it is small") }
+                OpenOutcome::Rejected { offset: usize::try_from(offset).expect("it is small") }
             }
             Err(other) => panic!("{other}"),
         }
     }
 
-    fn with(&self, zeroed: Range<usize>) -> Vec<u8> {
+    fn with_zeroed(&self, zeroed: Range<usize>) -> Vec<u8> {
         let mut image = self.image.clone();
         image[zeroed].fill(0);
         image
     }
 
     /// The range of the frame that is `before_last` frames before the last one.
-    fn frame(&self, before_last: usize) -> Range<usize> {
+    fn frame_from_end(&self, before_last: usize) -> Range<usize> {
         let last = self.frames.len() - 2 - before_last;
         self.frames[last]..self.frames[last + 1]
     }
 }
 
 #[test]
-fn a_file_cut_anywhere_in_the_last_record_is_repaired() {
-    let log = written(&[&[30, 30], &[700]], HardStates::None);
-    let last = log.frame(0);
+fn a_file_truncated_anywhere_in_the_last_record_is_repaired() {
+    let log = write_log(&[&[30, 30], &[700]], HardStates::None);
+    let last = log.frame_from_end(0);
     for cut in last.clone() {
         match log.open_with(&log.image[..cut]) {
-            Found::Whole(left) if cut == last.start => assert_eq!(left, log.entries[..2]),
-            Found::Repaired(left) if cut > last.start => assert_eq!(left, log.entries[..2]),
+            OpenOutcome::Intact(surviving) if cut == last.start => {
+                assert_eq!(surviving, log.entries[..2])
+            }
+            OpenOutcome::Repaired(surviving) if cut > last.start => {
+                assert_eq!(surviving, log.entries[..2])
+            }
             _ => panic!("cut at {cut} of {last:?}"),
         }
     }
     match log.open_with(&log.image[..last.end]) {
-        Found::Whole(left) => assert_eq!(left, log.entries),
+        OpenOutcome::Intact(surviving) => assert_eq!(surviving, log.entries),
         _ => panic!("a complete log was changed"),
     }
 }
 
 #[test]
 fn a_last_record_in_one_sector_is_torn_if_all_of_it_is_missing() {
-    let log = written(&[&[30, 30], &[40]], HardStates::None);
-    let last = log.frame(0);
+    let log = write_log(&[&[30, 30], &[40]], HardStates::None);
+    let last = log.frame_from_end(0);
     assert_eq!(last.start / 512, (last.end - 1) / 512, "the record lies in one sector");
     for begin in last.clone() {
-        match log.open_with(&log.with(begin..last.end)) {
-            Found::Whole(left) if begin == last.start => assert_eq!(left, log.entries[..2]),
-            // A length field that lost its upper bytes, followed by a record of zeros.
-            Found::Repaired(left) if begin <= last.start + 8 => {
-                assert_eq!(left, log.entries[..2], "zeros from {begin} on");
+        match log.open_with(&log.with_zeroed(begin..last.end)) {
+            OpenOutcome::Intact(surviving) if begin == last.start => {
+                assert_eq!(surviving, log.entries[..2])
             }
-            Found::Refused { offset } if begin > last.start => assert_eq!(offset, last.start),
+            // A length field that lost its upper bytes, followed by a record of zeros.
+            OpenOutcome::Repaired(surviving) if begin <= last.start + 8 => {
+                assert_eq!(surviving, log.entries[..2], "zeros from {begin} on");
+            }
+            OpenOutcome::Rejected { offset } if begin > last.start => {
+                assert_eq!(offset, last.start)
+            }
             // Only padding is missing.
-            Found::Whole(left) if begin > last.start + 8 => assert_eq!(left, log.entries),
+            OpenOutcome::Intact(surviving) if begin > last.start + 8 => {
+                assert_eq!(surviving, log.entries)
+            }
             _ => panic!("zeros from {begin} of {last:?} on"),
         }
     }
 }
 
 #[test]
-fn a_group_with_any_sector_missing_is_cut_off_from_there() {
-    let log = written(&[&[30, 30], &[100, 700, 20, 600, 90, 2000]], HardStates::Some);
-    let group = log.frame(6).start..log.frame(0).end;
+fn the_last_group_is_truncated_at_a_missing_sector() {
+    let log = write_log(&[&[30, 30], &[100, 700, 20, 600, 90, 2000]], HardStates::Some);
+    let group = log.frame_from_end(6).start..log.frame_from_end(0).end;
     for sector in group.start / 512..=(group.end - 1) / 512 {
         let missing = (sector * 512).max(group.start)..((sector + 1) * 512).min(group.end);
-        match log.open_with(&log.with(missing.clone())) {
+        match log.open_with(&log.with_zeroed(missing.clone())) {
             // The group's last sector may contain only bytes of the hard state.
-            Found::Repaired(left) | Found::Whole(left) => {
-                assert!(left.len() >= 2, "a synced entry is gone without {missing:?}");
-                assert_eq!(left, log.entries[..left.len()], "without {missing:?}");
-                let whole = log.frames.iter().filter(|end| **end <= missing.start).count();
-                assert!(left.len() + 6 >= whole, "whole records are gone without {missing:?}");
+            OpenOutcome::Repaired(surviving) | OpenOutcome::Intact(surviving) => {
+                assert!(surviving.len() >= 2, "a synced entry is gone without {missing:?}");
+                assert_eq!(surviving, log.entries[..surviving.len()], "without {missing:?}");
+                let complete_frames =
+                    log.frames.iter().filter(|end| **end <= missing.start).count();
+                assert!(
+                    surviving.len() + 6 >= complete_frames,
+                    "whole records are gone without {missing:?}"
+                );
             }
-            Found::Refused { offset } => panic!("refused at {offset} without {missing:?}"),
+            OpenOutcome::Rejected { offset } => panic!("refused at {offset} without {missing:?}"),
         }
         // A repaired log accepts appends.
-        let mut log_again = log.world.open().expect("opens again");
-        assert_eq!(log_again.repaired, None, "the log is repaired only once");
-        let last = log_again.last.index.0;
-        store(&mut *log_again.log, &[entry(2, last + 1, 50)], None);
-        drop(log_again);
+        let mut reopened = log.world.open().expect("opens again");
+        assert_eq!(reopened.repaired, None, "the log is repaired only once");
+        let last = reopened.last.index.0;
+        store(&mut *reopened.log, &[entry(2, last + 1, 50)], None);
+        drop(reopened);
         assert_eq!(log.world.open().expect("opens").last.index.0, last + 1);
     }
 }
 
 #[test]
-fn a_synced_group_with_a_sector_missing_is_refused() {
-    let log = written(&[&[30], &[1500, 700], &[600], &[20], &[30]], HardStates::Some);
-    let synced = log.frames[3]..log.frame(3).start;
+fn a_missing_sector_in_a_synced_group_is_corruption() {
+    let log = write_log(&[&[30], &[1500, 700], &[600], &[20], &[30]], HardStates::Some);
+    let synced = log.frames[3]..log.frame_from_end(3).start;
     for sector in synced.start / 512..synced.end / 512 {
         let missing = (sector * 512).max(synced.start)..(sector + 1) * 512;
-        match log.open_with(&log.with(missing.clone())) {
-            Found::Refused { offset } => assert!(offset <= missing.start, "{offset} {missing:?}"),
+        match log.open_with(&log.with_zeroed(missing.clone())) {
+            OpenOutcome::Rejected { offset } => {
+                assert!(offset <= missing.start, "{offset} {missing:?}")
+            }
             _ => panic!("synced entries were cut off without {missing:?}"),
         }
     }
 }
 
 #[test]
-fn every_flipped_bit_before_the_last_group_is_found() {
-    let log = written(&[&[5], &[0, 17], &[40, 3]], HardStates::Some);
-    let last_group = log.frame(2).start;
-    for at in 0..log.frame(0).end {
+fn every_flipped_bit_before_the_last_group_is_detected() {
+    let log = write_log(&[&[5], &[0, 17], &[40, 3]], HardStates::Some);
+    let last_group = log.frame_from_end(2).start;
+    for at in 0..log.frame_from_end(0).end {
         for bit in 0..8 {
             let mut image = log.image.clone();
             image[at] ^= 1 << bit;
             match log.open_with(&image) {
                 // The bit has no meaning, for example in padding.
-                Found::Whole(left) if left == log.entries => {}
+                OpenOutcome::Intact(surviving) if surviving == log.entries => {}
                 // If the changed record is not read as an entry, a later record reveals the damage.
-                Found::Refused { offset } => assert!(log.frames.contains(&offset), "{offset}"),
-                Found::Whole(left) | Found::Repaired(left) => {
+                OpenOutcome::Rejected { offset } => {
+                    assert!(log.frames.contains(&offset), "{offset}")
+                }
+                OpenOutcome::Intact(surviving) | OpenOutcome::Repaired(surviving) => {
                     assert!(at >= last_group, "byte {at} bit {bit}: synced entries are gone");
-                    assert_eq!(left, log.entries[..left.len()]);
-                    assert!(left.len() >= 3, "byte {at} bit {bit}: synced entries are gone");
+                    assert_eq!(surviving, log.entries[..surviving.len()]);
+                    assert!(surviving.len() >= 3, "byte {at} bit {bit}: synced entries are gone");
                 }
             }
         }
@@ -184,24 +202,27 @@ fn every_flipped_bit_before_the_last_group_is_found() {
 }
 
 #[test]
-fn a_torn_end_is_kept_in_a_separate_file() {
-    let log = written(&[&[30], &[700]], HardStates::None);
-    let last = log.frame(0);
+fn a_torn_segment_is_saved_as_a_broken_file() {
+    let log = write_log(&[&[30], &[700]], HardStates::None);
+    let last = log.frame_from_end(0);
     let torn = &log.image[..last.end - 100];
     log.world.replace(&log.path, torn);
     let opened = log.world.open().expect("opens");
-    let said = opened.repaired.expect("it was repaired");
+    let message = opened.repaired.expect("it was repaired");
     let offset = format!("offset {}", last.start);
-    assert!(said.contains(&offset) && said.contains(".broken"), "{said}");
+    assert!(message.contains(&offset) && message.contains(".broken"), "{message}");
     let broken = PathBuf::from(format!("{}.broken", log.path.display()));
     assert_eq!(log.world.bytes(&broken), torn);
-    let left = log.world.bytes(&log.path);
-    assert_eq!(left.len() as u64, SEGMENT_BYTES, "the segment is allocated again");
-    assert!(left[last.start..].iter().all(|byte| *byte == 0), "only zeros follow the last record");
+    let surviving = log.world.bytes(&log.path);
+    assert_eq!(surviving.len() as u64, SEGMENT_BYTES, "the segment is allocated again");
+    assert!(
+        surviving[last.start..].iter().all(|byte| *byte == 0),
+        "only zeros follow the last record"
+    );
 }
 
 #[test]
-fn a_torn_end_before_the_last_segment_is_refused() {
+fn a_torn_write_before_the_last_segment_is_corruption() {
     let world = World::new(1, 512);
     fill(&mut *world.create().expect("creates").log, 3, 600);
     let segments = world.segments();

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use metrics::{Page, add_process};
-use port::failure;
+use port::text_response;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
@@ -119,7 +119,7 @@ pub(crate) async fn metrics(State(state): State<HttpState>, headers: HeaderMap) 
         .unwrap_or_else(|join_error| Err(join_error.into()))
     {
         Ok(bytes) => (format, [(header::CONTENT_ENCODING, "gzip")], bytes).into_response(),
-        Err(error) => failure(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+        Err(error) => text_response(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
     }
 }
 

@@ -6,7 +6,7 @@ use axum::body::to_bytes;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use port::{JSON, failure, not_found, skip_body};
+use port::{JSON, drain_body, not_found, text_response};
 use serde_json::Value;
 use services::Caller;
 use state::{Members, Refusal};
@@ -34,9 +34,10 @@ pub(crate) async fn promote(State(shared): State<ApiContext>, request: Request) 
     let caller = Caller::new(&Arc::default(), request.headers());
     let id = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
     let is_post = request.method() == Method::POST;
-    skip_body(request).await;
+    drain_body(request).await;
     if !is_post {
-        let refused = failure(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());
+        let refused =
+            text_response(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());
         return ([(header::ALLOW, "POST")], refused).into_response();
     }
     let (code, why) = match (id.parse::<u64>(), shared.require_root(&caller).await) {
@@ -47,7 +48,10 @@ pub(crate) async fn promote(State(shared): State<ApiContext>, request: Request) 
             Err(why) => promotion_error(why),
         },
     };
-    ([(CLUSTER_ID_HEADER, shared.handle.identity().cluster.to_string())], failure(code, why + "\n"))
+    (
+        [(CLUSTER_ID_HEADER, shared.handle.identity().cluster.to_string())],
+        text_response(code, why + "\n"),
+    )
         .into_response()
 }
 
@@ -55,7 +59,7 @@ pub(crate) async fn promote(State(shared): State<ApiContext>, request: Request) 
 pub(crate) async fn downgrade_enabled(State(shared): State<ApiContext>) -> Response {
     if let Err(status) = shared.linearize().await {
         let text = format!("failed linearized read: {}\n", error::http_body(&status));
-        return failure(StatusCode::INTERNAL_SERVER_ERROR, text);
+        return text_response(StatusCode::INTERNAL_SERVER_ERROR, text);
     }
     let is_enabled = shared.handle.published().downgrade.is_some();
     response_with_cluster_id(
@@ -70,9 +74,9 @@ pub(crate) async fn hash_kv(State(shared): State<ApiContext>, request: Request) 
     let identity = shared.handle.identity();
     let cluster = request.headers().get(CLUSTER_ID_HEADER).filter(|id| !id.is_empty());
     if cluster.is_some_and(|id| id.as_bytes() != identity.cluster.to_string().as_bytes()) {
-        return failure(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch\n".to_owned());
+        return text_response(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch\n".to_owned());
     }
-    let bad_request = |why: &str| failure(StatusCode::BAD_REQUEST, format!("{why}\n"));
+    let bad_request = |why: &str| text_response(StatusCode::BAD_REQUEST, format!("{why}\n"));
     let Ok(body) = to_bytes(request.into_body(), HASH_REQUEST_BYTES_MAX).await else {
         return bad_request("error reading body");
     };
@@ -118,7 +122,7 @@ fn members_response(shared: &ApiContext, members: &Members) -> Response {
     let members: Vec<_> = members.current.values().collect();
     match serde_json::to_string(&members) {
         Ok(text) => response_with_cluster_id(shared, JSON, text + "\n"),
-        Err(error) => failure(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+        Err(error) => text_response(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
     }
 }
 

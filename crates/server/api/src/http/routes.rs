@@ -11,7 +11,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use lifecycle::{Requirements, UnavailableReason};
-use port::{JSON, Query, TEXT, failure, not_found, page};
+use port::{JSON, QueryString, TEXT, get_only, not_found, text_response};
 use proto::etcdserverpb::{AlarmType, RangeRequest};
 use proto::{ETCD_VERSION as VERSION, RELEASE_HEADER};
 use state::read;
@@ -23,7 +23,7 @@ use crate::shared::ApiContext;
 
 /// The pages for clients.
 pub(crate) fn client_router(state: HttpState) -> Router {
-    monitoring_routes().route("/version", page(version)).with_state(state)
+    monitoring_routes().route("/version", get_only(version)).with_state(state)
 }
 
 /// The pages for monitoring: the health checks and the metrics.
@@ -34,22 +34,22 @@ pub(crate) fn monitoring_router(state: HttpState) -> Router {
 /// The pages of both.
 fn monitoring_routes() -> Router<HttpState> {
     Router::new()
-        .route("/health", page(health))
+        .route("/health", get_only(health))
         .route("/metrics", any(metrics))
-        .route("/livez", page(livez))
-        .route("/livez/{check}", page(livez_check))
-        .route("/readyz", page(readyz))
-        .route("/readyz/{check}", page(readyz_check))
+        .route("/livez", get_only(livez))
+        .route("/livez/{check}", get_only(livez_check))
+        .route("/readyz", get_only(readyz))
+        .route("/readyz/{check}", get_only(readyz_check))
 }
 
 /// The pages for other members.
 pub(crate) fn peer_router(shared: ApiContext) -> Router {
     Router::new()
-        .route("/downgrade/enabled", page(downgrade_enabled))
-        .route("/members", page(members))
-        .route("/members/hashkv", page(hash_kv))
+        .route("/downgrade/enabled", get_only(downgrade_enabled))
+        .route("/members", get_only(members))
+        .route("/members/hashkv", get_only(hash_kv))
         .route("/members/promote/{id}", any(promote))
-        .route("/version", page(peer_version))
+        .route("/version", get_only(peer_version))
         .fallback(not_found)
         .with_state(shared)
 }
@@ -78,7 +78,7 @@ fn version_response(shared: &ApiContext, server: &str) -> Response {
 }
 
 async fn health(State(state): State<HttpState>, RawQuery(query): RawQuery) -> Response {
-    let query = Query(query.unwrap_or_default());
+    let query = QueryString(query.unwrap_or_default());
     let problem = state.health_problem(&query).await;
     let api_metrics = &state.shared.metrics;
     let count = if problem.is_none() { &api_metrics.healthy } else { &api_metrics.unhealthy };
@@ -179,7 +179,7 @@ impl HttpState {
         checks: &[HealthCheck],
         query: Option<String>,
     ) -> Response {
-        let query = Query(query.unwrap_or_default());
+        let query = QueryString(query.unwrap_or_default());
         let mut lines = String::new();
         let mut is_healthy = true;
         for check in checks.iter().filter(|check| !is_excluded(&query, check.name())) {
@@ -199,11 +199,11 @@ impl HttpState {
             {
                 lines += &format!("[-]started failed: {wait}\n");
             }
-            return failure(StatusCode::SERVICE_UNAVAILABLE, lines);
+            return text_response(StatusCode::SERVICE_UNAVAILABLE, lines);
         }
         let text = if query.has("verbose") { lines + "ok\n" } else { "ok\n".to_owned() };
         // etcd sends a success with the same headers as a failure.
-        failure(StatusCode::OK, text)
+        text_response(StatusCode::OK, text)
     }
 
     async fn run_check(&self, check: HealthCheck) -> Result<(), HealthCheckFailure> {
@@ -242,7 +242,7 @@ impl HttpState {
     }
 
     /// Why the member is unhealthy, in the words of `/health`; `None` if it is healthy.
-    async fn health_problem(&self, query: &Query) -> Option<String> {
+    async fn health_problem(&self, query: &QueryString) -> Option<String> {
         // Older kubelets use the serializable check for liveness, and a restart would cost a vote.
         let is_serializable = query.values("serializable").next() == Some("true");
         let obstacle = self.shared.obstacle(if is_serializable {
@@ -300,6 +300,6 @@ enum ReadConsistency {
 }
 
 /// Whether a query leaves out the check or the alarm with this name.
-fn is_excluded(query: &Query, name: &str) -> bool {
+fn is_excluded(query: &QueryString, name: &str) -> bool {
     query.values("exclude").any(|value| value == name)
 }

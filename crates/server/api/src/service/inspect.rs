@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use port::on_suitable_thread;
+use port::offload_if_large;
 use proto::inspectpb::{TopRequest, TopResponse, UsageRequest, UsageResponse};
 use services::{Caller, Messages};
 use state::auth::Access;
@@ -108,7 +108,7 @@ impl TopStream {
         }
         let recording = Arc::clone(&self.recording);
         // The number of watchers has no limit, so a report counts as a long answer.
-        let report = on_suitable_thread(usize::MAX, move || Ok(recording.report())).await?;
+        let report = offload_if_large(usize::MAX, move || Ok(recording.report())).await?;
         // The user may have lost the role, or authentication may have been enabled.
         let permitted = self.shared.handle.published().auth.check_root(self.identity.user());
         permitted.map_err(|refusal| error::of_refusal(refusal.into()))?;

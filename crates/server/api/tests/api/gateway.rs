@@ -21,7 +21,7 @@ fn post(path: &str, text: impl Into<Body>) -> Request<Body> {
 struct GatewayResponse {
     code: u16,
     headers: HeaderMap,
-    body: grpc::Body,
+    body: grpc::GrpcBody,
 }
 
 impl GatewayResponse {
@@ -220,7 +220,8 @@ async fn auth_tokens_are_accepted_in_http_headers() {
     let mut connection = services::Connection::default();
     (connection.certificate, connection.is_secure) = (Some("root".to_owned()), true);
     let mut response =
-        GatewayResponse::fetch(&server.clients.on(connection), post("/v3/kv/put", put)).await;
+        GatewayResponse::fetch(&server.clients.for_connection(connection), post("/v3/kv/put", put))
+            .await;
     assert_eq!(response.code, 400);
     assert!(response.next_chunk().await.starts_with("CommonName of client sending a request"));
 }

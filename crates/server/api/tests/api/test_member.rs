@@ -21,7 +21,7 @@ use host::{
 };
 use http_body_util::BodyExt;
 use identity::{AuthToken, Passwords};
-use port::{Access, MetricsLevel, Port};
+use port::{HttpAccessPolicy, MetricsLevel, Port};
 use proto::etcdserverpb::auth_client::AuthClient;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
@@ -162,13 +162,14 @@ impl TestMember {
             by_certificate: true,
         };
         let api = Api::new(handle.clone(), options, logins, stopping.subscribe());
-        let api = api.with_locks(concurrency::over);
+        let api = api.with_locks(concurrency::with_locks_and_elections);
         let mut port_options =
             port::Options::new(options.message_bytes_max(), stopping.subscribe());
         (port_options.metrics, port_options.hooks) = (MetricsLevel::Extensive, api.hooks());
         let calls = Grpc::new(api.services(), port_options);
-        let port = Port::new(calls.clone(), Access::default()).with(Gateway::new(calls.clone()));
-        let api = api.with_metrics(move |page| calls.show(page));
+        let port = Port::new(calls.clone(), HttpAccessPolicy::default())
+            .with_front_end(Gateway::new(calls.clone()));
+        let api = api.with_metrics(move |page| calls.write_metrics(page));
         Self {
             handle,
             stopping,
@@ -248,7 +249,7 @@ pub(crate) struct InProcessChannel(ClientPort);
 
 impl<B> Service<Request<B>> for InProcessChannel
 where
-    ClientPort: Service<Request<B>, Response = Response<grpc::Body>, Error = Infallible>,
+    ClientPort: Service<Request<B>, Response = Response<grpc::GrpcBody>, Error = Infallible>,
     <ClientPort as Service<Request<B>>>::Future: Send + 'static,
 {
     type Response = Response<Body>;
@@ -263,8 +264,9 @@ where
         let response = self.0.call(request);
         let plain = |mut data: services::Data| data.copy_to_bytes(data.remaining());
         Box::pin(async move {
-            let body =
-                |body: grpc::Body| Body::new(body.map_frame(move |frame| frame.map_data(plain)));
+            let body = |body: grpc::GrpcBody| {
+                Body::new(body.map_frame(move |frame| frame.map_data(plain)))
+            };
             Ok(response.await?.map(body))
         })
     }

@@ -1,5 +1,7 @@
 use super::super::table::FLAGS;
-use super::{ConfigFile, LISTS, OWN_LISTS, SECTIONS, WITHOUT_KEY, top_level};
+use super::{
+    ConfigFile, ETCD_LIST_FLAGS, ETCDD_LIST_FLAGS, FLAGS_WITHOUT_KEY, SECTIONS, top_level_flag,
+};
 
 fn read(text: &str) -> ConfigFile {
     ConfigFile::parse(text.as_bytes()).unwrap_or_else(|error| panic!("{text}: {error}"))
@@ -9,12 +11,12 @@ fn values(text: &str) -> Vec<(&'static str, String)> {
     read(text).values
 }
 
-fn refusal(text: &str) -> String {
+fn parse_error(text: &str) -> String {
     ConfigFile::parse(text.as_bytes()).expect_err(text).to_string()
 }
 
 #[test]
-fn keys_are_the_names_of_flags() {
+fn top_level_keys_are_flag_names() {
     let file = "\
 # The member.
 name: 'a'
@@ -53,7 +55,7 @@ backend: lsm
 }
 
 #[test]
-fn sections_have_the_flags_of_tls() {
+fn security_sections_set_the_tls_flags() {
     let file = read(
         "client-transport-security:
   cert-file: c
@@ -88,24 +90,24 @@ fn unknown_keys_are_listed() {
 }
 
 #[test]
-fn files_are_read_as_people_save_them() {
+fn common_encodings_and_line_endings_are_accepted() {
     let plain = "# Größe\nname: é\nelection-timeout: 1000\n";
     let expected = [("election-timeout", "1000".to_owned()), ("name", "é".to_owned())];
     let windows = plain.replace('\n', "\r\n");
-    let wide = |unit: fn(u16) -> [u8; 2], text: &str| -> Vec<u8> {
+    let encode_utf16 = |unit: fn(u16) -> [u8; 2], text: &str| -> Vec<u8> {
         ["\u{feff}", text].concat().encode_utf16().flat_map(unit).collect()
     };
-    for (how, bytes) in [
+    for (encoding, bytes) in [
         ("plain", plain.as_bytes().to_vec()),
         ("without the last line end", plain.trim_end().as_bytes().to_vec()),
         ("Windows line ends", windows.as_bytes().to_vec()),
         ("a byte-order mark", ["\u{feff}", &windows].concat().into_bytes()),
-        ("UTF-16", wide(u16::to_le_bytes, &windows)),
-        ("UTF-16, big-endian", wide(u16::to_be_bytes, plain)),
+        ("UTF-16", encode_utf16(u16::to_le_bytes, &windows)),
+        ("UTF-16, big-endian", encode_utf16(u16::to_be_bytes, plain)),
         ("JSON", b"{\"name\": \"\\u00e9\",\r\n\t\"election-timeout\": \"1000\"}".to_vec()),
     ] {
-        let file = ConfigFile::parse(&bytes).unwrap_or_else(|error| panic!("{how}: {error}"));
-        assert_eq!(file.values, expected, "{how}");
+        let file = ConfigFile::parse(&bytes).unwrap_or_else(|error| panic!("{encoding}: {error}"));
+        assert_eq!(file.values, expected, "{encoding}");
     }
     for empty in ["", "\n", "# nothing\r\n", "{}"] {
         assert_eq!(read(empty), ConfigFile::default(), "{empty:?}");
@@ -118,8 +120,8 @@ fn files_are_read_as_people_save_them() {
 }
 
 #[test]
-fn wrong_types_are_refused_in_etcds_words() {
-    for (text, words) in [
+fn type_mismatches_produce_etcds_error_messages() {
+    for (text, message) in [
         ("name: 7", "number into Go struct field configYAML.Config.name of type string"),
         ("data-dir: [a]", "array into Go struct field configYAML.Config.data-dir of type string"),
         (
@@ -160,30 +162,32 @@ fn wrong_types_are_refused_in_etcds_words() {
         ),
         ("only text", "string into Go value of type embed.configYAML"),
     ] {
-        let beginning = "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal ";
-        assert_eq!(refusal(text), format!("{beginning}{words}"), "{text}");
+        let prefix = "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal ";
+        assert_eq!(parse_error(text), format!("{prefix}{message}"), "{text}");
     }
-    let syntax = refusal("name: [a\n");
+    let syntax = parse_error("name: [a\n");
     assert!(syntax.starts_with("error converting YAML to JSON: yaml: line "), "{syntax}");
 }
 
 #[test]
-fn the_tables_name_flags() {
+fn the_key_tables_refer_only_to_existing_flags() {
     let is_flag = |name: &str| FLAGS.iter().any(|flag| flag.name == name);
-    for name in WITHOUT_KEY {
-        assert!(is_flag(name) && top_level(name).is_none(), "{name}");
+    for name in FLAGS_WITHOUT_KEY {
+        assert!(is_flag(name) && top_level_flag(name).is_none(), "{name}");
     }
     let in_sections = SECTIONS.iter().flat_map(|section| section.keys).map(|(_, flag)| *flag);
-    for name in in_sections.chain(LISTS).chain(OWN_LISTS).filter(|name| !name.is_empty()) {
+    for name in
+        in_sections.chain(ETCD_LIST_FLAGS).chain(ETCDD_LIST_FLAGS).filter(|name| !name.is_empty())
+    {
         assert!(is_flag(name), "{name}");
     }
 }
 
 #[test]
-fn each_item_of_a_list_is_one_value() {
+fn list_items_are_not_split_at_commas() {
     let config = |text: &str| {
         let file = ConfigFile::parse(text.as_bytes()).unwrap();
-        crate::Config::from_settings(&crate::Settings::with_values_of(file, Vec::new()).unwrap())
+        crate::Config::from_settings(&crate::RawSettings::with_values_of(file, Vec::new()).unwrap())
             .unwrap()
     };
     let listed = config(

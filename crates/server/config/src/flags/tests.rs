@@ -1,12 +1,15 @@
 use std::collections::BTreeSet;
 
-use super::{Invocation, Misuse, Remark, Settings, parse};
-use crate::former::FormerFlag;
+use super::{FlagParseError, Invocation, RawSettings, StartupNotice, parse};
 use crate::help;
+use crate::legacy_flags::LegacyFlag;
 use crate::table::FLAGS;
 use crate::tests::settings;
 
-fn try_settings(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Settings, Misuse> {
+fn try_settings(
+    arguments: &[&str],
+    variables: &[(&str, &str)],
+) -> Result<RawSettings, FlagParseError> {
     let arguments = arguments.iter().map(|text| (*text).to_owned());
     let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     match parse(arguments, variables)? {
@@ -15,12 +18,12 @@ fn try_settings(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Settin
     }
 }
 
-fn refusal(arguments: &[&str], variables: &[(&str, &str)]) -> Misuse {
+fn parse_error(arguments: &[&str], variables: &[(&str, &str)]) -> FlagParseError {
     try_settings(arguments, variables).expect_err("it is misused")
 }
 
 #[test]
-fn flags_are_written_in_many_ways() {
+fn all_go_flag_syntaxes_are_accepted() {
     for arguments in [
         &["--name=a"][..],
         &["-name=a"],
@@ -31,7 +34,7 @@ fn flags_are_written_in_many_ways() {
     ] {
         let settings = settings(arguments);
         assert_eq!(settings.text("name"), "a", "{arguments:?}");
-        assert!(settings.is_given("name") && !settings.is_given("data-dir"));
+        assert!(settings.is_set_explicitly("name") && !settings.is_set_explicitly("data-dir"));
     }
     let gates = ["--feature-gates=LeaseCheckpoint=1", "--feature-gates=LeaseCheckpointPersist=1"];
     let gates = settings(&gates);
@@ -42,25 +45,25 @@ fn flags_are_written_in_many_ways() {
 }
 
 #[test]
-fn flags_of_earlier_versions_set_the_flags_that_replace_them() {
-    let of_kubeadm = settings(&[
+fn legacy_flags_set_their_replacements() {
+    let kubeadm = settings(&[
         "--experimental-initial-corrupt-check=true",
         "--experimental-watch-progress-notify-interval=5s",
         "--experimental-enable-lease-checkpoint",
     ]);
-    let gates = of_kubeadm.gates();
+    let gates = kubeadm.gates();
     assert!(gates.is_on("InitialCorruptCheck") && gates.is_on("LeaseCheckpoint"));
-    let interval = of_kubeadm.value("watch-progress-notify-interval").positive_duration();
+    let interval = kubeadm.value("watch-progress-notify-interval").positive_duration();
     assert_eq!(interval.map(|interval| interval.as_secs()), Some(5));
 
     let variable = [("ETCD_EXPERIMENTAL_COMPACT_HASH_CHECK_ENABLED", "true")];
     let by_variable = try_settings(&[], &variable).expect("the variable is known");
     assert!(by_variable.gates().is_on("CompactHashCheck"));
-    assert!(matches!(by_variable.remarks[..], [Remark::Former { .. }]));
+    assert!(matches!(by_variable.notices[..], [StartupNotice::LegacyFlag { .. }]));
 
-    let wrong = refusal(&["--experimental-initial-corrupt-check=maybe"], &[]).to_string();
-    assert!(wrong.contains("\"maybe\" for -experimental-initial-corrupt-check"), "{wrong}");
-    for former in FormerFlag::all() {
+    let invalid = parse_error(&["--experimental-initial-corrupt-check=maybe"], &[]).to_string();
+    assert!(invalid.contains("\"maybe\" for -experimental-initial-corrupt-check"), "{invalid}");
+    for former in LegacyFlag::all() {
         assert!(FLAGS.iter().any(|flag| flag.name == former.flag), "{former:?}");
         if let Some(gate) = former.gate {
             assert!(settings(&[&format!("--{}", former.name())]).gates().is_on(gate));
@@ -79,17 +82,17 @@ fn the_log_flags_of_etcd_3_4_are_accepted() {
     ] {
         let read = settings(arguments);
         assert_eq!(read.text("log-level"), level, "{arguments:?}");
-        assert!(!read.remarks.is_empty(), "{arguments:?}");
+        assert!(!read.notices.is_empty(), "{arguments:?}");
     }
-    for wrong in ["--debug=maybe", "--log-package-levels"] {
-        assert!(matches!(refusal(&[wrong], &[]), Misuse::Syntax(_)), "{wrong}");
+    for invalid in ["--debug=maybe", "--log-package-levels"] {
+        assert!(matches!(parse_error(&[invalid], &[]), FlagParseError::Syntax(_)), "{invalid}");
     }
 }
 
 #[test]
-fn keys_of_earlier_versions_count_unless_newer_keys_replace_them() {
-    let folder = tempfile::tempdir().expect("a folder can be made");
-    let path = folder.path().join("etcd.yaml");
+fn legacy_file_keys_apply_unless_current_keys_override_them() {
+    let dir = tempfile::tempdir().expect("a folder can be made");
+    let path = dir.path().join("etcd.yaml");
     let text = "\
 experimental-initial-corrupt-check: true
 experimental-enable-lease-checkpoint: true
@@ -106,9 +109,9 @@ experimental-compaction-batch-limit: many
     let seconds = |name: &str| read.value(name).positive_duration().map(|time| time.as_secs());
     assert_eq!(seconds("watch-progress-notify-interval"), Some(5));
     assert_eq!(seconds("corrupt-check-time"), Some(7));
-    assert!(read.is_given("snapshot-catchup-entries"));
-    let misfit = Remark::UnknownKey("experimental-compaction-batch-limit".to_owned());
-    assert!(read.remarks.contains(&misfit));
+    assert!(read.is_set_explicitly("snapshot-catchup-entries"));
+    let unknown_key = StartupNotice::UnknownKey("experimental-compaction-batch-limit".to_owned());
+    assert!(read.notices.contains(&unknown_key));
 }
 
 #[test]
@@ -122,19 +125,19 @@ fn an_outdated_etcd_is_allowed_only_by_its_flag() {
 }
 
 #[test]
-fn switches_need_no_value() {
+fn boolean_flags_need_no_value() {
     assert!(settings(&["--pre-vote=true"]).bool("pre-vote"));
     assert!(settings(&["--unsafe-no-fsync"]).bool("unsafe-no-fsync"));
     assert!(!settings(&["-pre-vote=false"]).bool("pre-vote"));
     // The argument after a switch is not its value.
     assert_eq!(
-        refusal(&["--pre-vote", "false"], &[]),
-        Misuse::Refused("\"false\" is not a valid flag".to_owned())
+        parse_error(&["--pre-vote", "false"], &[]),
+        FlagParseError::Invalid("\"false\" is not a valid flag".to_owned())
     );
 }
 
 #[test]
-fn go_would_complain_in_these_words() {
+fn syntax_errors_match_gos_flag_package() {
     for (arguments, text) in [
         (&["--nonsense"][..], "flag provided but not defined: -nonsense"),
         (&["-x=1"], "flag provided but not defined: -x"),
@@ -158,13 +161,16 @@ fn go_would_complain_in_these_words() {
             "invalid value \"old\" for flag -initial-cluster-state: invalid value",
         ),
     ] {
-        assert_eq!(refusal(arguments, &[]), Misuse::Syntax(text.to_owned()));
+        assert_eq!(parse_error(arguments, &[]), FlagParseError::Syntax(text.to_owned()));
     }
-    assert_eq!(refusal(&["run"], &[]), Misuse::Refused("\"run\" is not a valid flag".to_owned()));
+    assert_eq!(
+        parse_error(&["run"], &[]),
+        FlagParseError::Invalid("\"run\" is not a valid flag".to_owned())
+    );
 }
 
 #[test]
-fn variables_stand_in_for_flags() {
+fn environment_variables_set_flags() {
     let variables = [
         ("ETCD_MAX_TXN_OPS", "7"),
         ("ETCD_DATA_DIR", ""),
@@ -175,31 +181,31 @@ fn variables_stand_in_for_flags() {
     let settings = try_settings(&["--name=from-flag"], &variables).expect("the flags are valid");
     assert_eq!(settings.text("name"), "from-flag");
     assert_eq!(settings.uint("max-txn-ops"), 7);
-    assert!(!settings.is_given("data-dir"), "an empty variable sets nothing");
+    assert!(!settings.is_set_explicitly("data-dir"), "an empty variable sets nothing");
     let owned = |text: &str| text.to_owned();
     assert_eq!(
-        settings.remarks,
+        settings.notices,
         [
-            Remark::SpecialVariable { name: owned("ETCD_VERSION"), value: owned("v3") },
-            Remark::UsedVariable { name: owned("ETCD_MAX_TXN_OPS"), value: owned("7") },
-            Remark::UnknownVariable(owned("ETCD_NONSENSE=1")),
+            StartupNotice::SpecialVariable { name: owned("ETCD_VERSION"), value: owned("v3") },
+            StartupNotice::UsedVariable { name: owned("ETCD_MAX_TXN_OPS"), value: owned("7") },
+            StartupNotice::UnknownVariable(owned("ETCD_NONSENSE=1")),
         ]
     );
     for value in ["other", ""] {
         let variables = [("ETCD_MAX_TXN_OPS", "x"), ("ETCD_NAME", value)];
-        let shadowed = refusal(&["--name=from-flag"], &variables);
-        assert_eq!(shadowed, Misuse::Shadowed(owned("ETCD_NAME")));
+        let shadowed = parse_error(&["--name=from-flag"], &variables);
+        assert_eq!(shadowed, FlagParseError::Shadowed(owned("ETCD_NAME")));
     }
     assert_eq!(
-        refusal(&[], &[("ETCD_MAX_TXN_OPS", "x")]),
-        Misuse::Refused("invalid value \"x\" for ETCD_MAX_TXN_OPS: parse error".to_owned())
+        parse_error(&[], &[("ETCD_MAX_TXN_OPS", "x")]),
+        FlagParseError::Invalid("invalid value \"x\" for ETCD_MAX_TXN_OPS: parse error".to_owned())
     );
 }
 
 /// Writes a configuration file, and reads the settings with `--config-file` and these arguments.
-fn of_file(text: &str, arguments: &[&str]) -> Result<Settings, Misuse> {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let path = folder.path().join("etcd.yml");
+fn settings_from_file(text: &str, arguments: &[&str]) -> Result<RawSettings, FlagParseError> {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let path = dir.path().join("etcd.yml");
     std::fs::write(&path, text).expect("it can be written");
     let file = format!("--config-file={}", path.display());
     let variables = [("ETCD_NAME", "variable"), ("ETCD_NONSENSE", "1"), ("ETCD_CONFIG_FILE", "x")];
@@ -207,27 +213,27 @@ fn of_file(text: &str, arguments: &[&str]) -> Result<Settings, Misuse> {
 }
 
 #[test]
-fn a_file_replaces_all_flags_and_variables() {
+fn a_config_file_overrides_all_flags_and_environment_variables() {
     let text = "listen-client-urls: http://127.0.0.1:1\nmax-wals: 7\nproxy: 'off'\n";
-    let read = of_file(text, &["--name=flag", "--force", "--pre-vote=false"]);
+    let read = settings_from_file(text, &["--name=flag", "--force", "--pre-vote=false"]);
     let read = read.expect("the file is valid");
     assert_eq!((read.text("name"), read.bool("pre-vote")), ("default", true));
     assert_eq!(read.urls("listen-client-urls").to_string(), "http://127.0.0.1:1");
     let config = crate::Config::from_settings(&read).expect("etcd advertises its default URL");
     assert_eq!(config.advertise_client_urls.to_string(), "http://localhost:2379");
-    let [ignored, file, key, idle] = &read.remarks[..] else { panic!("{:?}", read.remarks) };
-    assert_eq!(*ignored, Remark::IgnoredFlag("force".to_owned()));
-    assert!(matches!(file, Remark::File(path) if path.ends_with("/etcd.yml")), "{file:?}");
-    assert_eq!(*key, Remark::UnknownKey("proxy".to_owned()));
+    let [ignored, file, key, no_effect] = &read.notices[..] else { panic!("{:?}", read.notices) };
+    assert_eq!(*ignored, StartupNotice::IgnoredFlag("force".to_owned()));
+    assert!(matches!(file, StartupNotice::File(path) if path.ends_with("/etcd.yml")), "{file:?}");
+    assert_eq!(*key, StartupNotice::UnknownKey("proxy".to_owned()));
     let why = "files of the raft log are deleted as soon as they are not needed";
     let setting = "max-wals in --config-file".to_owned();
-    assert_eq!(*idle, Remark::Idle { setting, why });
-    assert!(matches!(of_file("", &["--no-such-flag"]), Err(Misuse::Syntax(_))));
+    assert_eq!(*no_effect, StartupNotice::NoEffect { setting, reason: why });
+    assert!(matches!(settings_from_file("", &["--no-such-flag"]), Err(FlagParseError::Syntax(_))));
 }
 
 #[test]
-fn wrong_files_are_refused_in_etcds_words() {
-    for (text, words) in [
+fn invalid_config_files_produce_etcds_error_messages() {
+    for (text, message) in [
         ("initial-cluster-state: old", "unexpected clusterState \"old\""),
         ("feature-gates: Nonsense=true", "unrecognized feature gate: Nonsense"),
         (
@@ -236,26 +242,27 @@ fn wrong_files_are_refused_in_etcds_words() {
              or unixs: 127.0.0.1",
         ),
     ] {
-        let error = of_file(text, &[]).expect_err(text);
-        assert_eq!(error, Misuse::Refused(words.to_owned()), "{text}");
+        let error = settings_from_file(text, &[]).expect_err(text);
+        assert_eq!(error, FlagParseError::Invalid(message.to_owned()), "{text}");
     }
-    let missing = Misuse::Refused("open /no/such/file: no such file or directory".to_owned());
-    assert_eq!(refusal(&["--config-file=/no/such/file"], &[]), missing);
-    assert_eq!(refusal(&[], &[("ETCD_CONFIG_FILE", "/no/such/file")]), missing);
-    let folder = Misuse::Refused("read /: is a directory".to_owned());
-    assert_eq!(refusal(&["--config-file=/"], &[]), folder);
+    let missing =
+        FlagParseError::Invalid("open /no/such/file: no such file or directory".to_owned());
+    assert_eq!(parse_error(&["--config-file=/no/such/file"], &[]), missing);
+    assert_eq!(parse_error(&[], &[("ETCD_CONFIG_FILE", "/no/such/file")]), missing);
+    let dir = FlagParseError::Invalid("read /: is a directory".to_owned());
+    assert_eq!(parse_error(&["--config-file=/"], &[]), dir);
 }
 
 #[test]
-fn settings_without_effect_are_named() {
+fn settings_without_effect_produce_a_notice() {
     let gate = "--feature-gates=TxnModeWriteWithSharedBuffer=false";
     let flags = ["--backend-bbolt-freelist-type=map", gate];
     let read = try_settings(&flags, &[("ETCD_MEMORY_MLOCK", "true")]).expect("the flags are valid");
-    let idle = |remark: &Remark| match remark {
-        Remark::Idle { setting, .. } => Some(setting.clone()),
+    let no_effect = |remark: &StartupNotice| match remark {
+        StartupNotice::NoEffect { setting, .. } => Some(setting.clone()),
         _ => None,
     };
-    let named: Vec<String> = read.remarks.iter().filter_map(idle).collect();
+    let named: Vec<String> = read.notices.iter().filter_map(no_effect).collect();
     assert_eq!(named, ["--backend-bbolt-freelist-type", "ETCD_MEMORY_MLOCK", gate]);
 }
 
@@ -263,7 +270,7 @@ fn settings_without_effect_are_named() {
 fn an_empty_list_of_urls_changes_nothing() {
     let peers = |arguments: &[&str]| {
         let settings = settings(arguments);
-        assert!(settings.is_given("listen-peer-urls"));
+        assert!(settings.is_set_explicitly("listen-peer-urls"));
         settings.urls("listen-peer-urls").to_string()
     };
     assert_eq!(peers(&["--listen-peer-urls="]), "http://localhost:2380");
@@ -274,16 +281,16 @@ fn an_empty_list_of_urls_changes_nothing() {
 }
 
 #[test]
-fn flags_that_ask_for_nothing_are_accepted() {
+fn no_op_flags_are_accepted() {
     assert!(try_settings(&["--memory-mlock=false", "--cors=*"], &[]).is_ok());
     // etcd ignores this flag, too.
     let ignored = settings(&["--force=x", "--force", "--name=a"]);
-    assert_eq!(ignored.remarks, [1, 2].map(|_| Remark::IgnoredFlag("force".to_owned())));
+    assert_eq!(ignored.notices, [1, 2].map(|_| StartupNotice::IgnoredFlag("force".to_owned())));
     assert_eq!(ignored.text("name"), "a");
 }
 
 #[test]
-fn the_help_lists_only_the_commands_of_the_program() {
+fn the_help_lists_only_the_binarys_subcommands() {
     let plain = "Usage:\n\n  etcdd [flags]\n    Start a member.\n\n  etcdd --version\n";
     assert!(help(&[]).starts_with(plain));
     let listed = "member.\n\n  etcdd relay start\n    Relay.\n\n  etcdd --version\n";
@@ -306,26 +313,29 @@ fn flags_are_unique_and_have_valid_defaults() {
 }
 
 #[test]
-fn unknown_variables_show_no_password() {
+fn passwords_in_unknown_environment_variables_are_redacted() {
     let settings = try_settings(&[], &[("ETCD_ROOT_PASSWORD", "secret")]).expect("it only warns");
-    assert_eq!(settings.remarks, [Remark::UnknownVariable("ETCD_ROOT_PASSWORD=(hidden)".into())]);
+    assert_eq!(
+        settings.notices,
+        [StartupNotice::UnknownVariable("ETCD_ROOT_PASSWORD=(hidden)".into())]
+    );
 }
 
 #[test]
-fn the_url_of_a_journal_is_in_no_remark_and_no_error() {
+fn the_journal_url_is_redacted_in_notices_and_errors() {
     let url = "postgres://user:secret@localhost/database";
     let variables = ["ETCD_JOURNAL", "ETCD_JOURNAL_URL", "ETCD_DATABASE"].map(|name| (name, url));
     let settings = try_settings(&[], &variables).expect("it only warns");
-    assert_eq!((settings.text("journal"), settings.remarks.len()), (url, 3));
-    assert!(!format!("{:?}", settings.remarks).contains("secret"), "{:?}", settings.remarks);
+    assert_eq!((settings.text("journal"), settings.notices.len()), (url, 3));
+    assert!(!format!("{:?}", settings.notices).contains("secret"), "{:?}", settings.notices);
     for argument in [url.to_owned(), format!("---journal={url}"), format!("--jornal={url}")] {
-        let text = refusal(&[&argument], &[]).to_string();
+        let text = parse_error(&[&argument], &[]).to_string();
         assert!(!text.contains("secret"), "{text}");
     }
 }
 
 #[test]
-fn a_journals_member_advertises_its_listeners() {
+fn with_a_journal_the_advertised_urls_default_to_the_listen_urls() {
     let read = settings(&[
         "--journal=postgres://localhost/database",
         "--listen-peer-urls=http://127.0.0.2:1",

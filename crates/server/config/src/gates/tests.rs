@@ -1,8 +1,8 @@
-use super::Gates;
+use super::FeatureGates;
 
-fn gates(texts: &[&str]) -> Gates {
-    let each = texts.iter().map(|text| Gates::parse(text).expect("it is a list of gates"));
-    each.fold(Gates::default(), Gates::and)
+fn gates(texts: &[&str]) -> FeatureGates {
+    let parsed = texts.iter().map(|text| FeatureGates::parse(text).expect("it is a list of gates"));
+    parsed.fold(FeatureGates::default(), FeatureGates::merge)
 }
 
 #[test]
@@ -13,7 +13,7 @@ fn alpha_gates_are_off_and_beta_gates_are_on() {
 }
 
 #[test]
-fn the_last_value_of_a_gate_counts() {
+fn the_last_value_of_a_gate_wins() {
     assert!(gates(&["LeaseCheckpoint=true"]).is_on("LeaseCheckpoint"));
     assert!(gates(&[" LeaseCheckpoint = T ,AllBeta=1"]).is_on("LeaseCheckpoint"));
     assert!(!gates(&["LeaseCheckpoint=true,LeaseCheckpoint=false"]).is_on("LeaseCheckpoint"));
@@ -22,7 +22,7 @@ fn the_last_value_of_a_gate_counts() {
 }
 
 #[test]
-fn the_value_of_a_gate_overrides_that_of_its_stage() {
+fn an_individual_gate_overrides_all_alpha() {
     for texts in [
         &["AllAlpha=true,LeaseCheckpoint=false"][..],
         &["LeaseCheckpoint=false", "AllAlpha=true"],
@@ -35,8 +35,8 @@ fn the_value_of_a_gate_overrides_that_of_its_stage() {
 }
 
 #[test]
-fn etcd_would_complain_in_these_words() {
-    for (text, words) in [
+fn invalid_gates_produce_etcds_error_messages() {
+    for (text, message) in [
         ("LeaseCheckpoint", "missing bool value for LeaseCheckpoint"),
         ("LeaseCheckpoint=true, x", "missing bool value for x"),
         (
@@ -47,6 +47,6 @@ fn etcd_would_complain_in_these_words() {
         ("leaseCheckpoint=true", "unrecognized feature gate: leaseCheckpoint"),
         ("=true", "unrecognized feature gate: "),
     ] {
-        assert_eq!(Gates::parse(text).unwrap_err().to_string(), words);
+        assert_eq!(FeatureGates::parse(text).unwrap_err().to_string(), message);
     }
 }

@@ -7,12 +7,12 @@ fn log(arguments: &[&str]) -> Result<LogConfig, BadConfig> {
     LogConfig::from_settings(&settings(arguments))
 }
 
-fn refusal(arguments: &[&str]) -> String {
+fn config_error(arguments: &[&str]) -> String {
     log(arguments).expect_err("the settings are invalid").to_string()
 }
 
 #[test]
-fn the_log_is_configured() {
+fn logging_flags_are_parsed_and_validated() {
     assert_eq!(log(&[]), Ok(LogConfig::default()));
     assert_eq!(
         log(&["--log-level=warn", "--log-format=console", "--log-outputs=stdout,x.log,stdout"]),
@@ -38,38 +38,38 @@ fn the_log_is_configured() {
         assert_eq!(error.to_string(), format!("unrecognized level: {level:?}"));
         assert_eq!(log(&[&format!("--log-level={level}")]), Err(error));
     }
-    for (argument, words) in [
+    for (argument, message) in [
         ("--logger=capnslog", "--logger=capnslog is removed in v3.5"),
         ("--logger=x", "unknown logger option \"x\""),
         ("--log-format=x", "unknown log format: x, supported values json, console"),
         ("--log-outputs=default,stderr", "multi logoutput for \"default\" is not supported yet"),
     ] {
-        assert_eq!(log(&[argument]), Err(BadConfig::Log(words.to_owned())));
+        assert_eq!(log(&[argument]), Err(BadConfig::Log(message.to_owned())));
     }
 }
 
 #[test]
-fn rotation_has_the_limits_of_etcds_library() {
-    let rules = |json: &str| {
+fn rotation_options_and_defaults_match_etcd() {
+    let rotation = |json: &str| {
         let json = format!("--log-rotation-config-json={json}");
         log(&["--enable-log-rotation", "--log-outputs=a.log", &json])
             .expect("the rules are valid")
             .rotation
             .expect("rotation is enabled")
     };
-    let usual = Rotation {
+    let defaults = Rotation {
         bytes_max: 100 << 20,
         files_max: usize::MAX,
         age_max: None,
         is_local_time: false,
         compresses: false,
     };
-    assert_eq!(rules("{}"), usual);
-    assert_eq!(rules(r#"{"maxsize": 0, "maxage": 0, "other": []}"#), usual);
+    assert_eq!(rotation("{}"), defaults);
+    assert_eq!(rotation(r#"{"maxsize": 0, "maxage": 0, "other": []}"#), defaults);
     let all =
         r#"{"MaxSize": 7, "maxage": 2, "maxbackups": 3, "localtime": true, "compress": true}"#;
     assert_eq!(
-        rules(all),
+        rotation(all),
         Rotation {
             bytes_max: 7 << 20,
             files_max: 3,
@@ -84,15 +84,15 @@ fn rotation_has_the_limits_of_etcds_library() {
 }
 
 #[test]
-fn wrong_rules_are_refused_in_etcds_words() {
+fn invalid_rotation_settings_produce_etcds_error_messages() {
     const FILE: &str = "--log-outputs=a.log";
     let one_file =
         "--log-outputs requires a single file path when --log-rotate-config-json is defined";
     for outputs in ["stderr", "default", "a.log,b.log"] {
         let outputs = format!("--log-outputs={outputs}");
-        assert_eq!(refusal(&["--enable-log-rotation", &outputs]), one_file);
+        assert_eq!(config_error(&["--enable-log-rotation", &outputs]), one_file);
     }
-    for (json, words) in [
+    for (json, message) in [
         ("", "improperly formatted log rotation config: unexpected end of JSON input"),
         (
             r#"{"maxsize": true}"#,
@@ -106,16 +106,16 @@ fn wrong_rules_are_refused_in_etcds_words() {
         ),
     ] {
         let json = format!("--log-rotation-config-json={json}");
-        assert_eq!(refusal(&["--enable-log-rotation", FILE, &json]), words);
+        assert_eq!(config_error(&["--enable-log-rotation", FILE, &json]), message);
     }
 }
 
 #[test]
-fn the_journal_is_the_only_output() {
+fn the_systemd_journal_cannot_be_combined_with_other_outputs() {
     let journal = log(&["--log-outputs=systemd/journal"]).expect("it is valid");
     assert_eq!(journal.outputs, [LogOutput::Journal]);
     assert_eq!(
-        refusal(&["--log-outputs=stderr,systemd/journal"]),
+        config_error(&["--log-outputs=stderr,systemd/journal"]),
         "running with systemd/journal but other '--log-outputs' values ([\"stderr\" \
          \"systemd/journal\"]) are configured with 'default'; override 'default' value with \
          something else"

@@ -2,18 +2,18 @@ use std::path::Path;
 
 use tls::{Allowed, Pair};
 
-use super::super::tests::{assert_refused, config};
+use super::super::tests::{assert_rejected, config};
 use crate::Config;
 
 #[test]
-fn nothing_is_secured_by_default() {
+fn tls_is_disabled_by_default() {
     let config = config(&[]);
     assert_eq!(config.client_tls, tls::Settings::default());
     assert_eq!(config.peer_tls, tls::Settings { checks_addresses: true, ..config.client_tls });
 }
 
 #[test]
-fn flags_become_settings() {
+fn tls_flags_map_to_client_and_peer_settings() {
     let config = config(&[
         "--cert-file=c.pem",
         "--key-file=c-key.pem",
@@ -50,9 +50,9 @@ fn flags_become_settings() {
 }
 
 #[test]
-fn a_file_limits_the_common_names_of_clients() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let path = folder.path().join("etcd.yml");
+fn a_config_file_can_restrict_client_common_names() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let path = dir.path().join("etcd.yml");
     let section = "client-transport-security: {cert-file: c, key-file: k, allowed-cn: [a, b]}";
     std::fs::write(&path, section).expect("it can be written");
     let config = config(&["--config-file", path.to_str().expect("it is text")]);
@@ -61,7 +61,7 @@ fn a_file_limits_the_common_names_of_clients() {
 
 #[test]
 fn invalid_settings_get_etcds_errors() {
-    assert_refused(&[
+    assert_rejected(&[
         (&["--cert-file=a.pem"], "KeyFile and CertFile must both be present[key: , cert: a.pem]"),
         (
             &["--peer-client-key-file=a.pem"],
@@ -91,7 +91,7 @@ fn invalid_settings_get_etcds_errors() {
 }
 
 #[test]
-fn odd_values_are_taken_as_etcd_takes_them() {
+fn peer_tls_flags_without_a_certificate_are_accepted_as_in_etcd() {
     let names = ["--peer-cert-allowed-cn=x", "--peer-cert-allowed-hostname=y"];
     assert_eq!(config(&names).peer_tls.allowed, Allowed::All);
     let automatic = ["--listen-peer-urls=https://127.0.0.1:2", "--peer-auto-tls"];

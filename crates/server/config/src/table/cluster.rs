@@ -1,12 +1,12 @@
 //! Flags for bootstrap, membership and Raft.
 
-use super::row::{Flag, flag};
+use super::row::{FlagDefinition, flag};
 use crate::value::SettingType;
 
 /// The default of `--name`.
 pub(crate) const NAME_DEFAULT: &str = "default";
 
-pub(super) const COMMON: &[Flag] = &[
+pub(super) const COMMON: &[FlagDefinition] = &[
     flag("name", SettingType::Text, "default", "member name, as it appears in --initial-cluster"),
     flag("data-dir", SettingType::Text, "", "data directory; if empty, <name>.etcd"),
     flag(
@@ -60,7 +60,7 @@ pub(super) const COMMON: &[Flag] = &[
     flag("version", SettingType::Bool, "false", "print the version and exit"),
 ];
 
-pub(super) const RAFT: &[Flag] = &[
+pub(super) const RAFT: &[FlagDefinition] = &[
     flag("heartbeat-interval", SettingType::Uint, "100", "Raft heartbeat interval in milliseconds"),
     flag("election-timeout", SettingType::Uint, "1000", "Raft election timeout in milliseconds"),
     flag(
@@ -131,7 +131,7 @@ pub(super) const RAFT: &[Flag] = &[
     ),
 ];
 
-pub(super) const AUTOPILOT: &[Flag] = &[
+pub(super) const AUTOPILOT: &[FlagDefinition] = &[
     flag(
         "autopilot",
         SettingType::Bool,
@@ -208,7 +208,7 @@ pub(super) const AUTOPILOT: &[Flag] = &[
     ),
 ];
 
-pub(super) const DISCOVERY: &[Flag] = &[
+pub(super) const DISCOVERY: &[FlagDefinition] = &[
     flag(
         "discovery-srv",
         SettingType::Text,

@@ -1,6 +1,6 @@
 //! etcd's flags that change nothing here.
 
-use super::row::{Flag, idle};
+use super::row::{FlagDefinition, no_effect};
 use crate::value::SettingType;
 
 /// Flags that etcd ignores with a warning.
@@ -22,59 +22,59 @@ pub(crate) const IGNORED: [&str; 15] = [
     "vv",
 ];
 
-pub(super) const WITHOUT_EFFECT: &[Flag] = &[
-    idle(
+pub(super) const WITHOUT_EFFECT: &[FlagDefinition] = &[
+    no_effect(
         "backend-batch-limit",
         SettingType::Int,
         "0",
         "the changes of all entries that wait are written in one batch",
     ),
-    idle("backend-bbolt-freelist-type", SettingType::Text, "", "there is no bbolt database"),
-    idle(
+    no_effect("backend-bbolt-freelist-type", SettingType::Text, "", "there is no bbolt database"),
+    no_effect(
         "client-cert-file",
         SettingType::Text,
         "",
         "the member does not connect to its own client URLs; the files are only checked",
     ),
-    idle(
+    no_effect(
         "client-key-file",
         SettingType::Text,
         "",
         "the member does not connect to its own client URLs; the files are only checked",
     ),
-    idle(
+    no_effect(
         "grpc-keepalive-min-time",
         SettingType::Duration,
         "5s",
         "clients that ping often are not disconnected",
     ),
-    idle("max-snapshots", SettingType::Uint, "5", "there are no .snap files"),
-    idle(
+    no_effect("max-snapshots", SettingType::Uint, "5", "there are no .snap files"),
+    no_effect(
         "max-wals",
         SettingType::Uint,
         "5",
         "files of the raft log are deleted as soon as they are not needed",
     ),
-    idle("memory-mlock", SettingType::Bool, "false", "the database is not mapped into memory"),
-    idle(
+    no_effect("memory-mlock", SettingType::Bool, "false", "the database is not mapped into memory"),
+    no_effect(
         "raft-read-timeout",
         SettingType::Duration,
         "5s",
         "a peer that does not answer is always noticed within five seconds",
     ),
-    idle(
+    no_effect(
         "raft-write-timeout",
         SettingType::Duration,
         "5s",
         "a peer that does not answer is always noticed within five seconds",
     ),
-    idle(
+    no_effect(
         "socket-reuse-address",
         SettingType::Bool,
         "false",
         "the option is always set, as in etcd on Linux",
     ),
-    idle(
+    no_effect(
         "v2-deprecation",
         SettingType::SomeOf(&[
             "write-only",

@@ -1,9 +1,9 @@
 //! Flags for TLS and authentication.
 
-use super::row::{Flag, flag};
+use super::row::{FlagDefinition, flag};
 use crate::value::SettingType;
 
-pub(super) const CLIENT_TLS: &[Flag] = &[
+pub(super) const CLIENT_TLS: &[FlagDefinition] = &[
     flag("cert-file", SettingType::Text, "", "server certificate for clients"),
     flag("key-file", SettingType::Text, "", "key for --cert-file"),
     flag("trusted-ca-file", SettingType::Text, "", "CA bundle that verifies client certificates"),
@@ -53,7 +53,7 @@ pub(super) const CLIENT_TLS: &[Flag] = &[
     ),
 ];
 
-pub(super) const PEER_TLS: &[Flag] = &[
+pub(super) const PEER_TLS: &[FlagDefinition] = &[
     flag("peer-cert-file", SettingType::Text, "", "certificate for peers"),
     flag("peer-key-file", SettingType::Text, "", "key for --peer-cert-file"),
     flag(
@@ -97,7 +97,7 @@ pub(super) const PEER_TLS: &[Flag] = &[
     flag("peer-auto-tls", SettingType::Bool, "false", "generate a self-signed peer certificate"),
 ];
 
-pub(super) const AUTH: &[Flag] = &[
+pub(super) const AUTH: &[FlagDefinition] = &[
     flag(
         "root-password-file",
         SettingType::Text,

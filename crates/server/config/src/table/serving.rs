@@ -1,9 +1,9 @@
 //! Flags for the client API, monitoring and logging.
 
-use super::row::{Flag, flag};
+use super::row::{FlagDefinition, flag};
 use crate::value::SettingType;
 
-pub(super) const MONITORING: &[Flag] = &[
+pub(super) const MONITORING: &[FlagDefinition] = &[
     flag(
         "listen-metrics-urls",
         SettingType::Urls,
@@ -66,7 +66,7 @@ pub(super) const MONITORING: &[Flag] = &[
     ),
 ];
 
-pub(super) const LOGGING: &[Flag] = &[
+pub(super) const LOGGING: &[FlagDefinition] = &[
     flag("log-level", SettingType::Text, "info", "debug, info, warn, error, panic or fatal"),
     flag("log-format", SettingType::Text, "json", "json or console"),
     flag(
@@ -116,7 +116,7 @@ pub(super) const LOGGING: &[Flag] = &[
     flag("logger", SettingType::Text, "zap", "only zap is supported"),
 ];
 
-pub(super) const CLIENT_API: &[Flag] = &[
+pub(super) const CLIENT_API: &[FlagDefinition] = &[
     flag(
         "memory-limit",
         SettingType::Text,

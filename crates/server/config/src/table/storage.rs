@@ -1,9 +1,9 @@
 //! Flags for storage, backups and recovery.
 
-use super::row::{Flag, flag};
+use super::row::{FlagDefinition, flag};
 use crate::value::SettingType;
 
-pub(super) const STORAGE: &[Flag] = &[
+pub(super) const STORAGE: &[FlagDefinition] = &[
     flag(
         "auto-compaction-retention",
         SettingType::Text,
@@ -55,7 +55,7 @@ pub(super) const STORAGE: &[Flag] = &[
     ),
 ];
 
-pub(super) const BACKUPS: &[Flag] = &[
+pub(super) const BACKUPS: &[FlagDefinition] = &[
     flag(
         "backup-target",
         SettingType::Text,
@@ -83,7 +83,7 @@ pub(super) const BACKUPS: &[Flag] = &[
     ),
 ];
 
-pub(super) const RECOVERY: &[Flag] = &[
+pub(super) const RECOVERY: &[FlagDefinition] = &[
     flag(
         "corrupt-check-time",
         SettingType::Duration,
@@ -122,7 +122,7 @@ pub(super) const RECOVERY: &[Flag] = &[
     ),
 ];
 
-pub(super) const COMPONENTS: &[Flag] = &[
+pub(super) const COMPONENTS: &[FlagDefinition] = &[
     flag(
         "backend",
         SettingType::Text,
@@ -168,7 +168,7 @@ pub(super) const COMPONENTS: &[Flag] = &[
     ),
 ];
 
-pub(super) const UNSAFE: &[Flag] = &[
+pub(super) const UNSAFE: &[FlagDefinition] = &[
     flag(
         "unsafe-no-fsync",
         SettingType::Bool,

@@ -1,4 +1,4 @@
-use super::{SettingType, Value};
+use super::{SettingType, SettingValue};
 
 #[test]
 fn numbers_are_read_as_go_reads_them() {
@@ -12,18 +12,18 @@ fn numbers_are_read_as_go_reads_them() {
         ("0x_1_0", 16),
         ("0_10", 8),
     ] {
-        assert_eq!(SettingType::Uint.parse(text), Ok(Value::Uint(number)), "{text}");
+        assert_eq!(SettingType::Uint.parse(text), Ok(SettingValue::Uint(number)), "{text}");
     }
-    assert_eq!(SettingType::Int.parse("-1"), Ok(Value::Int(-1)));
-    assert_eq!(SettingType::Int.parse("+1"), Ok(Value::Int(1)));
+    assert_eq!(SettingType::Int.parse("-1"), Ok(SettingValue::Int(-1)));
+    assert_eq!(SettingType::Int.parse("+1"), Ok(SettingValue::Int(1)));
     for text in
         ["", "x", "1x", "0x", "_1", "1_", "1__0", "0x_", " 1", "-1", "+1", "--1", "1.0", "1e3"]
     {
         assert_eq!(SettingType::Uint.parse(text).unwrap_err().to_string(), "parse error", "{text}");
     }
-    for (text, why) in [("4294967296", "value out of range"), ("-1", "invalid syntax")] {
-        let words = format!("strconv.ParseUint: parsing {text:?}: {why}");
-        assert_eq!(SettingType::Uint32.parse(text).unwrap_err().to_string(), words);
+    for (text, reason) in [("4294967296", "value out of range"), ("-1", "invalid syntax")] {
+        let message = format!("strconv.ParseUint: parsing {text:?}: {reason}");
+        assert_eq!(SettingType::Uint32.parse(text).unwrap_err().to_string(), message);
     }
     for (kind, text) in [
         (SettingType::Uint, "18446744073709551616"),
@@ -48,7 +48,7 @@ fn durations_are_read_as_go_reads_them() {
     ] {
         assert_eq!(
             SettingType::Duration.parse(text),
-            Ok(Value::Duration { nanoseconds }),
+            Ok(SettingValue::Duration { nanoseconds }),
             "{text}"
         );
     }
@@ -59,7 +59,7 @@ fn durations_are_read_as_go_reads_them() {
 
 #[test]
 fn booleans_are_read_as_go_reads_them() {
-    assert_eq!(SettingType::Bool.parse("T"), Ok(Value::Bool(true)));
-    assert_eq!(SettingType::Bool.parse("0"), Ok(Value::Bool(false)));
+    assert_eq!(SettingType::Bool.parse("T"), Ok(SettingValue::Bool(true)));
+    assert_eq!(SettingType::Bool.parse("0"), Ok(SettingValue::Bool(false)));
     assert!(SettingType::Bool.parse("yes").is_err());
 }

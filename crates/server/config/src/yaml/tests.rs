@@ -1,4 +1,4 @@
-use super::{COPIES_MAX, DEPTH_MAX, Yaml, parse};
+use super::{ALIAS_COPIES_MAX, DEPTH_MAX, Yaml, parse};
 
 fn map<const N: usize>(entries: [(&str, Yaml); N]) -> Yaml {
     Yaml::Map(entries.map(|(key, value)| (key.to_owned(), value)).into())
@@ -13,8 +13,8 @@ fn number(text: &str) -> Yaml {
 }
 
 #[test]
-fn plain_words_have_the_meaning_of_yaml_1_1() {
-    for (written, value) in [
+fn plain_scalars_are_resolved_as_in_yaml_1_1() {
+    for (source, value) in [
         ("", Yaml::Null),
         ("~", Yaml::Null),
         ("null", Yaml::Null),
@@ -40,7 +40,7 @@ fn plain_words_have_the_meaning_of_yaml_1_1() {
         ("http://127.0.0.1:1 # a comment", text("http://127.0.0.1:1")),
         ("|\n  a\n  b\n", text("a\nb\n")),
     ] {
-        assert_eq!(parse(&format!("a: {written}")), Ok(map([("a", value)])), "{written}");
+        assert_eq!(parse(&format!("a: {source}")), Ok(map([("a", value)])), "{source}");
     }
 }
 
@@ -61,7 +61,7 @@ fn json_is_yaml() {
 }
 
 #[test]
-fn values_can_be_used_again() {
+fn aliases_and_merge_keys_are_resolved() {
     let tls = map([("cert", text("c")), ("key", text("k"))]);
     let other = map([("cert", text("c")), ("key", text("other"))]);
     let read = parse("a: &tls\n  cert: c\n  key: k\nb: *tls\nc:\n  <<: *tls\n  key: other\n");
@@ -74,8 +74,8 @@ fn values_can_be_used_again() {
 
 /// The results are those of etcd 3.7.
 #[test]
-fn files_mean_what_they_mean_to_etcd() {
-    for (written, plain) in [
+fn unusual_syntax_is_parsed_as_in_etcd() {
+    for (source, equivalent) in [
         ("a:\tb\n", "a: b"),
         ("a: \"1\"# hours\n", "a: '1'"),
         ("a: [b]# list\n", "a: [b]"),
@@ -87,7 +87,7 @@ fn files_mean_what_they_mean_to_etcd() {
         ("a: 1\n<<: [{a: 2}, {a: 3, b: 3}]\n", "{a: 2, b: 3}"),
         ("a: 1\n'<<': {a: 2}\n", "{'<<': {a: 2}, a: 1}"),
     ] {
-        assert_eq!(parse(written), Ok(parse(plain).expect(plain)), "{written:?}");
+        assert_eq!(parse(source), Ok(parse(equivalent).expect(equivalent)), "{source:?}");
     }
     let error = parse("a: 1\nb: @c\n").expect_err("the character is reserved").to_string();
     assert_eq!(error, "yaml: line 2: found character that cannot start any token");
@@ -95,38 +95,38 @@ fn files_mean_what_they_mean_to_etcd() {
 
 #[test]
 fn yaml_1_2_is_read_although_etcd_rejects_it() {
-    for written in ["a: [b]\n\t\n\t# c\n", "a:\n-\tb\n", "a: &c.d [b]\na: *c.d\n"] {
-        assert_eq!(parse(written), Ok(map([("a", Yaml::List(vec![text("b")]))])), "{written:?}");
+    for source in ["a: [b]\n\t\n\t# c\n", "a:\n-\tb\n", "a: &c.d [b]\na: *c.d\n"] {
+        assert_eq!(parse(source), Ok(map([("a", Yaml::List(vec![text("b")]))])), "{source:?}");
     }
 }
 
 #[test]
-fn one_document_is_read_and_the_last_value_counts() {
+fn only_the_first_document_is_read_and_the_last_duplicate_key_wins() {
     assert_eq!(parse("# nothing\n"), Ok(Yaml::Null));
     assert_eq!(parse("---\na: 1\na: 2\n---\nb: 3\n"), Ok(map([("a", number("2"))])));
 }
 
 #[test]
-fn errors_have_a_line() {
-    for (written, beginning) in [
+fn errors_include_a_line_number() {
+    for (source, prefix) in [
         ("a: 1\nb: [2\n", "yaml: line "),
         ("a: 1\n b: 2\n", "yaml: line 2: "),
         ("a: 1\n? [b]\n: 2\n", "yaml: line 2: unsupported map key"),
     ] {
-        let error = parse(written).expect_err(written).to_string();
-        assert!(error.starts_with(beginning), "{written}: {error}");
+        let error = parse(source).expect_err(source).to_string();
+        assert!(error.starts_with(prefix), "{source}: {error}");
     }
 }
 
 #[test]
-fn a_small_file_does_not_fill_the_memory() {
+fn nesting_depth_and_alias_expansion_are_limited() {
     let deep = "[".repeat(DEPTH_MAX + 1) + &"]".repeat(DEPTH_MAX + 1);
     let error = parse(&deep).expect_err("it is too deep").to_string();
     assert!(error.ends_with("exceeded max depth of 64"), "{error}");
     let mut lines = "a0: &a0 [1, 1]\n".to_owned();
-    for line in 1..COPIES_MAX.ilog2() + 2 {
-        let former = line - 1;
-        lines.push_str(&format!("a{line}: &a{line} [*a{former}, *a{former}]\n"));
+    for line in 1..ALIAS_COPIES_MAX.ilog2() + 2 {
+        let previous = line - 1;
+        lines.push_str(&format!("a{line}: &a{line} [*a{previous}, *a{previous}]\n"));
     }
     let error = parse(&lines).expect_err("each line doubles the size").to_string();
     assert!(error.ends_with("excessive aliasing"), "{error}");

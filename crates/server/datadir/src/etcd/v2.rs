@@ -84,7 +84,7 @@ impl V2Replay {
         }
         request.imported_after = Some(self.index);
         let written = v2store::apply(&mut self.tables, &request, usize::MAX)?;
-        if let Err(rejection) = &written.answer
+        if let Err(rejection) = &written.result
             && rejection.code() == Code::InvalidField
         {
             return Err(Error::DataDir(format!(

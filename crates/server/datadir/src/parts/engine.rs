@@ -138,7 +138,7 @@ mod on_disk {
     pub(super) const LSM: DiskEnginePart = DiskEnginePart {
         tool_limits: (8 << 20, 32 << 20),
         open: |directory, (cache_bytes, memtables_bytes)| {
-            let mut options = backend_lsm::Options::USUAL;
+            let mut options = backend_lsm::Options::DEFAULT;
             options.cache_bytes = cache_bytes as u64;
             // Up to eight memtables are in memory if the disk cannot keep up.
             options.memtable_bytes = options.memtable_bytes.min(memtables_bytes as u64 / 8);
@@ -150,7 +150,7 @@ mod on_disk {
     pub(super) const FJALL: DiskEnginePart = DiskEnginePart {
         tool_limits: DEFAULT_LIMITS,
         open: |directory, (cache_bytes, memtables_bytes)| {
-            let mut options = backend_fjall::Options::USUAL;
+            let mut options = backend_fjall::Options::DEFAULT;
             options.cache_bytes = cache_bytes as u64;
             // Up to four memtables are in memory if the disk cannot keep up.
             options.memtable_bytes = options.memtable_bytes.min(memtables_bytes as u64 / 4);
@@ -162,7 +162,7 @@ mod on_disk {
     pub(super) const REDB: DiskEnginePart = DiskEnginePart {
         tool_limits: DEFAULT_LIMITS,
         open: |directory, (cache_bytes, memtables_bytes)| {
-            let mut options = backend_redb::Options::USUAL;
+            let mut options = backend_redb::Options::DEFAULT;
             // This engine keeps unwritten pages in its cache.
             options.cache_bytes = options
                 .cache_bytes
@@ -176,7 +176,7 @@ mod on_disk {
     pub(super) const ROCKSDB: DiskEnginePart = DiskEnginePart {
         tool_limits: DEFAULT_LIMITS,
         open: |directory, (cache_bytes, memtables_bytes)| {
-            let mut options = backend_rocksdb::Options::USUAL;
+            let mut options = backend_rocksdb::Options::DEFAULT;
             options.cache_bytes = cache_bytes;
             // Up to four memtables are in memory if the disk cannot keep up.
             options.memtable_bytes = options.memtable_bytes.min(memtables_bytes / 4);

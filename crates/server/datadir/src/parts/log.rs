@@ -113,7 +113,7 @@ mod wal {
     use std::sync::Arc;
     use std::{fs, io};
 
-    use raftlog_wal::files::{Syncs, System};
+    use raftlog_wal::files::{FsyncMode, OsFiles};
     use raftlog_wal::{SEGMENT_BYTES, Wal};
 
     use super::{Entry, Fault, Identity, Index, LogPart, LogSite, Opened};
@@ -166,9 +166,9 @@ mod wal {
         Ok(false)
     }
 
-    fn files(site: &LogSite<'_>) -> Arc<System> {
-        let syncs = if site.skips_syncs { Syncs::Skipped } else { Syncs::Real };
-        Arc::new(System { syncs })
+    fn files(site: &LogSite<'_>) -> Arc<OsFiles> {
+        let syncs = if site.skips_syncs { FsyncMode::Skipped } else { FsyncMode::Real };
+        Arc::new(OsFiles { syncs })
     }
 }
 
@@ -201,7 +201,7 @@ mod rocksdb {
     }
 
     fn options(site: &LogSite<'_>) -> Options {
-        Options { skips_syncs: site.skips_syncs, ..Options::USUAL }
+        Options { skips_syncs: site.skips_syncs, ..Options::DEFAULT }
     }
 }
 

@@ -12,7 +12,7 @@ use std::thread::Builder;
 use std::time::{Duration, Instant};
 
 use consensus::JournalEvent;
-use journal::{Answer, Error, FaultKind, Request};
+use journal::{Error, FaultKind, JournalResponse, Request};
 use node::Event;
 
 use super::effects::{EffectExecutor, JournalCall, JournalSubsystem};
@@ -66,7 +66,8 @@ fn serve(
         let (ticket, request) = call.flatten()?;
         let began = Instant::now();
         let response = request.execute(&mut *journal);
-        let (took, is_written) = (began.elapsed(), matches!(response, Answer::Written(Ok(_))));
+        let (took, is_written) =
+            (began.elapsed(), matches!(response, JournalResponse::Written(Ok(_))));
         let effects = effects.upgrade()?;
         let subsystem = effects.journal.as_ref()?;
         let report_guard = subsystem.report_lock.lock();
@@ -107,12 +108,12 @@ fn record_call(
     effects: &EffectExecutor,
     subsystem: &JournalSubsystem,
     request: &Request,
-    response: &Answer,
+    response: &JournalResponse,
     took: Duration,
 ) {
     let (metrics, health) = (&effects.metrics.journal, &subsystem.health);
     let (fault, access) = match response {
-        Answer::Read(read) => {
+        JournalResponse::Read(read) => {
             metrics.count_call("read", read);
             match read {
                 Ok(None) => return,
@@ -126,7 +127,7 @@ fn record_call(
                 Err(fault) => (fault, JournalAccess::Head),
             }
         }
-        Answer::Written(written) => {
+        JournalResponse::Written(written) => {
             let is_append = matches!(request, Request::Append { .. });
             metrics.count_call(if is_append { "append" } else { "acquire" }, written);
             match written {

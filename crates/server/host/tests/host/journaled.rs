@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use backend::{MemBackend, MemDisk};
-use consensus_journal::Journaled;
+use consensus_journal::JournalConsensus;
 use host::testing::config;
 use host::{
     Ending, Error, Handle, Inbox, JournalingConfig, MemberComponents, MemberResources,
@@ -57,7 +57,7 @@ impl JournalCluster {
             log: Disk::new().create(Identity { node: id, cluster: CLUSTER }).expect("it is new"),
             backend: Arc::new(MemBackend::open(&engine).expect("it is new")),
             consensus: Box::new(|now, config, start| {
-                Box::new(Journaled::new(now, config, start, CLUSTER))
+                Box::new(JournalConsensus::new(now, config, start, CLUSTER))
             }),
             transport: Arc::new(self.network.join(CLUSTER, id, inbox.clone())),
             inbox,

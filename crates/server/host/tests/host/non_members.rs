@@ -7,7 +7,7 @@ use prost::encoding::{bytes as field, uint64};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use transport::memory::Memory;
 use transport::{
-    Answer, CallError, CallTicket, Lane, Peer, Sink, Source, Transport, UnreadableSnapshot,
+    CallError, CallTicket, Lane, Peer, Responder, Sink, Source, Transport, UnreadableSnapshot,
 };
 use units::NodeId;
 
@@ -71,7 +71,7 @@ impl NonMember {
 impl Sink for RecordingSink {
     fn frame(&self, _: NodeId, _: Lane, _: Bytes) {}
 
-    fn call(&self, _: NodeId, request: Bytes, _: Box<dyn Answer>) {
+    fn call(&self, _: NodeId, request: Bytes, _: Box<dyn Responder>) {
         drop(self.0.send(request));
     }
 

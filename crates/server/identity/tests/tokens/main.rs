@@ -57,13 +57,13 @@ const METHODS: [(&str, &str, &str); 13] = [
     ("EdDSA", "ed25519.pem", "ed25519-public.pem"),
 ];
 
-fn path(fixture: &str) -> String {
+fn fixture_path(fixture: &str) -> String {
     format!("{}/tests/tokens/fixtures/{fixture}", env!("CARGO_MANIFEST_DIR"))
 }
 
 /// Reads options in which `@` stands for the folder of fixtures.
 fn load(options: &str) -> Result<Jwt, Error> {
-    match AuthToken::parse(&format!("jwt,{}", options.replace('@', &path(""))))? {
+    match AuthToken::parse(&format!("jwt,{}", options.replace('@', &fixture_path(""))))? {
         AuthToken::Jwt(jwt) => Ok(*jwt),
         other => panic!("{options}: {other:?}"),
     }
@@ -75,13 +75,14 @@ fn jwt(options: &str) -> Jwt {
 
 /// The token that golang-jwt signed by a method.
 fn golang_token(method: &str) -> String {
-    let tokens = std::fs::read_to_string(path("tokens")).expect("the fixtures are complete");
+    let tokens =
+        std::fs::read_to_string(fixture_path("tokens")).expect("the fixtures are complete");
     let mut lines = tokens.lines().filter_map(|line| line.split_once(' '));
     let (_, token) = lines.find(|(name, _)| *name == method).expect("each method has a token");
     token.to_owned()
 }
 
-fn at(seconds: f64) -> SystemTime {
+fn unix_time(seconds: f64) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs_f64(seconds)
 }
 

@@ -2,22 +2,22 @@
 
 use identity::AuthToken;
 
-use crate::path;
+use crate::fixture_path;
 
 #[test]
-fn the_type_of_tokens_is_parsed() {
+fn the_token_type_is_parsed() {
     for text in ["simple", "simple,a=b", "simple,a=,=b"] {
         assert!(matches!(AuthToken::parse(text), Ok(AuthToken::Simple)), "{text}");
     }
     for text in ["", ",a=b"] {
         assert!(matches!(AuthToken::parse(text), Ok(AuthToken::Disabled)), "{text}");
     }
-    let text = format!("jwt,more=1,sign-method=HS256,pub-key=,priv-key={}", path("secret"));
+    let text = format!("jwt,more=1,sign-method=HS256,pub-key=,priv-key={}", fixture_path("secret"));
     assert!(matches!(AuthToken::parse(&text), Ok(AuthToken::Jwt(_))));
 }
 
 #[test]
-fn wrong_options_are_refused() {
+fn invalid_options_are_rejected() {
     let methods = "must be one of HS256, HS384, HS512, RS256, RS384, RS512, PS256, PS384, PS512, \
                    ES256, ES384, ES512, EdDSA";
     let cases = [

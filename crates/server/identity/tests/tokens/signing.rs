@@ -2,18 +2,22 @@
 
 use identity::Error;
 
-use crate::{CREATED, METHODS, alice, at, golang_token, jwt, load, path};
+use crate::{CREATED, METHODS, alice, fixture_path, golang_token, jwt, load, unix_time};
 
 #[test]
 fn every_method_signs_and_verifies() {
     for (method, private, public) in METHODS {
         let signer = jwt(&format!("sign-method={method},priv-key=@{private}"));
-        let token = signer.sign("alice", 7, at(CREATED)).expect("there is a private key");
-        assert_eq!(signer.verify(&token, at(CREATED)), Some(alice()), "{method}");
+        let token = signer.sign("alice", 7, unix_time(CREATED)).expect("there is a private key");
+        assert_eq!(signer.verify(&token, unix_time(CREATED)), Some(alice()), "{method}");
         if !public.is_empty() {
             let verifier = jwt(&format!("sign-method={method},pub-key=@{public}"));
-            assert_eq!(verifier.verify(&token, at(CREATED)), Some(alice()), "{method}");
-            assert_eq!(verifier.sign("alice", 7, at(CREATED)), Err(Error::VerifyOnly), "{method}");
+            assert_eq!(verifier.verify(&token, unix_time(CREATED)), Some(alice()), "{method}");
+            assert_eq!(
+                verifier.sign("alice", 7, unix_time(CREATED)),
+                Err(Error::VerifyOnly),
+                "{method}"
+            );
         }
     }
 }
@@ -21,19 +25,19 @@ fn every_method_signs_and_verifies() {
 #[test]
 fn tokens_are_interchangeable_with_those_of_golang_jwt() {
     for (method, private, _) in METHODS {
-        let own = jwt(&format!("sign-method={method},priv-key=@{private}"));
+        let signer = jwt(&format!("sign-method={method},priv-key=@{private}"));
         let token = golang_token(method);
-        assert_eq!(own.verify(&token, at(CREATED)), Some(alice()), "{method}");
+        assert_eq!(signer.verify(&token, unix_time(CREATED)), Some(alice()), "{method}");
         // The other methods sign with a random number.
         if ["HS", "RS", "Ed"].contains(&&method[..2]) {
-            assert_eq!(own.sign("alice", 7, at(CREATED)), Ok(token), "{method}");
+            assert_eq!(signer.sign("alice", 7, unix_time(CREATED)), Ok(token), "{method}");
         }
     }
 }
 
 #[test]
-fn keys_have_the_forms_that_golang_jwt_reads() {
-    let forms = [
+fn all_key_formats_of_golang_jwt_are_accepted() {
+    let formats = [
         ("RS256", "priv-key=@rsa-pkcs1.pem"),
         ("RS256", "pub-key=@rsa-public-pkcs1.pem"),
         ("RS256", "pub-key=@rsa-certificate.pem"),
@@ -43,24 +47,24 @@ fn keys_have_the_forms_that_golang_jwt_reads() {
         ("ES256", "priv-key=@p256-sec1.pem,pub-key=@p256-public.pem"),
         ("EdDSA", "priv-key=@ed25519.pem,pub-key=@ed25519-public.pem"),
     ];
-    for (method, keys) in forms {
-        let claims =
-            jwt(&format!("sign-method={method},{keys}")).verify(&golang_token(method), at(CREATED));
+    for (method, keys) in formats {
+        let claims = jwt(&format!("sign-method={method},{keys}"))
+            .verify(&golang_token(method), unix_time(CREATED));
         assert_eq!(claims, Some(alice()), "{method} {keys}");
     }
 }
 
 #[test]
-fn line_ends_and_byte_order_marks_do_not_matter() {
-    let folder = tempfile::tempdir().expect("the system has temporary files");
-    let file = folder.path().join("key.pem");
+fn pem_files_may_have_crlf_and_a_byte_order_mark() {
+    let dir = tempfile::tempdir().expect("the system has temporary files");
+    let file = dir.path().join("key.pem");
     for name in ["rsa-public.pem", "rsa.pem"] {
-        let text = std::fs::read_to_string(path(name)).expect("the fixtures are complete");
+        let text = std::fs::read_to_string(fixture_path(name)).expect("the fixtures are complete");
         let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         std::fs::write(&file, text).expect("the folder is writable");
         let option = if name == "rsa.pem" { "priv-key" } else { "pub-key" };
         let key = jwt(&format!("sign-method=RS256,{option}={}", file.display()));
-        assert_eq!(key.verify(&golang_token("RS256"), at(CREATED)), Some(alice()), "{name}");
+        assert_eq!(key.verify(&golang_token("RS256"), unix_time(CREATED)), Some(alice()), "{name}");
     }
 }
 
@@ -71,20 +75,30 @@ fn only_the_configured_method_and_key_are_valid() {
     });
     for (method, key) in &keys {
         for (other, ..) in METHODS.iter().filter(|(other, ..)| other != method) {
-            assert_eq!(key.verify(&golang_token(other), at(CREATED)), None, "{method} {other}");
+            assert_eq!(
+                key.verify(&golang_token(other), unix_time(CREATED)),
+                None,
+                "{method} {other}"
+            );
         }
     }
     let other = jwt("sign-method=ES256,priv-key=@p256-other.pem");
-    let token = other.sign("alice", 7, at(CREATED)).expect("there is a private key");
-    assert_eq!(jwt("sign-method=ES256,priv-key=@p256.pem").verify(&token, at(CREATED)), None);
+    let token = other.sign("alice", 7, unix_time(CREATED)).expect("there is a private key");
+    assert_eq!(
+        jwt("sign-method=ES256,priv-key=@p256.pem").verify(&token, unix_time(CREATED)),
+        None
+    );
     // A public key is no secret, so it must not serve as one.
     let public = jwt("sign-method=HS256,priv-key=@rsa-public.pem");
-    let token = public.sign("alice", 7, at(CREATED)).expect("there is a secret");
-    assert_eq!(jwt("sign-method=RS256,pub-key=@rsa-public.pem").verify(&token, at(CREATED)), None);
+    let token = public.sign("alice", 7, unix_time(CREATED)).expect("there is a secret");
+    assert_eq!(
+        jwt("sign-method=RS256,pub-key=@rsa-public.pem").verify(&token, unix_time(CREATED)),
+        None
+    );
 }
 
 #[test]
-fn unusable_keys_are_refused() {
+fn unusable_keys_are_rejected() {
     let cases = [
         (
             "sign-method=HS256,pub-key=@rsa-public.pem",
@@ -130,23 +144,27 @@ fn unusable_keys_are_refused() {
     ];
     for (options, text) in cases {
         let error = load(options).err().map(|error| error.to_string());
-        assert_eq!(error, Some(text.replace('@', &path(""))), "{options}");
+        assert_eq!(error, Some(text.replace('@', &fixture_path(""))), "{options}");
     }
 }
 
 /// OpenSSL signed these tokens with `-sigopt rsa_pss_saltlen:max`, and that of PS384 with `0`.
 #[test]
-fn the_salt_of_pss_can_have_any_length() {
+fn a_pss_salt_can_have_any_length() {
     for line in include_str!("fixtures/salted-tokens").lines() {
         let (method, token) = line.split_once(' ').expect("a line has a method and a token");
         let signer = jwt(&format!("sign-method={method},priv-key=@rsa.pem"));
-        let other = signer.sign("root", 7, at(CREATED)).expect("there is a private key");
+        let other = signer.sign("root", 7, unix_time(CREATED)).expect("there is a private key");
         let (claims, _) = other.rsplit_once('.').expect("a token has a signature");
         let (_, signature) = token.rsplit_once('.').expect("a token has a signature");
         for key in ["priv-key=@rsa.pem", "pub-key=@rsa-certificate.pem"] {
             let key = jwt(&format!("sign-method={method},{key}"));
-            assert_eq!(key.verify(token, at(CREATED)), Some(alice()), "{method}");
-            assert_eq!(key.verify(&format!("{claims}.{signature}"), at(CREATED)), None, "{method}");
+            assert_eq!(key.verify(token, unix_time(CREATED)), Some(alice()), "{method}");
+            assert_eq!(
+                key.verify(&format!("{claims}.{signature}"), unix_time(CREATED)),
+                None,
+                "{method}"
+            );
         }
     }
 }

@@ -5,15 +5,15 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use identity::{Claims, Jwt};
 
-use crate::{CREATED, METHODS, alice, at, golang_token, jwt, path};
+use crate::{CREATED, METHODS, alice, fixture_path, golang_token, jwt, unix_time};
 
 fn verifier() -> Jwt {
     jwt("sign-method=HS256,priv-key=@secret")
 }
 
 /// A correctly signed token with any contents.
-fn signed(header: &str, claims: &str) -> String {
-    let secret = std::fs::read(path("secret")).expect("the fixtures are complete");
+fn signed_token(header: &str, claims: &str) -> String {
+    let secret = std::fs::read(fixture_path("secret")).expect("the fixtures are complete");
     let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
     let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), message.as_bytes());
     format!("{message}.{}", BASE64.encode(signature))
@@ -25,23 +25,23 @@ const HEADER: &str = r#"{"alg":"HS256"}"#;
 fn a_token_expires() {
     let token = golang_token("RS256");
     let key = jwt("sign-method=RS256,priv-key=@rsa.pem");
-    assert_eq!(key.verify(&token, at(CREATED + 299.9)), Some(alice()));
-    assert_eq!(key.verify(&token, at(CREATED + 300.0)), None);
+    assert_eq!(key.verify(&token, unix_time(CREATED + 299.9)), Some(alice()));
+    assert_eq!(key.verify(&token, unix_time(CREATED + 300.0)), None);
     let options = "sign-method=RS256,priv-key=@rsa.pem";
     for (ttl, seconds) in [("ttl=1h30m", 5400.0), ("ttl=1500ms", 1.0), ("ttl=", 300.0)] {
         let key = jwt(&format!("{options},{ttl}"));
-        let token = key.sign("alice", 7, at(CREATED)).expect("there is a private key");
-        assert_eq!(key.verify(&token, at(CREATED + seconds - 0.1)), Some(alice()), "{ttl}");
-        assert_eq!(key.verify(&token, at(CREATED + seconds)), None, "{ttl}");
+        let token = key.sign("alice", 7, unix_time(CREATED)).expect("there is a private key");
+        assert_eq!(key.verify(&token, unix_time(CREATED + seconds - 0.1)), Some(alice()), "{ttl}");
+        assert_eq!(key.verify(&token, unix_time(CREATED + seconds)), None, "{ttl}");
     }
     let past = jwt(&format!("{options},ttl=-5m"));
-    let token = past.sign("alice", 7, at(CREATED)).expect("there is a private key");
-    assert_eq!(past.verify(&token, at(CREATED)), None);
+    let token = past.sign("alice", 7, unix_time(CREATED)).expect("there is a private key");
+    assert_eq!(past.verify(&token, unix_time(CREATED)), None);
 }
 
 /// The expected results are those of golang-jwt v5.3.1 with its default settings.
 #[test]
-fn claims_have_the_rules_of_golang_jwt() {
+fn claims_are_validated_as_in_golang_jwt() {
     let valid = [
         "",
         r#","exp":0"#,
@@ -52,8 +52,8 @@ fn claims_have_the_rules_of_golang_jwt() {
         r#","iat":"soon","aud":[1],"sub":null,"more":{"a":[true]}"#,
     ];
     for more in valid {
-        let token = signed(HEADER, &format!(r#"{{"username":"alice","revision":7{more}}}"#));
-        assert_eq!(verifier().verify(&token, at(CREATED + 0.5)), Some(alice()), "{more}");
+        let token = signed_token(HEADER, &format!(r#"{{"username":"alice","revision":7{more}}}"#));
+        assert_eq!(verifier().verify(&token, unix_time(CREATED + 0.5)), Some(alice()), "{more}");
     }
     let invalid = [
         r#","exp":1700000000.9"#,
@@ -69,11 +69,15 @@ fn claims_have_the_rules_of_golang_jwt() {
         r#"},{"a":1"#,
     ];
     for more in invalid {
-        let token = signed(HEADER, &format!(r#"{{"username":"alice","revision":7{more}}}"#));
-        assert_eq!(verifier().verify(&token, at(CREATED + 0.5)), None, "{more}");
+        let token = signed_token(HEADER, &format!(r#"{{"username":"alice","revision":7{more}}}"#));
+        assert_eq!(verifier().verify(&token, unix_time(CREATED + 0.5)), None, "{more}");
     }
     for claims in ["", "null", "[]", "{}", r#"{"username":"alice"}"#, r#"{"revision":7}"#] {
-        assert_eq!(verifier().verify(&signed(HEADER, claims), at(CREATED)), None, "{claims}");
+        assert_eq!(
+            verifier().verify(&signed_token(HEADER, claims), unix_time(CREATED)),
+            None,
+            "{claims}"
+        );
     }
 }
 
@@ -81,39 +85,54 @@ fn claims_have_the_rules_of_golang_jwt() {
 fn numbers_are_floating_point() {
     let revisions = [("7.9", 7), ("7e0", 7), ("9007199254740993", 9_007_199_254_740_992)];
     for (written, revision) in revisions {
-        let token = signed(HEADER, &format!(r#"{{"username":"","revision":{written}}}"#));
+        let token = signed_token(HEADER, &format!(r#"{{"username":"","revision":{written}}}"#));
         let claims = Claims { user: String::new(), revision };
-        assert_eq!(verifier().verify(&token, at(CREATED)), Some(claims), "{written}");
+        assert_eq!(verifier().verify(&token, unix_time(CREATED)), Some(claims), "{written}");
     }
 }
 
 #[test]
-fn headers_name_the_method() {
+fn the_header_must_name_the_configured_method() {
     let claims = r#"{"username":"alice","revision":7}"#;
     for header in [HEADER, r#"{"typ":7,"alg":"none","alg":"HS256","kid":"a"}"#] {
-        assert_eq!(verifier().verify(&signed(header, claims), at(CREATED)), Some(alice()));
+        assert_eq!(
+            verifier().verify(&signed_token(header, claims), unix_time(CREATED)),
+            Some(alice())
+        );
     }
     for header in ["", "null", "{}", r#"{"alg":"hs256"}"#, r#"{"alg":null}"#, r#"{"alg":"HS512"}"#]
     {
-        assert_eq!(verifier().verify(&signed(header, claims), at(CREATED)), None, "{header}");
+        assert_eq!(
+            verifier().verify(&signed_token(header, claims), unix_time(CREATED)),
+            None,
+            "{header}"
+        );
     }
-    let none = signed(r#"{"alg":"none"}"#, claims);
+    let none = signed_token(r#"{"alg":"none"}"#, claims);
     let unsigned = none.rsplit_once('.').map(|(message, _)| format!("{message}."));
     for token in [Some(none.clone()), unsigned].into_iter().flatten() {
-        assert_eq!(verifier().verify(&token, at(CREATED)), None);
+        assert_eq!(verifier().verify(&token, unix_time(CREATED)), None);
     }
 }
 
 #[test]
 fn malformed_tokens_are_not_valid() {
-    let token = signed(HEADER, r#"{"username":"alice","revision":7}"#);
-    assert_eq!(verifier().verify(&token, at(CREATED)), Some(alice()));
+    let token = signed_token(HEADER, r#"{"username":"alice","revision":7}"#);
+    assert_eq!(verifier().verify(&token, unix_time(CREATED)), Some(alice()));
     for end in ["=", ".", ".a", " ", "\n", "A"] {
-        assert_eq!(verifier().verify(&format!("{token}{end}"), at(CREATED)), None, "{end:?}");
-        assert_eq!(verifier().verify(&format!("{end}{token}"), at(CREATED)), None, "{end:?}");
+        assert_eq!(
+            verifier().verify(&format!("{token}{end}"), unix_time(CREATED)),
+            None,
+            "{end:?}"
+        );
+        assert_eq!(
+            verifier().verify(&format!("{end}{token}"), unix_time(CREATED)),
+            None,
+            "{end:?}"
+        );
     }
     for text in ["", ".", "..", "...", "a.b.c", "é.é.é", "XjGbpDhslnRYzERZ.42"] {
-        assert_eq!(verifier().verify(text, at(CREATED)), None, "{text}");
+        assert_eq!(verifier().verify(text, unix_time(CREATED)), None, "{text}");
     }
 }
 
@@ -127,13 +146,13 @@ fn altered_tokens_are_not_valid() {
         let token = golang_token(method);
         for _ in 0..200 {
             let length = random.usize(..token.len());
-            assert_eq!(key.verify(&token[..length], at(CREATED)), None, "{method} {length}");
+            assert_eq!(key.verify(&token[..length], unix_time(CREATED)), None, "{method} {length}");
             let mut altered = token.clone().into_bytes();
-            let place = random.usize(..token.len() - 1);
-            altered[place] = *random.choice(b"azAZ09-_.=\0 ").expect("there are characters");
+            let index = random.usize(..token.len() - 1);
+            altered[index] = *random.choice(b"azAZ09-_.=\0 ").expect("there are characters");
             let altered = String::from_utf8(altered).expect("the characters are ASCII");
             if altered != token {
-                assert_eq!(key.verify(&altered, at(CREATED)), None, "{altered}");
+                assert_eq!(key.verify(&altered, unix_time(CREATED)), None, "{altered}");
             }
         }
     }

@@ -13,7 +13,7 @@ const HUFFMAN: u8 = 0x80;
 
 /// How many codes there are of each length in bits (appendix B). The code is canonical: ordered by
 /// length, then by symbol, each code is its predecessor plus one.
-pub(super) const CODES: [u32; 31] = [
+pub(super) const CODE_COUNTS: [u32; 31] = [
     0, 0, 0, 0, 0, 10, 26, 32, 6, 0, 5, 3, 2, 6, 2, 3, 0, 0, 0, 3, 8, 13, 26, 29, 12, 4, 15, 19,
     29, 0, 4,
 ];
@@ -25,22 +25,26 @@ const SYMBOLS: &[u8] =
     !\"()?'+|#>\0$@[]~^}<`{";
 
 /// Replaces every other symbol. It is also invalid in an authority.
-const OTHER: u8 = 0xff;
+const PLACEHOLDER: u8 = 0xff;
 
 /// A symbol that a string must not contain.
 const END_OF_STRING: u32 = 256;
 
 /// A string in its encoded form.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sent<'a> {
+pub(super) struct HpackString<'a> {
     huffman: bool,
     bytes: &'a [u8],
 }
 
-impl<'a> Sent<'a> {
-    /// The decoded string, with [`OTHER`] for rare symbols. `None` if it is malformed.
-    pub(super) fn text(self) -> Option<Cow<'a, [u8]>> {
-        if self.huffman { decoded(self.bytes).map(Cow::Owned) } else { Some(self.bytes.into()) }
+impl<'a> HpackString<'a> {
+    /// The decoded string, with [`PLACEHOLDER`] for rare symbols. `None` if it is malformed.
+    pub(super) fn decode(self) -> Option<Cow<'a, [u8]>> {
+        if self.huffman {
+            huffman_decode(self.bytes).map(Cow::Owned)
+        } else {
+            Some(self.bytes.into())
+        }
     }
 }
 
@@ -62,11 +66,11 @@ pub(super) fn take_integer(rest: &mut &[u8], prefix_bits: u32) -> Option<usize> 
 }
 
 /// Reads a string (§5.2).
-pub(super) fn take_string<'a>(rest: &mut &'a [u8]) -> Option<Sent<'a>> {
+pub(super) fn take_string<'a>(rest: &mut &'a [u8]) -> Option<HpackString<'a>> {
     let huffman = rest.first()? & HUFFMAN != 0;
     let length = take_integer(rest, 7)?;
     let bytes = rest.split_off(..length)?;
-    Some(Sent { huffman, bytes })
+    Some(HpackString { huffman, bytes })
 }
 
 /// Writes a string without Huffman coding.
@@ -87,7 +91,7 @@ pub(super) fn put_string(to: &mut Vec<u8>, text: impl ExactSizeIterator<Item = u
 
 /// Decodes a Huffman-coded string, bit by bit. `first` is the first code with the current number of
 /// bits, and `before` is the number of shorter codes.
-fn decoded(bytes: &[u8]) -> Option<Vec<u8>> {
+fn huffman_decode(bytes: &[u8]) -> Option<Vec<u8>> {
     // The shortest code has five bits.
     let mut text = Vec::with_capacity(bytes.len() * 8 / 5);
     let (mut bits, mut code, mut first, mut before) = (0, 0, 0, 0);
@@ -95,13 +99,13 @@ fn decoded(bytes: &[u8]) -> Option<Vec<u8>> {
         bits += 1;
         code = code << 1 | u32::from(bit);
         first <<= 1;
-        let codes = *CODES.get(bits)?;
+        let codes = *CODE_COUNTS.get(bits)?;
         if code - first < codes {
             let symbol = before + code - first;
             if symbol == END_OF_STRING {
                 return None;
             }
-            text.push(SYMBOLS.get(symbol as usize).copied().unwrap_or(OTHER));
+            text.push(SYMBOLS.get(symbol as usize).copied().unwrap_or(PLACEHOLDER));
             (bits, code, first, before) = (0, 0, 0, 0);
         } else {
             first += codes;

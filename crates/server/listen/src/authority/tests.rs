@@ -8,12 +8,12 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use urls::Urls;
 
-use super::hpack::{CODES, take_string};
+use super::hpack::{CODE_COUNTS, take_string};
 use super::{
-    BLOCK_BYTES_MAX, CONTINUATION, END_HEADERS, FRAME_BYTES_MAX, Frame, HEADERS, PADDED, PREFACE,
-    PRIORITY, Rewriter, Stage, Tolerant, put_string,
+    AuthorityFixer, AuthorityRewriter, BLOCK_BYTES_MAX, CONTINUATION, END_HEADERS, FRAME_BYTES_MAX,
+    FrameHeader, HEADERS, PADDED, PREFACE, PRIORITY, RewriteStage, put_string,
 };
-use crate::{Bound, Options, Ports, Workers, for_all_clients};
+use crate::{BoundSockets, ConnectionThreads, Options, PortSharing, for_all_clients};
 
 const DATA: u8 = 0;
 const RST_STREAM: u8 = 3;
@@ -27,7 +27,7 @@ const REQUEST: &[u8] = &[0x82, 0x86, 0x84];
 const AUTHORITY: &[u8] = &[0x41];
 
 /// The newest field of the dynamic table.
-const NEWEST: &[u8] = &[0xbe];
+const NEWEST_ENTRY: &[u8] = &[0xbe];
 
 fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     let length = payload.len() as u32;
@@ -45,28 +45,28 @@ fn text(text: &str) -> Vec<u8> {
     string
 }
 
-fn begun() -> Vec<u8> {
+fn preface_and_settings() -> Vec<u8> {
     [PREFACE, &frame(SETTINGS, 0, 0, &[])].concat()
 }
 
 /// The bytes that the server reads when it receives these pieces, and whether parsing has stopped
 /// before their end.
-fn through<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<u8>, bool) {
-    let mut rewriter = Rewriter::default();
-    let mut passed = Vec::new();
-    for piece in pieces {
-        if rewriter.stage == Stage::Stopped {
-            passed.extend_from_slice(piece);
+fn rewrite<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) -> (Vec<u8>, bool) {
+    let mut rewriter = AuthorityRewriter::default();
+    let mut output = Vec::new();
+    for chunk in chunks {
+        if rewriter.stage == RewriteStage::Stopped {
+            output.extend_from_slice(chunk);
             continue;
         }
-        rewriter.feed(piece);
-        assert!(rewriter.held.len() < BLOCK_BYTES_MAX + piece.len(), "it holds too much");
-        passed.extend(rewriter.passed.split());
+        rewriter.feed(chunk);
+        assert!(rewriter.input.len() < BLOCK_BYTES_MAX + chunk.len(), "it holds too much");
+        output.extend(rewriter.output.split());
     }
-    let stops = rewriter.stage == Stage::Stopped;
+    let stops = rewriter.stage == RewriteStage::Stopped;
     rewriter.stop();
-    passed.extend(rewriter.passed.split());
-    (passed, stops)
+    output.extend(rewriter.output.split());
+    (output, stops)
 }
 
 #[test]
@@ -78,78 +78,83 @@ fn invalid_authorities_are_replaced_regardless_of_how_reads_split_them() {
     let first = frame(HEADERS, PADDED | PRIORITY, 1, &padded);
     let second = frame(CONTINUATION, END_HEADERS, 1, two);
     let data = frame(DATA, END_STREAM, 1, b"some bytes, \x01 and not fields");
-    let by_index = headers(3, &[REQUEST, NEWEST]);
+    let by_index = headers(3, &[REQUEST, NEWEST_ENTRY]);
     // This block has a new size of the table, and a Huffman-coded name and value in a field that is
     // never added to the table.
     let name = [0x10, 0x88, 0xb8, 0x3b, 0x53, 0x39, 0xec, 0x32, 0x7d, 0x7f];
     let coded = [0x89, 0x41, 0xe9, 0x2b, 0x08, 0x2d, 0x9d, 0xcc, 0x42, 0xff];
     let again = headers(5, &[&[0x3f, 0xe1, 0x1f], REQUEST, &name, &coded]);
-    let sent = [begun(), first, second, data.clone(), by_index.clone(), again].concat();
+    let sent =
+        [preface_and_settings(), first, second, data.clone(), by_index.clone(), again].concat();
 
     let block =
         [&[0, 0, 0, 0, 15][..], REQUEST, AUTHORITY, &text("http---127.0.0.1-2379")].concat();
     let first = frame(HEADERS, PRIORITY | END_HEADERS, 1, &block);
     let again = headers(5, &[&[0x3f, 0xe1, 0x1f], REQUEST, &name, &text("some-service")]);
-    let expected = [begun(), first, data, by_index, again].concat();
+    let expected = [preface_and_settings(), first, data, by_index, again].concat();
 
-    assert_eq!(through(sent.chunks(1)), (expected.clone(), false));
+    assert_eq!(rewrite(sent.chunks(1)), (expected.clone(), false));
     for at in 0..=sent.len() {
         let (one, two) = sent.split_at(at);
-        assert_eq!(through([one, two]), (expected.clone(), false), "cut at {at}");
+        assert_eq!(rewrite([one, two]), (expected.clone(), false), "cut at {at}");
     }
 }
 
 #[test]
 fn parsing_stops_when_the_first_authority_is_valid() {
-    let fine = ["127.0.0.1:2379", "[::1]:2379", "etcd.example", "#initially=[a]"];
-    for (authority, stops) in fine.into_iter().zip([true, true, true, false]) {
+    let values = ["127.0.0.1:2379", "[::1]:2379", "etcd.example", "#initially=[a]"];
+    for (authority, stops) in values.into_iter().zip([true, true, true, false]) {
         let block = [REQUEST, AUTHORITY, &text(authority)];
-        assert_eq!(through([&[begun(), headers(1, &block)].concat()[..]]).1, stops, "{authority}");
+        assert_eq!(
+            rewrite([&[preface_and_settings(), headers(1, &block)].concat()[..]]).1,
+            stops,
+            "{authority}"
+        );
     }
-    let wrong = [REQUEST, AUTHORITY, &text("not/one")].concat();
-    let sent = [begun(), headers(1, &[REQUEST]), headers(3, &[&wrong])].concat();
-    assert_eq!(through(sent.chunks(1)), (sent, true));
+    let invalid = [REQUEST, AUTHORITY, &text("not/one")].concat();
+    let sent = [preface_and_settings(), headers(1, &[REQUEST]), headers(3, &[&invalid])].concat();
+    assert_eq!(rewrite(sent.chunks(1)), (sent, true));
 }
 
 #[test]
-fn other_protocols_pass_at_once() {
+fn other_protocols_pass_through_immediately() {
     for sent in [&b"GET / HTTP/1.1\r\n"[..], b"PUT", b"\x16\x03\x01", b"PRI * HTTP/1.1\r\n\r\n"] {
-        assert_eq!(through([sent]), (sent.to_vec(), true));
+        assert_eq!(rewrite([sent]), (sent.to_vec(), true));
     }
-    assert_eq!(through([&b"PRI"[..]]), (b"PRI".to_vec(), false));
+    assert_eq!(rewrite([&b"PRI"[..]]), (b"PRI".to_vec(), false));
 }
 
 #[test]
-fn large_blocks_are_split_again_and_too_large_ones_pass() {
+fn large_blocks_are_reframed_and_oversized_ones_pass_through() {
     for (length, stops) in [(40_000, false), (BLOCK_BYTES_MAX, true)] {
         let block = [REQUEST, AUTHORITY, &text(&"/".repeat(length))].concat();
-        let mut sent = [begun(), frame(HEADERS, 0, 1, &[])].concat();
+        let mut sent = [preface_and_settings(), frame(HEADERS, 0, 1, &[])].concat();
         for chunk in block.chunks(1_000) {
             sent.extend(frame(CONTINUATION, 0, 1, chunk));
         }
         sent.extend(frame(CONTINUATION, END_HEADERS, 1, &[]));
-        let (passed, has_stopped) = through(sent.chunks(777));
+        let (output, has_stopped) = rewrite(sent.chunks(777));
         assert_eq!(has_stopped, stops);
         if stops {
-            assert_eq!(passed, sent);
+            assert_eq!(output, sent);
             continue;
         }
         let block = [REQUEST, AUTHORITY, &text(&"-".repeat(length))].concat();
         let mut chunks = block.chunks(FRAME_BYTES_MAX);
         let mut chunk = || chunks.next().expect("the block has three chunks");
         let expected = [
-            begun(),
+            preface_and_settings(),
             frame(HEADERS, 0, 1, chunk()),
             frame(CONTINUATION, 0, 1, chunk()),
             frame(CONTINUATION, END_HEADERS, 1, chunk()),
         ];
-        assert_eq!(passed, expected.concat());
+        assert_eq!(output, expected.concat());
     }
 }
 
 #[test]
 fn malformed_blocks_pass_unchanged() {
-    let wrong = [REQUEST, AUTHORITY, &text("not/one")].concat();
+    let invalid = [REQUEST, AUTHORITY, &text("not/one")].concat();
     let blocks: [&[u8]; 6] = [
         &[0x41],
         &[0x41, 0x05, b'a'],
@@ -160,20 +165,20 @@ fn malformed_blocks_pass_unchanged() {
         &[0xff],
     ];
     for block in blocks {
-        let first = [begun(), headers(1, &[&wrong, block])].concat();
-        assert_eq!(through([&first[..]]), (first.clone(), true), "{block:x?}");
+        let first = [preface_and_settings(), headers(1, &[&invalid, block])].concat();
+        assert_eq!(rewrite([&first[..]]), (first.clone(), true), "{block:x?}");
     }
     // The padding is too long, the priority is too short, or another frame interrupts the block.
     let frames = [
         frame(HEADERS, END_HEADERS | PADDED, 1, &[9, 0, 0]),
         frame(HEADERS, END_HEADERS | PADDED, 1, &[]),
         frame(HEADERS, END_HEADERS | PRIORITY, 1, &[0, 0, 0, 0]),
-        [frame(HEADERS, 0, 1, &wrong), frame(DATA, 0, 1, &[])].concat(),
-        [frame(HEADERS, 0, 1, &wrong), frame(CONTINUATION, END_HEADERS, 3, &[])].concat(),
+        [frame(HEADERS, 0, 1, &invalid), frame(DATA, 0, 1, &[])].concat(),
+        [frame(HEADERS, 0, 1, &invalid), frame(CONTINUATION, END_HEADERS, 3, &[])].concat(),
     ];
     for frames in frames {
-        let sent = [begun(), frames].concat();
-        assert_eq!(through([&sent[..]]), (sent.clone(), true));
+        let sent = [preface_and_settings(), frames].concat();
+        assert_eq!(rewrite([&sent[..]]), (sent.clone(), true));
     }
 }
 
@@ -181,9 +186,9 @@ fn malformed_blocks_pass_unchanged() {
 fn random_bytes_give_the_same_result_regardless_of_how_reads_split_them() {
     let mut seeded = fastrand::Rng::with_seed(1);
     let mut random = move |below: usize| seeded.usize(..below);
-    let wrong = headers(1, &[REQUEST, AUTHORITY, &text("not/one")]);
+    let invalid = headers(1, &[REQUEST, AUTHORITY, &text("not/one")]);
     for _ in 0..20_000 {
-        let mut sent = [begun(), wrong.clone()].concat();
+        let mut sent = [preface_and_settings(), invalid.clone()].concat();
         for _ in 0..random(4) {
             let payload: Vec<u8> = (0..random(40)).map(|_| random(256) as u8).collect();
             let kind = [HEADERS, HEADERS, CONTINUATION, DATA][random(4)];
@@ -193,14 +198,14 @@ fn random_bytes_give_the_same_result_regardless_of_how_reads_split_them() {
             let at = PREFACE.len() + random(sent.len() - PREFACE.len());
             sent[at] = random(256) as u8;
         }
-        let (whole, _) = through([&sent[..]]);
-        let (in_pieces, _) = through(sent.chunks(1 + random(20)));
-        assert_eq!(whole, in_pieces, "{sent:x?}");
+        let (whole, _) = rewrite([&sent[..]]);
+        let (chunked, _) = rewrite(sent.chunks(1 + random(20)));
+        assert_eq!(whole, chunked, "{sent:x?}");
     }
 }
 
 #[test]
-fn the_code_is_that_of_the_standard() {
+fn huffman_decoding_matches_rfc_7541() {
     // Two examples of the standard (C.4.1, C.6.3), and one with long codes.
     let coded = [
         (&b"\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff"[..], &b"www.example.com"[..]),
@@ -216,45 +221,56 @@ fn the_code_is_that_of_the_standard() {
         ),
     ];
     for (mut coded, text) in coded {
-        let string = take_string(&mut coded).and_then(|sent| sent.text());
+        let string = take_string(&mut coded).and_then(|sent| sent.decode());
         assert_eq!(string.as_deref(), Some(text));
     }
     // The code is complete, and it has a symbol for each byte and one for the end of a string.
     let share = |(bits, &codes): (usize, &u32)| u64::from(codes) << (30 - bits);
-    assert_eq!(CODES.iter().enumerate().map(share).sum::<u64>(), 1 << 30);
-    assert_eq!(CODES.iter().sum::<u32>(), 257);
+    assert_eq!(CODE_COUNTS.iter().enumerate().map(share).sum::<u64>(), 1 << 30);
+    assert_eq!(CODE_COUNTS.iter().sum::<u32>(), 257);
 }
 
 #[tokio::test]
-async fn reads_end_where_the_stream_ends() {
-    let sent = [begun(), headers(1, &[REQUEST, AUTHORITY, &text("a/b")]), vec![0, 0, 1]].concat();
+async fn buffered_bytes_are_delivered_at_eof() {
+    let sent =
+        [preface_and_settings(), headers(1, &[REQUEST, AUTHORITY, &text("a/b")]), vec![0, 0, 1]]
+            .concat();
     for at in 0..sent.len() {
         let (one, two) = sent.split_at(at);
         let mut read = Vec::new();
-        let size = Tolerant::new(one.chain(two)).read_to_end(&mut read).await.expect("it reads");
-        assert_eq!((&read, size), (&through([&sent[..]]).0, sent.len()));
+        let size =
+            AuthorityFixer::new(one.chain(two)).read_to_end(&mut read).await.expect("it reads");
+        assert_eq!((&read, size), (&rewrite([&sent[..]]).0, sent.len()));
     }
 }
 
 /// Starts a server that answers each request with its authority.
 async fn serve_authorities(stop: watch::Receiver<bool>) -> SocketAddr {
     let urls = Urls::parse(&["http://127.0.0.1:0"]).expect("it is a URL");
-    let bound =
-        Bound::bind(&urls, Ports::Exclusive).await.and_then(Bound::listen).expect("a port is free");
+    let bound = BoundSockets::bind(&urls, PortSharing::Exclusive)
+        .await
+        .and_then(BoundSockets::listen)
+        .expect("a port is free");
     let address = bound.address().expect("it is bound");
-    let answer =
+    let echo =
         |uri: Uri| async move { uri.authority().map(ToString::to_string).unwrap_or_default() };
-    let service = for_all_clients(Router::new().fallback(answer));
-    tokio::spawn(bound.serve(service, Workers::here(), Options::PEERS, stop, Duration::ZERO));
+    let service = for_all_clients(Router::new().fallback(echo));
+    tokio::spawn(bound.serve(
+        service,
+        ConnectionThreads::on_current_runtime(),
+        Options::PEERS,
+        stop,
+        Duration::ZERO,
+    ));
     address
 }
 
 /// Reads frames up to one of these kinds.
-async fn next_of(kinds: [u8; 2], stream: &mut TcpStream) -> (u8, Vec<u8>) {
+async fn read_frame_of_kind(kinds: [u8; 2], stream: &mut TcpStream) -> (u8, Vec<u8>) {
     loop {
         let mut head = [0; 9];
         stream.read_exact(&mut head).await.expect("the frame arrives");
-        let frame = Frame::first_of(&head).expect("it is a head");
+        let frame = FrameHeader::parse(&head).expect("it is a head");
         let mut payload = vec![0; frame.length];
         stream.read_exact(&mut payload).await.expect("the frame arrives");
         if kinds.contains(&frame.kind) {
@@ -264,24 +280,24 @@ async fn next_of(kinds: [u8; 2], stream: &mut TcpStream) -> (u8, Vec<u8>) {
 }
 
 #[tokio::test]
-async fn a_server_answers_requests_with_invalid_authorities() {
+async fn requests_with_an_invalid_authority_are_served() {
     let (_stop, stopped) = watch::channel(false);
     let address = serve_authorities(stopped).await;
     let endpoint = format!("http://{address}");
-    for (name, as_fine) in [
+    for (name, sanitized) in [
         (endpoint.as_str(), endpoint.replace([':', '/'], "-").as_str()),
         ("some/service", "some-service"),
         ("some%2Fservice", "some-2Fservice"),
         ("127.0.0.1:2379", "127.0.0.1:2379"),
     ] {
         let mut stream = TcpStream::connect(address).await.expect("it listens");
-        stream.write_all(&begun()).await.expect("written");
+        stream.write_all(&preface_and_settings()).await.expect("written");
         let full = headers(1, &[REQUEST, AUTHORITY, &text(name)]);
-        let by_index = headers(3, &[REQUEST, NEWEST]);
+        let by_index = headers(3, &[REQUEST, NEWEST_ENTRY]);
         for request in [full, by_index] {
             stream.write_all(&request).await.expect("written");
-            let (kind, payload) = next_of([DATA, RST_STREAM], &mut stream).await;
-            assert_eq!((kind, String::from_utf8_lossy(&payload)), (DATA, as_fine.into()));
+            let (kind, payload) = read_frame_of_kind([DATA, RST_STREAM], &mut stream).await;
+            assert_eq!((kind, String::from_utf8_lossy(&payload)), (DATA, sanitized.into()));
         }
     }
 }

@@ -5,19 +5,22 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use urls::Urls;
 
-use super::{BindError, BoundSocket, Listener, Ports, Reach, Socket, Stream, TESTS};
+use super::{
+    AnyListener, BindError, BindTarget, BoundAddress, BoundSocket, ClientStream, KEEPALIVE_PROBES,
+    PortSharing,
+};
 
-fn reach(addresses: &[&str]) -> Option<Reach> {
+fn choose_target(addresses: &[&str]) -> Option<BindTarget> {
     let addresses: Vec<SocketAddr> =
         addresses.iter().map(|address| address.parse().expect("it is an address")).collect();
-    Reach::of(&addresses)
+    BindTarget::choose(&addresses)
 }
 
 #[test]
 fn addresses_are_chosen_as_go_chooses_them() {
-    let one = |address: &str| Some(Reach::One(address.parse().expect("it is an address")));
-    let any = Some(Reach::Any { port: 2379 });
-    let cases: [(&[&str], Option<Reach>); 7] = [
+    let one = |address: &str| Some(BindTarget::One(address.parse().expect("it is an address")));
+    let any = Some(BindTarget::Any { port: 2379 });
+    let cases: [(&[&str], Option<BindTarget>); 7] = [
         (&["[::1]:2379", "127.0.0.1:2379"], one("127.0.0.1:2379")),
         (&["127.0.0.1:2379", "[::1]:2379"], one("127.0.0.1:2379")),
         (&["[2001:db8::1]:2379", "[2001:db8::2]:2379"], one("[2001:db8::1]:2379")),
@@ -27,17 +30,17 @@ fn addresses_are_chosen_as_go_chooses_them() {
         (&[], None),
     ];
     for (addresses, expected) in cases {
-        assert_eq!(reach(addresses), expected, "{addresses:?}");
+        assert_eq!(choose_target(addresses), expected, "{addresses:?}");
     }
 }
 
-async fn bind(url: &str, ports: Ports) -> Result<Socket, BindError> {
+async fn bind(url: &str, ports: PortSharing) -> Result<BoundAddress, BindError> {
     let urls = Urls::parse(&[url]).expect("it is a URL");
-    Socket::bind(urls.iter().next().expect("there is one URL"), ports).await
+    BoundAddress::bind(urls.iter().next().expect("there is one URL"), ports).await
 }
 
-async fn bound(url: &str) -> Socket {
-    bind(url, Ports::Exclusive).await.expect("a port is free")
+async fn bound(url: &str) -> BoundAddress {
+    bind(url, PortSharing::Exclusive).await.expect("a port is free")
 }
 
 #[tokio::test]
@@ -70,31 +73,35 @@ async fn datagrams_to_a_wildcard_address_are_received_by_a_socket_for_each_famil
 }
 
 #[tokio::test]
-async fn a_client_that_has_vanished_is_noticed_within_a_minute() {
+async fn tcp_keepalive_detects_a_dead_client_within_a_minute() {
     let (listener, _) = bound("http://127.0.0.1:0").await.listen().expect("it can listen");
-    let Listener::Tcp(at) = &listener else { panic!("it is a TCP listener") };
+    let AnyListener::Tcp(at) = &listener else { panic!("it is a TCP listener") };
     let address = at.local_addr().expect("it is bound");
     let mut client = TcpStream::connect(address).await.expect("it listens");
     client.write_all(b"a").await.expect("written");
     let (stream, _) = listener.accept().await.expect("a client has connected");
-    let Stream::Tcp(stream) = stream else { panic!("it is a TCP connection") };
+    let ClientStream::Tcp(stream) = stream else { panic!("it is a TCP connection") };
     assert_eq!(sockopt::socket_keepalive(&stream), Ok(true));
-    assert_eq!(sockopt::tcp_keepcnt(&stream), Ok(TESTS));
+    assert_eq!(sockopt::tcp_keepcnt(&stream), Ok(KEEPALIVE_PROBES));
     let idle = sockopt::tcp_keepidle(&stream).expect("it is set");
     let interval = sockopt::tcp_keepintvl(&stream).expect("it is set");
-    assert!((idle + interval * TESTS).as_secs() <= 60, "{idle:?}, {TESTS} times {interval:?}");
+    assert!(
+        (idle + interval * KEEPALIVE_PROBES).as_secs() <= 60,
+        "{idle:?}, {KEEPALIVE_PROBES} times {interval:?}"
+    );
 }
 
 #[tokio::test]
-async fn a_port_can_be_shared_if_both_sides_ask_for_it() {
-    let share = |url| bind(url, Ports::Shared);
+async fn a_port_can_be_shared_if_both_sockets_opt_in() {
+    let share = |url| bind(url, PortSharing::Shared);
     let first = share("http://127.0.0.1:0").await.expect("a port is free");
     let (listener, _) = first.listen().expect("it can listen");
     let address = listener.tcp_address().expect("it is bound");
     let url = format!("http://{address}");
     let second = share(&url).await.expect("the port is shared");
     second.listen().expect("both listen");
-    let refused = bind(&url, Ports::Exclusive).await.expect_err("the port is in use").to_string();
+    let refused =
+        bind(&url, PortSharing::Exclusive).await.expect_err("the port is in use").to_string();
     assert!(refused.ends_with("bind: address already in use"), "{refused}");
 
     let first = share("quic://127.0.0.1:0").await.expect("a port is free");
@@ -102,5 +109,5 @@ async fn a_port_can_be_shared_if_both_sides_ask_for_it() {
     let address = sockets[0].local_addr().expect("it is bound");
     let url = format!("quic://{address}");
     share(&url).await.expect("the port is shared");
-    bind(&url, Ports::Exclusive).await.expect_err("the port is in use");
+    bind(&url, PortSharing::Exclusive).await.expect_err("the port is in use");
 }

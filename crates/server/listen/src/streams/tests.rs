@@ -4,15 +4,15 @@ use std::rc::Rc;
 use hyper::rt::Executor;
 use tokio::sync::oneshot;
 
-use super::Streams;
-use crate::requests::Requests;
+use super::StreamExecutor;
+use crate::requests::RequestLimiter;
 
-fn streams() -> Streams {
-    Streams::new(Requests::new(usize::MAX).share())
+fn streams() -> StreamExecutor {
+    StreamExecutor::new(RequestLimiter::new(usize::MAX).usage_without_slot())
 }
 
 #[tokio::test]
-async fn streams_run_at_the_same_time_as_their_connection() {
+async fn streams_run_concurrently_with_their_connection() {
     let streams = streams();
     let executor = streams.clone();
     let (first, first_ended) = oneshot::channel();
@@ -40,7 +40,7 @@ async fn a_stream_that_panics_does_not_affect_the_others() {
 }
 
 #[tokio::test]
-async fn streams_end_with_their_connection() {
+async fn streams_are_dropped_with_their_connection() {
     let streams = streams();
     let executor = streams.clone();
     let (never, ended) = oneshot::channel::<()>();

@@ -1,95 +1,95 @@
 //! Follows the heads of the HTTP/2 frames that arrive, and estimates their memory in `h2`.
 
 use crate::authority::{
-    CONTINUATION, END_HEADERS, FRAME_HEAD_BYTES, HEADERS, HEADERS_BYTES_MAX, PREFACE,
+    CONTINUATION, END_HEADERS, FRAME_HEADER_BYTES, HEADERS, HEADERS_BYTES_MAX, PREFACE,
 };
 
 /// The memory of a header besides its name and its value.
-pub(super) const HEADER_BYTES: usize = 128;
+pub(super) const HEADER_OVERHEAD_BYTES: usize = 128;
 
 /// The memory of an unread DATA frame besides its payload: its entry in the queue of `h2`.
-pub(super) const FRAME_BYTES: usize = 256;
+pub(super) const FRAME_OVERHEAD_BYTES: usize = 256;
 
 /// The most memory of a block of headers. HTTP/2 counts 32 bytes for each header towards its limit,
-/// a quarter of [`HEADER_BYTES`].
+/// a quarter of [`HEADER_OVERHEAD_BYTES`].
 const BLOCK_BYTES_MAX: usize = 4 * HEADERS_BYTES_MAX as usize;
 
 const DATA: u8 = 0;
 
 /// What a connection has received.
 #[derive(Debug, Default)]
-pub(super) struct Received {
+pub(super) struct FrameTracker {
     /// The payload of DATA frames; in HTTP/1, all bytes. The owner subtracts from it.
     pub(super) bytes: usize,
-    /// The memory that flow control does not limit: that of trailers, and [`FRAME_BYTES`] for each
+    /// The memory that flow control does not limit: that of trailers, and [`FRAME_OVERHEAD_BYTES`] for each
     /// DATA frame. The owner subtracts from it.
     pub(super) overhead: usize,
     /// How many bytes of the preface have arrived.
-    preface: usize,
+    preface_bytes: usize,
     pub(super) is_http1: bool,
     /// The head of the frame that is arriving, and how many bytes of that frame have arrived.
-    head: [u8; FRAME_HEAD_BYTES],
-    arrived: usize,
+    frame_header: [u8; FRAME_HEADER_BYTES],
+    frame_bytes: usize,
     /// The payload of the complete frames of an unfinished block of headers.
-    block: usize,
+    block_bytes: usize,
     /// The stream of the latest request. Further headers on it or an earlier one are trailers.
     latest_stream: u32,
 }
 
-impl Received {
+impl FrameTracker {
     pub(super) fn is_http2(&self) -> bool {
-        self.preface == PREFACE.len()
+        self.preface_bytes == PREFACE.len()
     }
 
     /// The memory of an unfinished block of headers. In HPACK, each byte can be a whole header.
     pub(super) fn unfinished_headers(&self) -> usize {
-        self.block.saturating_mul(HEADER_BYTES).min(BLOCK_BYTES_MAX)
+        self.block_bytes.saturating_mul(HEADER_OVERHEAD_BYTES).min(BLOCK_BYTES_MAX)
     }
 
     /// Goes on with the next bytes of the connection.
-    pub(super) fn follow(&mut self, mut bytes: &[u8]) {
+    pub(super) fn advance(&mut self, mut bytes: &[u8]) {
         if !self.is_http2() {
-            let size = bytes.len().min(PREFACE.len() - self.preface);
-            self.is_http1 |= !PREFACE[self.preface..].starts_with(&bytes[..size]);
+            let size = bytes.len().min(PREFACE.len() - self.preface_bytes);
+            self.is_http1 |= !PREFACE[self.preface_bytes..].starts_with(&bytes[..size]);
             if self.is_http1 {
                 self.bytes = self.bytes.saturating_add(bytes.len());
                 return;
             }
-            (self.preface, bytes) = (self.preface + size, &bytes[size..]);
+            (self.preface_bytes, bytes) = (self.preface_bytes + size, &bytes[size..]);
         }
         while !bytes.is_empty() {
-            if self.arrived < FRAME_HEAD_BYTES {
-                let size = bytes.len().min(FRAME_HEAD_BYTES - self.arrived);
-                self.head[self.arrived..][..size].copy_from_slice(&bytes[..size]);
-                (self.arrived, bytes) = (self.arrived + size, &bytes[size..]);
+            if self.frame_bytes < FRAME_HEADER_BYTES {
+                let size = bytes.len().min(FRAME_HEADER_BYTES - self.frame_bytes);
+                self.frame_header[self.frame_bytes..][..size].copy_from_slice(&bytes[..size]);
+                (self.frame_bytes, bytes) = (self.frame_bytes + size, &bytes[size..]);
             }
             // If the head is incomplete, no bytes are left and the length has no effect.
-            let [high, middle, low, ..] = self.head;
+            let [high, middle, low, ..] = self.frame_header;
             let length = u32::from_be_bytes([0, high, middle, low]) as usize;
-            let size = bytes.len().min(FRAME_HEAD_BYTES + length - self.arrived);
-            (self.arrived, bytes) = (self.arrived + size, &bytes[size..]);
-            if self.arrived == FRAME_HEAD_BYTES + length {
-                self.arrived = 0;
-                self.count(length);
+            let size = bytes.len().min(FRAME_HEADER_BYTES + length - self.frame_bytes);
+            (self.frame_bytes, bytes) = (self.frame_bytes + size, &bytes[size..]);
+            if self.frame_bytes == FRAME_HEADER_BYTES + length {
+                self.frame_bytes = 0;
+                self.count_frame(length);
             }
         }
     }
 
     /// Counts the frame that has just become complete.
-    fn count(&mut self, length: usize) {
-        let [_, _, _, kind, flags, stream @ ..] = self.head;
+    fn count_frame(&mut self, length: usize) {
+        let [_, _, _, kind, flags, stream @ ..] = self.frame_header;
         if kind == DATA {
             self.bytes = self.bytes.saturating_add(length);
-            self.overhead = self.overhead.saturating_add(FRAME_BYTES);
+            self.overhead = self.overhead.saturating_add(FRAME_OVERHEAD_BYTES);
         } else if kind == HEADERS || kind == CONTINUATION {
-            self.block += length;
+            self.block_bytes += length;
             if flags & END_HEADERS != 0 {
                 // The highest bit is reserved.
                 let stream = u32::from_be_bytes(stream) & (u32::MAX >> 1);
                 if stream <= self.latest_stream {
                     self.overhead = self.overhead.saturating_add(self.unfinished_headers());
                 }
-                (self.block, self.latest_stream) = (0, self.latest_stream.max(stream));
+                (self.block_bytes, self.latest_stream) = (0, self.latest_stream.max(stream));
             }
         }
     }
@@ -117,20 +117,20 @@ mod tests {
             frame(CONTINUATION, 0, 3, 10),
         ];
         for size in [1, 4, 9, 1_000] {
-            let mut received = Received::default();
-            for piece in frames.concat().chunks(size) {
-                received.follow(piece);
+            let mut received = FrameTracker::default();
+            for chunk in frames.concat().chunks(size) {
+                received.advance(chunk);
             }
             assert_eq!(received.bytes, 100);
-            assert_eq!(received.overhead, 2 * FRAME_BYTES + 2 * HEADER_BYTES);
-            assert_eq!(received.unfinished_headers(), 20 * HEADER_BYTES);
+            assert_eq!(received.overhead, 2 * FRAME_OVERHEAD_BYTES + 2 * HEADER_OVERHEAD_BYTES);
+            assert_eq!(received.unfinished_headers(), 20 * HEADER_OVERHEAD_BYTES);
         }
     }
 
     #[test]
     fn all_bytes_of_http1_count() {
-        let mut received = Received::default();
-        received.follow(b"POST / HTTP/1.1");
+        let mut received = FrameTracker::default();
+        received.advance(b"POST / HTTP/1.1");
         assert_eq!((received.is_http2(), received.bytes), (false, 15));
     }
 }

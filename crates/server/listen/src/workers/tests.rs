@@ -3,22 +3,22 @@ use std::thread::{self, ThreadId};
 
 use parking_lot::Mutex;
 
-use super::{Key, Workers};
+use super::{ConnectionThreads, ThreadAssignment};
 
-fn workers(most: usize) -> Workers {
-    let workers_max = NonZeroUsize::new(most).expect("there is one");
-    Workers { workers: Mutex::default(), workers_max }
+fn workers(max: usize) -> ConnectionThreads {
+    let workers_max = NonZeroUsize::new(max).expect("there is one");
+    ConnectionThreads { workers: Mutex::default(), workers_max }
 }
 
-async fn thread_of(key: &Key) -> ThreadId {
-    let id = key.runtime.spawn(async { thread::current().id() });
+async fn thread_of(assignment: &ThreadAssignment) -> ThreadId {
+    let id = assignment.runtime.spawn(async { thread::current().id() });
     id.await.expect("the thread runs")
 }
 
 #[tokio::test]
-async fn a_connection_gets_the_thread_with_the_fewest() {
+async fn a_connection_goes_to_the_least_loaded_thread() {
     let workers = workers(2);
-    let enter = || workers.enter().expect("there is a thread");
+    let enter = || workers.assign().expect("there is a thread");
     let (one, other) = (enter(), enter());
     let (first, second) = (thread_of(&one).await, thread_of(&other).await);
     assert_ne!(first, second);
@@ -36,19 +36,19 @@ async fn a_connection_gets_the_thread_with_the_fewest() {
 }
 
 #[tokio::test]
-async fn no_further_thread_starts_while_one_is_empty() {
+async fn no_thread_starts_while_another_is_idle() {
     let workers = workers(8);
     for _ in 0..3 {
-        drop(workers.enter().expect("there is a thread"));
+        drop(workers.assign().expect("there is a thread"));
     }
     assert_eq!(workers.workers.lock().len(), 1);
 }
 
 #[tokio::test]
-async fn tasks_end_with_their_thread() {
+async fn tasks_are_canceled_when_their_thread_stops() {
     let workers = workers(1);
-    let key = workers.enter().expect("there is a thread");
-    let task = key.runtime.spawn(std::future::pending::<()>());
+    let assignment = workers.assign().expect("there is a thread");
+    let task = assignment.runtime.spawn(std::future::pending::<()>());
     drop(workers);
     assert!(task.await.expect_err("it does not end by itself").is_cancelled());
 }

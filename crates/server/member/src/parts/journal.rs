@@ -15,7 +15,7 @@ pub(super) type JournalConsensusFactory =
 
 #[cfg(feature = "consensus-journal")]
 const FACTORY: Option<JournalConsensusFactory> = Some(|now, config, start, cluster| {
-    Box::new(consensus_journal::Journaled::new(now, config, start, cluster))
+    Box::new(consensus_journal::JournalConsensus::new(now, config, start, cluster))
 });
 
 #[cfg(not(feature = "consensus-journal"))]

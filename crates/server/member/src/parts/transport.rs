@@ -191,7 +191,8 @@ mod grpc {
             #[cfg(feature = "transport-etcd")]
             let transport = {
                 let (options, runtime) = (options.clone(), runtime.clone());
-                let mixed = transport_etcd::Mixed::new(options, &tls, runtime, sink, start_grpc);
+                let mixed =
+                    transport_etcd::MixedTransport::new(options, &tls, runtime, sink, start_grpc);
                 router = router.merge(mixed.router());
                 Arc::new(mixed)
             };

@@ -30,13 +30,13 @@ impl MemberDiagnostics {
         #[cfg(feature = "profile")]
         if config.profiles {
             profile::sample_heap();
-            diagnostics.routes = debug::profile_pages(&config::secrets::command_line());
+            diagnostics.routes = debug::pprof_router(&config::secrets::command_line());
             info!("path" = "/debug/pprof", "pprof is enabled");
         }
         #[cfg(feature = "front-debug")]
         if config.call_log {
             let log = debug::CallLog::default();
-            diagnostics.routes = diagnostics.routes.merge(log.pages());
+            diagnostics.routes = diagnostics.routes.merge(log.router());
             diagnostics.tracers.push(Arc::new(log));
         }
         if let Some(tracing) = &config.tracing {

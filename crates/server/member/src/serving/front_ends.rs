@@ -1,7 +1,7 @@
 //! Puts the front ends that are compiled in before a member's API.
 
 use api::Api;
-use port::{Access, Options, Port};
+use port::{HttpAccessPolicy, Options, Port};
 
 /// The service of the client URLs.
 #[cfg(feature = "front-grpc")]
@@ -9,11 +9,11 @@ pub(crate) type ClientPort = Port<grpc::Grpc>;
 
 /// The service of the client URLs.
 #[cfg(not(feature = "front-grpc"))]
-pub(crate) type ClientPort = Port<port::NoCalls>;
+pub(crate) type ClientPort = Port<port::NoGrpc>;
 
 /// The settings of the front ends.
 pub(crate) struct FrontEnds {
-    pub(crate) access: Access,
+    pub(crate) access: HttpAccessPolicy,
     pub(crate) options: Options,
     /// `--enable-grpc-gateway`
     pub(crate) has_gateway: bool,
@@ -42,7 +42,7 @@ impl FrontEnds {
     pub(crate) fn mount(self, api: Api) -> (Api, ClientPort) {
         let Self { access, options, has_gateway, has_v2, console } = self;
         #[cfg(feature = "front-locks")]
-        let api = api.with_locks(concurrency::over);
+        let api = api.with_locks(concurrency::with_locks_and_elections);
         #[cfg(feature = "front-v2")]
         let v2 = has_v2.then(|| {
             tracing::info!("serving the v2 API at the client URLs");
@@ -60,28 +60,28 @@ impl FrontEnds {
         #[cfg(feature = "front-grpc")]
         let port = Port::new(rpcs.clone(), access);
         #[cfg(not(feature = "front-grpc"))]
-        let port = Port::new(port::NoCalls, access);
+        let port = Port::new(port::NoGrpc, access);
         #[cfg(feature = "front-gateway")]
-        let port = if has_gateway { port.with(gateway) } else { port };
+        let port = if has_gateway { port.with_front_end(gateway) } else { port };
         #[cfg(feature = "front-console")]
         let console = console.map(|settings| (settings, rpcs.clone()));
         #[cfg(any(feature = "front-console", feature = "front-gateway", feature = "front-grpc"))]
-        let api = api.with_metrics(move |metrics| rpcs.show(metrics));
+        let api = api.with_metrics(move |metrics| rpcs.write_metrics(metrics));
         #[cfg(feature = "front-console")]
         let port = match console {
-            Some((settings, rpcs)) => port.with(settings.into_console(rpcs, api.clone())),
+            Some((settings, rpcs)) => port.with_front_end(settings.into_console(rpcs, api.clone())),
             None => port,
         };
         #[cfg(feature = "front-v2")]
         let port = match v2 {
-            Some(v2) => port.with(v2),
+            Some(v2) => port.with_front_end(v2),
             None => port,
         };
 
         #[cfg(feature = "front-debug")]
         let port = port.with_router(vars_endpoint(api.clone()));
         #[cfg(feature = "profile")]
-        let api = api.with_metrics(debug::show_allocations);
+        let api = api.with_metrics(debug::write_allocator_metrics);
 
         let port = port.with_router(api.http());
         (api, port)
@@ -98,7 +98,7 @@ impl ConsoleSettings {
         } else {
             console::ClientCertificates::Optional
         };
-        let source = console::Source::member(&name, api.services(), certificates)
+        let source = console::ConsoleSource::member(&name, api.services(), certificates)
             .with_etcdctl_flags(vec![format!("--endpoints={}", client_urls.join(","))])
             .with_metrics(move || {
                 let api = api.clone();
@@ -110,7 +110,7 @@ impl ConsoleSettings {
 
 #[cfg(feature = "front-debug")]
 fn vars_endpoint(api: Api) -> axum::Router {
-    debug::vars_page(config::secrets::command_line(), move || {
+    debug::vars_router(config::secrets::command_line(), move || {
         let api = api.clone();
         async move { vec![("raft.status", api.raft_status().await)] }
     })

@@ -24,7 +24,7 @@ pub(crate) fn starting(
         ("empty", "Initialize and start etcd server")
     };
     info!("data-dir" = %config.data_dir.display(), "dir-type" = kind, "{message}");
-    let fields = config.shown(data.has_log, release);
+    let fields = config.startup_log_fields(data.has_log, release);
     let fields = fields.into_iter().map(|(name, value)| format!("\"{name}\":{value}"));
     // One field for all; see `log::FLATTENED_FIELD`.
     let fields = format!("{{{}}}", fields.collect::<Vec<_>>().join(","));

@@ -5,7 +5,7 @@ use config::build_info::GO_VERSION;
 use config::{Config, Error};
 use host::Handle;
 use identity::{AuthToken, Passwords};
-use port::{Access, MetricsLevel};
+use port::{HttpAccessPolicy, MetricsLevel};
 use tokio::sync::watch;
 
 use super::diagnostics::MemberDiagnostics;
@@ -33,7 +33,7 @@ pub(super) fn build_api(
     (stopping, wait): (watch::Receiver<bool>, watch::Receiver<Option<String>>),
 ) -> (Api, ClientPort) {
     let (config, limits) = (&plan.config, api_options(plan));
-    let (gates, release) = (config.features().into_iter(), plan.release);
+    let (gates, release) = (config.feature_gate_states().into_iter(), plan.release);
     let features = gates.map(|(name, stage, is_on)| FeatureGate { name, stage, is_on }).collect();
     let build_info = BuildInfo { features, runtime: GO_VERSION, release };
     let mut member_info = host::Introduction::default();
@@ -57,7 +57,7 @@ pub(super) fn build_api(
     let api = if has_own_ca { api.with_own_ca() } else { api };
     let mut settings = Vec::from_iter(config.shared_settings());
     if config.cluster.force_new {
-        let value = if config.cluster.force_acts_once() { "once" } else { "true" };
+        let value = if config.cluster.is_force_one_shot() { "once" } else { "true" };
         settings.push(("force-new-cluster", value.into()));
     }
     let api = api.with_metrics(move |metrics| {
@@ -74,7 +74,8 @@ pub(super) fn build_api(
     options.tracers.clone_from(&diagnostics.tracers);
     options.hooks = api.hooks();
     let http = &config.http;
-    let mut access = Access::new(http.cors.iter().collect(), http.host_whitelist.iter().collect());
+    let mut access =
+        HttpAccessPolicy::new(http.cors.iter().collect(), http.host_whitelist.iter().collect());
     access.refuses_other_origins = has_own_ca;
     let (has_gateway, has_v2) = (http.enable_grpc_gateway, config.cluster.enable_v2);
     let console = config.cluster.enable_console.then(|| ConsoleSettings {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use lifecycle::WaitReason;
-use listen::Starting;
+use listen::StartupGate;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -57,22 +57,22 @@ impl StartupStatus {
         self.until_joined.subscribe()
     }
 
-    pub(super) fn for_clients(&self) -> Starting {
+    pub(super) fn for_clients(&self) -> StartupGate {
         let grace_period = |path: &str| match path {
             "/livez" => Some(Duration::ZERO),
             "/health" | "/readyz" => Some(GRACE_PERIOD),
             _ => None,
         };
-        Starting {
-            wait: self.until_joined.subscribe(),
-            began: self.started_at,
-            patience: grace_period,
-            page,
+        StartupGate {
+            waiting_for: self.until_joined.subscribe(),
+            started_at: self.started_at,
+            respond_after: grace_period,
+            response: health_response,
         }
     }
 
-    pub(super) fn for_metrics(&self) -> Starting {
-        Starting { wait: self.until_running.subscribe(), ..self.for_clients() }
+    pub(super) fn for_metrics(&self) -> StartupGate {
+        StartupGate { waiting_for: self.until_running.subscribe(), ..self.for_clients() }
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::ids;
-use config::{ClusterState, Config, Error, listing};
+use config::{ClusterState, Config, Error, format_initial_cluster};
 use lifecycle::{Event, InitialCluster, Membership};
 use raftlog::Identity;
 use state::Member;
@@ -148,7 +148,7 @@ fn check_duplicates(cluster: &BTreeMap<String, Urls>) -> Result<(), ClusterFlagM
     if urls.all(|url| seen.insert(url.as_str())) {
         return Ok(());
     }
-    Err(ClusterFlagMismatch::DuplicateUrl { cluster: listing(cluster.iter()) })
+    Err(ClusterFlagMismatch::DuplicateUrl { cluster: format_initial_cluster(cluster.iter()) })
 }
 
 /// Checks that `--initial-cluster` and `--initial-advertise-peer-urls` have the same URLs for this
@@ -160,7 +160,7 @@ async fn check_advertised(config: &Config, listed: &Urls) -> Result<(), ClusterF
         all.iter().filter(|url| !from.contains(url)).cloned().collect::<Vec<_>>()
     };
     // Here, too, etcd shows the advertised URLs.
-    let cluster = listing([(&config.name, &config.advertise_peer_urls)]);
+    let cluster = format_initial_cluster([(&config.name, &config.advertise_peer_urls)]);
     let unadvertised = missing(&advertised, &own);
     if !unadvertised.is_empty() {
         let listed: Vec<_> =

@@ -14,7 +14,7 @@ use axum::http::StatusCode;
 use config::Config;
 use lifecycle::ConversionStatus;
 use lifecycle::discovery::MachinePresence;
-use listen::{BindError, Bound, Ports, Workers};
+use listen::{BindError, BoundSockets, ConnectionThreads, PortSharing};
 use tls::Acceptor;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -31,9 +31,9 @@ const GRPC_UNAVAILABLE_HEADERS: [(&str, &str); 2] =
 /// the status 503 and the notice. etcd and etcdd retry such requests. Dropping it ends the server.
 pub(super) struct EarlyPeerPort {
     urls: Urls,
-    ports: Ports,
+    ports: PortSharing,
     /// The addresses, while they are not served.
-    bound: Option<Bound>,
+    bound: Option<BoundSockets>,
     status: watch::Sender<ConversionStatus>,
     presence: watch::Sender<MachinePresence>,
     /// The page that shows the presence.
@@ -44,7 +44,7 @@ pub(super) struct EarlyPeerPort {
 }
 
 impl EarlyPeerPort {
-    pub(super) fn new(bound: Bound, config: &Config) -> Self {
+    pub(super) fn new(bound: BoundSockets, config: &Config) -> Self {
         let (urls, ports) = (config.listen_peer_urls.clone(), port_sharing(config));
         let (status, stop) =
             (watch::Sender::new(ConversionStatus::Starting), watch::Sender::new(false));
@@ -99,18 +99,18 @@ impl EarlyPeerPort {
         });
         let (routes, options) =
             peer_routes(router, self.enrollment_routes.clone(), acceptor.cloned());
-        let (workers, stop) = (Workers::threads(), self.stop.subscribe());
+        let (workers, stop) = (ConnectionThreads::per_core(), self.stop.subscribe());
         let serving = bound.listen()?.serve(routes, workers, options, stop, Duration::ZERO);
         self.serving.spawn(serving);
         Ok(())
     }
 
     /// Ends the server, and returns the addresses. A former result must have been dropped.
-    pub(super) async fn take(&mut self) -> Result<Bound, BindError> {
+    pub(super) async fn take(&mut self) -> Result<BoundSockets, BindError> {
         self.close().await;
         match self.bound.take() {
             Some(bound) => Ok(bound),
-            None => Bound::bind(&self.urls, self.ports).await,
+            None => BoundSockets::bind(&self.urls, self.ports).await,
         }
     }
 

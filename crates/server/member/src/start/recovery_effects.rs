@@ -19,7 +19,7 @@ pub(super) fn load_facts(plan: &MemberPlan) -> Result<RecoveryInputs, Error> {
     let others = initial_members.into_iter().filter(|member| member.name != config.name);
     Ok(RecoveryInputs {
         flag: cluster.force_new.then(|| ForceFlag {
-            acts_once: cluster.force_acts_once(),
+            acts_once: cluster.is_force_one_shot(),
             token: cluster.force_again.clone(),
             id: cluster.force_id.clone(),
             has_more_steps: cluster.force_has_more_steps,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use config::Error;
 use datadir::DataDir;
 use host::OfflineRepairDriver;
-use listen::Bound;
+use listen::BoundSockets;
 use raftlog::{Identity, Marker, Opened};
 use tracing::info;
 
@@ -19,7 +19,7 @@ const MIXED_CLUSTER_REMEDY: &str = "a cluster that is open for etcd has no repai
      this member: remove it, and add it again with an empty data directory";
 
 /// Replaces the engine with a verified copy. The peer URLs are free again when this returns.
-pub(crate) async fn run(plan: &Arc<MemberPlan>, peer_listeners: Bound) -> Result<(), Error> {
+pub(crate) async fn run(plan: &Arc<MemberPlan>, peer_listeners: BoundSockets) -> Result<(), Error> {
     // The log stays open to the end, because its lock keeps other processes out.
     let mut log = run_blocking::<_, Error>(plan, |plan| {
         let log = plan.open_log()?;
@@ -50,7 +50,7 @@ pub(crate) async fn run(plan: &Arc<MemberPlan>, peer_listeners: Bound) -> Result
 /// Fetches a verified copy, unless an earlier start has refused repairs.
 async fn fetch_copy(
     plan: &Arc<MemberPlan>,
-    mut peer_listeners: Bound,
+    mut peer_listeners: BoundSockets,
     identity: Identity,
 ) -> Result<Marker, Error> {
     run_blocking::<_, Error>(plan, |plan| Ok(plan.data.check_repairable()?)).await?;

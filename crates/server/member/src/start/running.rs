@@ -11,7 +11,7 @@ use lifecycle::bootstrap_check::BootstrapCheck;
 use lifecycle::force::ForceTiming;
 use lifecycle::timeline_monitor::{MonitorConfig, TimelineMonitor};
 use lifecycle::{Event, MemberView};
-use listen::{Bound, Workers};
+use listen::{BoundSockets, ConnectionThreads};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -44,7 +44,7 @@ pub(crate) struct RunningMember {
 struct PendingStartup {
     ignores_peers: bool,
     /// What the peers' server needs.
-    peer_port: Option<(Bound, PeerServices, Workers)>,
+    peer_port: Option<(BoundSockets, PeerServices, ConnectionThreads)>,
     /// A read can take longer than an observation, so it continues across them.
     joining: Option<BoxFuture<'static, Result<(), host::Error>>>,
 }
@@ -54,7 +54,7 @@ impl RunningMember {
     pub(super) async fn start(
         plan: &Arc<MemberPlan>,
         storage: OpenedStorage,
-        mut port: Bound,
+        mut port: BoundSockets,
         ignores_peers: bool,
     ) -> Result<Self, MemberFailure> {
         let (workers, peer_io) = start_peer_thread(&mut port)?;
@@ -68,7 +68,7 @@ impl RunningMember {
             }
             Err(failure) => {
                 // The transport may have sockets on that thread. They are free when this returns.
-                workers.end().await;
+                workers.shutdown().await;
                 Err(failure)
             }
         }

@@ -1,7 +1,7 @@
 //! Members whose entries are in a journal: their starts and calls, and the checks of their actions.
 
 use consensus::{JournalEffect, JournalEvent, Loss};
-use journal::{Answer, Checkpoint, Journal, Request, RequestTicket};
+use journal::{Checkpoint, Journal, JournalResponse, Request, RequestTicket};
 use units::NodeId;
 
 use super::database::{Database, JournalCall};
@@ -82,11 +82,11 @@ impl World {
         let answer = request.execute(&mut self.database().connection(now, from));
         self.log.add(now, || format!("the journal answers {request:?} of {from} with {answer:?}"));
         self.note(match &answer {
-            Answer::Read(Ok(_)) => "journal: read",
-            Answer::Read(Err(_)) => "journal: read fails",
-            Answer::Written(Ok(_)) => "journal: write done",
-            Answer::Written(Err(journal::Error::Fenced)) => "journal: write fenced",
-            Answer::Written(Err(journal::Error::Unknown(_))) => "journal: write unknown",
+            JournalResponse::Read(Ok(_)) => "journal: read",
+            JournalResponse::Read(Err(_)) => "journal: read fails",
+            JournalResponse::Written(Ok(_)) => "journal: write done",
+            JournalResponse::Written(Err(journal::Error::Fenced)) => "journal: write fenced",
+            JournalResponse::Written(Err(journal::Error::Unknown(_))) => "journal: write unknown",
         });
         self.answer_member(from, JournalEvent::Answered { ticket, answer }, None);
     }

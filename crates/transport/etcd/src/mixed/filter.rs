@@ -3,81 +3,83 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
-use transport::{Answer, CallError, CallTicket, Lane, Sink, Source, Transport, UnreadableSnapshot};
+use transport::{
+    CallError, CallTicket, Lane, Responder, Sink, Source, Transport, UnreadableSnapshot,
+};
 use units::NodeId;
 
-use super::routes::{Route, Routes};
+use super::routes::{RouteKind, RouteTable};
 
 /// The transport that delivers to a filter.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Protocol {
+pub(super) enum TransportKind {
     Native,
     Etcd,
 }
 
 /// The sink of one transport.
-pub(super) struct Filter {
-    protocol: Protocol,
-    routes: Arc<Routes>,
+pub(super) struct FilteringSink {
+    kind: TransportKind,
+    routes: Arc<RouteTable>,
     sink: Arc<dyn Sink>,
     /// Set only for the native transport. The reference is weak, because that transport owns this.
     native: OnceLock<Weak<dyn Transport>>,
 }
 
-impl Filter {
-    pub(super) fn new(protocol: Protocol, routes: Arc<Routes>, sink: Arc<dyn Sink>) -> Self {
-        Self { protocol, routes, sink, native: OnceLock::new() }
+impl FilteringSink {
+    pub(super) fn new(kind: TransportKind, routes: Arc<RouteTable>, sink: Arc<dyn Sink>) -> Self {
+        Self { kind, routes, sink, native: OnceLock::new() }
     }
 
     /// Ends the route of each peer that this native transport reports as disconnected.
-    pub(super) fn follow_connections(&self, native: &Arc<dyn Transport>) {
+    pub(super) fn track_native_connections(&self, native: &Arc<dyn Transport>) {
         self.native.get_or_init(|| Arc::downgrade(native));
     }
 
-    fn own_route(&self) -> Route {
-        match self.protocol {
-            Protocol::Native => Route::Native,
-            Protocol::Etcd => Route::Etcd,
+    fn own_route(&self) -> RouteKind {
+        match self.kind {
+            TransportKind::Native => RouteKind::Native,
+            TransportKind::Etcd => RouteKind::Etcd,
         }
     }
 
     /// Whether this transport is used for members that have no route.
-    fn is_in_use(&self) -> bool {
-        self.protocol == Protocol::Native || self.routes.is_open()
+    fn is_fallback(&self) -> bool {
+        self.kind == TransportKind::Native || self.routes.is_mixed()
     }
 
     /// Whether this transport is the one that sends to the peer.
-    fn is_chosen(&self, id: NodeId) -> bool {
-        self.routes.get(id).map_or_else(|| self.is_in_use(), |to| to.route() == self.own_route())
+    fn is_selected(&self, id: NodeId) -> bool {
+        self.routes.get(id).map_or_else(|| self.is_fallback(), |to| to.route() == self.own_route())
     }
 
     /// Whether the member may receive what this peer has sent.
-    fn admits(&self, from: NodeId) -> bool {
-        let Some(peer) = self.routes.get(from) else { return self.is_in_use() };
+    fn accepts_from(&self, from: NodeId) -> bool {
+        let Some(peer) = self.routes.get(from) else { return self.is_fallback() };
         let route = peer.route();
         if route == self.own_route() {
             return true;
         }
         // Only etcd and members of an open cluster send in etcd's protocol.
-        let is_suitable = self.protocol == Protocol::Etcd;
+        let is_compatible = self.kind == TransportKind::Etcd;
         // A refused etcdd keeps sending, which is no sign of a change.
-        if is_suitable || route != Route::Refused {
-            peer.outdated.notify_one();
+        if is_compatible || route != RouteKind::Incompatible {
+            peer.reprobe.notify_one();
         }
-        is_suitable
+        is_compatible
     }
 }
 
-impl Sink for Filter {
+impl Sink for FilteringSink {
     fn frame(&self, from: NodeId, lane: Lane, frame: Bytes) {
-        if self.admits(from) {
+        if self.accepts_from(from) {
             self.sink.frame(from, lane, frame);
         }
     }
 
-    fn call(&self, from: NodeId, request: Bytes, answer: Box<dyn Answer>) {
-        if self.admits(from) {
-            self.sink.call(from, request, answer);
+    fn call(&self, from: NodeId, request: Bytes, responder: Box<dyn Responder>) {
+        if self.accepts_from(from) {
+            self.sink.call(from, request, responder);
         }
     }
 
@@ -91,9 +93,10 @@ impl Sink for Filter {
         header: Bytes,
         source: &mut dyn Source,
     ) -> Result<(), UnreadableSnapshot> {
-        if !self.admits(from) {
-            let why = format!("member {from} is not known to run a program that suits the cluster");
-            return Err(UnreadableSnapshot(why));
+        if !self.accepts_from(from) {
+            let reason =
+                format!("member {from} is not known to run a program that suits the cluster");
+            return Err(UnreadableSnapshot(reason));
         }
         self.sink.snapshot(from, header, source)
     }
@@ -107,41 +110,43 @@ impl Sink for Filter {
     }
 
     fn unreachable(&self, peer: NodeId) {
-        if self.is_chosen(peer) {
+        if self.is_selected(peer) {
             self.sink.unreachable(peer);
         }
     }
 
     fn removed(&self, by: NodeId) {
-        if self.admits(by) {
+        if self.accepts_from(by) {
             self.sink.removed(by);
         }
     }
 
     fn wants_connection(&self, peer: NodeId) -> bool {
         // etcd rejects each attempt of the native transport, which would fill the log.
-        self.protocol == Protocol::Etcd
-            || self.routes.get(peer).is_none_or(|peer| peer.route() != Route::Etcd)
+        self.kind == TransportKind::Etcd
+            || self.routes.get(peer).is_none_or(|peer| peer.route() != RouteKind::Etcd)
     }
 
     fn connection_changed(&self, peer: NodeId) {
-        let was_chosen = self.is_chosen(peer);
+        let was_selected = self.is_selected(peer);
         if let Some(route) = self.routes.get(peer) {
             let native = self.native.get().and_then(Weak::upgrade);
             if native.is_some_and(|native| native.connected(peer).is_none()) {
-                route.native_disconnected();
+                route.reset_native_route();
             }
-            route.outdated.notify_one();
+            route.reprobe.notify_one();
         }
-        if was_chosen {
+        if was_selected {
             self.sink.connection_changed(peer);
         }
     }
 
     fn peer_down(&self, peer: NodeId) {
         // A native route has ended with its connection, so it is unknown when this report arrives.
-        let route = self.routes.get(peer).map_or(Route::Native, |to| to.route());
-        if self.protocol == Protocol::Native && matches!(route, Route::Native | Route::Unknown) {
+        let route = self.routes.get(peer).map_or(RouteKind::Native, |to| to.route());
+        if self.kind == TransportKind::Native
+            && matches!(route, RouteKind::Native | RouteKind::Unknown)
+        {
             self.sink.peer_down(peer);
         }
     }

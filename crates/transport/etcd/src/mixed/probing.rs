@@ -9,121 +9,125 @@ use tracing::{error, info, warn};
 use transport::{PeerProgram, Sink, Transport};
 use units::NodeId;
 
-use super::routes::{PeerRoute, Route, Routes};
-use crate::{Etcd, Prober};
+use super::routes::{PeerRoute, RouteKind, RouteTable};
+use crate::{EtcdTransport, Prober};
 
 /// The shortest pause between two probes of a peer. etcd's members reconnect at this interval.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PROBE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// The longest pause while a peer is not connected: a restarted peer is found within an election
 /// timeout.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const PROBE_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The pause while a peer is connected. etcd probes its peers at this interval.
-const PAUSE_CONNECTED: Duration = Duration::from_secs(4);
+const CONNECTED_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The transports, and the routes that choose between them.
-pub(super) struct Transports {
+pub(super) struct TransportPair {
     pub(super) native: Arc<dyn Transport>,
-    pub(super) etcd: Etcd,
-    pub(super) routes: Arc<Routes>,
+    pub(super) etcd: EtcdTransport,
+    pub(super) routes: Arc<RouteTable>,
     /// The member's own sink, without a filter.
     pub(super) sink: Arc<dyn Sink>,
     prober: Prober,
     /// Held while the list of etcd's peers is read and passed on, so that the newest one wins.
-    announcing: Mutex<()>,
+    publish_lock: Mutex<()>,
 }
 
-impl Transports {
+impl TransportPair {
     pub(super) fn new(
         native: Arc<dyn Transport>,
-        etcd: Etcd,
-        routes: Arc<Routes>,
+        etcd: EtcdTransport,
+        routes: Arc<RouteTable>,
         prober: Prober,
         sink: Arc<dyn Sink>,
     ) -> Self {
-        Self { native, etcd, routes, sink, prober, announcing: Mutex::new(()) }
+        Self { native, etcd, routes, sink, prober, publish_lock: Mutex::new(()) }
     }
 
     /// How a member is reached. One that is not a peer is answered in the protocol of its call.
-    pub(super) fn route(&self, to: NodeId) -> Route {
-        if !self.routes.is_open() {
-            return Route::Native;
+    pub(super) fn route(&self, to: NodeId) -> RouteKind {
+        if !self.routes.is_mixed() {
+            return RouteKind::Native;
         }
         match self.routes.get(to) {
             Some(peer) => peer.route(),
-            None if self.etcd.is_stranger(to) => Route::Etcd,
-            None => Route::Native,
+            None if self.etcd.is_unlisted_peer(to) => RouteKind::Etcd,
+            None => RouteKind::Native,
         }
     }
 
     /// The transport that sends to a member, if there is one.
-    pub(super) fn chosen(&self, to: NodeId) -> Option<&dyn Transport> {
+    pub(super) fn select(&self, to: NodeId) -> Option<&dyn Transport> {
         match self.route(to) {
-            Route::Native => Some(&*self.native),
-            Route::Etcd => Some(&self.etcd),
-            Route::Unknown | Route::Refused => None,
+            RouteKind::Native => Some(&*self.native),
+            RouteKind::Etcd => Some(&self.etcd),
+            RouteKind::Unknown | RouteKind::Incompatible => None,
         }
     }
 
     /// Tells the transport for etcd to which peers it opens streams.
-    pub(super) fn announce_etcd_peers(&self) {
-        let _turn = self.announcing.lock();
+    pub(super) fn publish_etcd_peers(&self) {
+        let _guard = self.publish_lock.lock();
         self.etcd.set_etcd_peers(&self.routes.etcd_peers());
     }
 
     /// Probes the peer until the task is dropped.
-    pub(super) async fn keep_probing(self: Arc<Self>, route: Arc<PeerRoute>) {
-        let (id, mut backoff, mut complained) = (route.peer.id, PAUSE_MIN, String::new());
+    pub(super) async fn run_probe_loop(self: Arc<Self>, route: Arc<PeerRoute>) {
+        let (id, mut backoff, mut last_error) = (route.peer.id, PROBE_INTERVAL_MIN, String::new());
         loop {
-            let own = self.etcd.introduction().unwrap_or_default();
-            match self.prober.probe_as(&route.peer.urls, &own).await {
+            let headers = self.etcd.probe_headers().unwrap_or_default();
+            match self.prober.probe_with_headers(&route.peer.urls, &headers).await {
                 Ok(probed) => {
-                    complained.clear();
-                    self.record(&route, probed.program);
+                    last_error.clear();
+                    self.record_probe(&route, probed.server);
                 }
                 // A busy peer can miss a probe. Its connection shows that it has not restarted.
                 Err(_) if self.is_connected(id) => {}
                 Err(error) => {
-                    match self.etcd.inbound_program(id).await {
-                        Some(program @ PeerProgram::Etcd(_)) => self.record(&route, program),
+                    match self.etcd.inbound_server_kind(id).await {
+                        Some(server @ PeerProgram::Etcd(_)) => self.record_probe(&route, server),
                         // Without a link, the etcdd that sent the probe may have exited.
-                        Some(program) if self.native.is_inbound_only(id) => {
-                            self.record(&route, program)
+                        Some(server) if self.native.is_inbound_only(id) => {
+                            self.record_probe(&route, server)
                         }
-                        _ => route.native_disconnected(),
+                        _ => route.reset_native_route(),
                     }
                     // Each reason is logged once, because a peer that is away would fill the log.
-                    let why = error.to_string();
-                    if why != complained {
-                        warn!("remote-peer-id" = %id, "error" = why, "failed to probe a peer");
-                        complained = why;
+                    let message = error.to_string();
+                    if message != last_error {
+                        warn!("remote-peer-id" = %id, "error" = message, "failed to probe a peer");
+                        last_error = message;
                     }
                 }
             }
-            sleep(PAUSE_MIN).await;
-            let pause = if self.is_connected(id) { PAUSE_CONNECTED } else { backoff };
-            backoff = if pause > PAUSE_MAX { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
+            sleep(PROBE_INTERVAL_MIN).await;
+            let delay = if self.is_connected(id) { CONNECTED_INTERVAL } else { backoff };
+            backoff = if delay > PROBE_BACKOFF_MAX {
+                PROBE_INTERVAL_MIN
+            } else {
+                (delay * 2).min(PROBE_BACKOFF_MAX)
+            };
             tokio::select! {
-                () = sleep(pause.saturating_sub(PAUSE_MIN)) => {}
-                () = route.outdated.notified() => {}
+                () = sleep(delay.saturating_sub(PROBE_INTERVAL_MIN)) => {}
+                () = route.reprobe.notified() => {}
             }
         }
     }
 
     fn is_connected(&self, id: NodeId) -> bool {
-        self.chosen(id).is_some_and(|transport| transport.connected(id).is_some())
+        self.select(id).is_some_and(|transport| transport.connected(id).is_some())
     }
 
-    fn record(&self, route: &PeerRoute, program: PeerProgram) {
+    fn record_probe(&self, route: &PeerRoute, server: PeerProgram) {
         let id = route.peer.id;
-        let (former_route, former_program) = route.record(program);
-        log_change(id, former_program, program);
-        if former_route == Route::of(program) {
+        let (previous_route, previous_server) = route.record(server);
+        log_change(id, previous_server, server);
+        if previous_route == RouteKind::of(server) {
             return;
         }
-        self.announce_etcd_peers();
-        if matches!(former_route, Route::Native | Route::Etcd) {
+        self.publish_etcd_peers();
+        if matches!(previous_route, RouteKind::Native | RouteKind::Etcd) {
             // Frames that wait in the former transport do not arrive.
             self.sink.unreachable(id);
         }
@@ -132,26 +136,26 @@ impl Transports {
 }
 
 /// Logs the program of a peer once, unless it has always been a suitable etcdd.
-fn log_change(id: NodeId, former: Option<PeerProgram>, program: PeerProgram) {
-    let route = Route::of(program);
-    let is_same_route = former.map_or(Route::Native, Route::of) == route;
-    if is_same_route && (route != Route::Etcd || former == Some(program)) {
+fn log_change(id: NodeId, previous: Option<PeerProgram>, server: PeerProgram) {
+    let route = RouteKind::of(server);
+    let is_same_route = previous.map_or(RouteKind::Native, RouteKind::of) == route;
+    if is_same_route && (route != RouteKind::Etcd || previous == Some(server)) {
         return;
     }
-    if matches!(program, PeerProgram::Etcdd(standing) if standing.level == 0)
-        && route == Route::Refused
+    if matches!(server, PeerProgram::Etcdd(status) if status.level == 0)
+        && route == RouteKind::Incompatible
     {
         info!("remote-peer-id" = %id, "a founder has not opened the cluster for etcd yet");
-    } else if route == Route::Refused {
+    } else if route == RouteKind::Incompatible {
         error!(
             "remote-peer-id" = %id,
-            "program" = %program,
+            "program" = %server,
             "error" = "it cannot be a member of this open cluster, and nothing is exchanged with \
                        it; if the cluster serves without it, remove it, and add it again with an \
                        empty data directory and an etcdd that can run beside etcd",
             "peer runs another program"
         );
     } else {
-        info!("remote-peer-id" = %id, "program" = %program, "peer runs another program");
+        info!("remote-peer-id" = %id, "program" = %server, "peer runs another program");
     }
 }

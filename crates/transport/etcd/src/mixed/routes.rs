@@ -11,7 +11,7 @@ use units::NodeId;
 
 /// How a peer is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Route {
+pub(super) enum RouteKind {
     /// Not at all until it answers a probe.
     Unknown,
     /// With the native transport.
@@ -19,16 +19,16 @@ pub(super) enum Route {
     /// With etcd's protocol.
     Etcd,
     /// Not at all, because it would apply the cluster's entries by other rules.
-    Refused,
+    Incompatible,
 }
 
-impl Route {
+impl RouteKind {
     /// The route to a peer that runs this program.
-    pub(super) fn of(program: PeerProgram) -> Self {
-        match program {
+    pub(super) fn of(server: PeerProgram) -> Self {
+        match server {
             PeerProgram::Etcd(_) => Self::Etcd,
-            PeerProgram::Etcdd(standing) if standing.suits_open_cluster() => Self::Native,
-            _ => Self::Refused,
+            PeerProgram::Etcdd(status) if status.suits_open_cluster() => Self::Native,
+            _ => Self::Incompatible,
         }
     }
 }
@@ -37,66 +37,66 @@ impl Route {
 pub(super) struct PeerRoute {
     pub(super) peer: Peer,
     /// Notified when there is a sign that the route is outdated.
-    pub(super) outdated: Notify,
+    pub(super) reprobe: Notify,
     /// The route, and the program of the last answer.
-    found: Mutex<(Route, Option<PeerProgram>)>,
+    state: Mutex<(RouteKind, Option<PeerProgram>)>,
 }
 
 impl PeerRoute {
-    pub(super) fn new(peer: Peer, route: Route, program: Option<PeerProgram>) -> Self {
-        Self { peer, outdated: Notify::new(), found: Mutex::new((route, program)) }
+    pub(super) fn new(peer: Peer, route: RouteKind, server: Option<PeerProgram>) -> Self {
+        Self { peer, reprobe: Notify::new(), state: Mutex::new((route, server)) }
     }
 
-    pub(super) fn route(&self) -> Route {
-        self.found.lock().0
+    pub(super) fn route(&self) -> RouteKind {
+        self.state.lock().0
     }
 
-    pub(super) fn program(&self) -> Option<PeerProgram> {
-        self.found.lock().1
+    pub(super) fn server_kind(&self) -> Option<PeerProgram> {
+        self.state.lock().1
     }
 
     /// Stores the answer to a probe. Returns the former route and program.
-    pub(super) fn record(&self, program: PeerProgram) -> (Route, Option<PeerProgram>) {
-        std::mem::replace(&mut *self.found.lock(), (Route::of(program), Some(program)))
+    pub(super) fn record(&self, server: PeerProgram) -> (RouteKind, Option<PeerProgram>) {
+        std::mem::replace(&mut *self.state.lock(), (RouteKind::of(server), Some(server)))
     }
 
     /// Ends a native route, because the peer may return as an etcdd that must be refused. A route
     /// to etcd needs no such care: only suitable programs use that protocol.
-    pub(super) fn native_disconnected(&self) {
-        let mut found = self.found.lock();
-        if found.0 == Route::Native {
-            found.0 = Route::Unknown;
+    pub(super) fn reset_native_route(&self) {
+        let mut state = self.state.lock();
+        if state.0 == RouteKind::Native {
+            state.0 = RouteKind::Unknown;
         }
     }
 }
 
 /// The routes of all peers. A closed cluster has none.
 #[derive(Default)]
-pub(super) struct Routes {
-    is_open: AtomicBool,
+pub(super) struct RouteTable {
+    is_mixed: AtomicBool,
     table: RwLock<BTreeMap<NodeId, Arc<PeerRoute>>>,
 }
 
-impl Routes {
-    pub(super) fn is_open(&self) -> bool {
-        self.is_open.load(Ordering::Relaxed)
+impl RouteTable {
+    pub(super) fn is_mixed(&self) -> bool {
+        self.is_mixed.load(Ordering::Relaxed)
     }
 
     /// The route of a peer. `None` in a closed cluster, and for a member that is not a peer.
     pub(super) fn get(&self, id: NodeId) -> Option<Arc<PeerRoute>> {
-        if self.is_open() { self.table.read().get(&id).cloned() } else { None }
+        if self.is_mixed() { self.table.read().get(&id).cloned() } else { None }
     }
 
     /// Replaces all routes. `None` stands for a closed cluster.
     pub(super) fn replace(&self, routes: Option<BTreeMap<NodeId, Arc<PeerRoute>>>) {
         let mut table = self.table.write();
-        self.is_open.store(routes.is_some(), Ordering::Relaxed);
+        self.is_mixed.store(routes.is_some(), Ordering::Relaxed);
         *table = routes.unwrap_or_default();
     }
 
     /// The peers that are reached with etcd's protocol.
     pub(super) fn etcd_peers(&self) -> Vec<NodeId> {
         let table = self.table.read();
-        table.values().filter(|peer| peer.route() == Route::Etcd).map(|to| to.peer.id).collect()
+        table.values().filter(|peer| peer.route() == RouteKind::Etcd).map(|to| to.peer.id).collect()
     }
 }

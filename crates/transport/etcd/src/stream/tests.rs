@@ -18,7 +18,7 @@ fn append(previous: u64, count: u64, commit: u64) -> Message {
 }
 
 /// The short form in which etcd writes an append that continues the previous one.
-fn continuation(append: &Message) -> Bytes {
+fn encode_continuation(append: &Message) -> Bytes {
     let mut record = vec![CONTINUATION];
     record.put_u64(append.entries.len() as u64);
     for entry in &append.entries {
@@ -33,18 +33,22 @@ fn messages() -> Vec<Message> {
     vec![append(5, 2, 4), append(7, 3, 5), append(10, 0, 10), append(20, 0, 10), append(20, 1, 20)]
 }
 
-fn encoded(kind: StreamKind) -> Vec<u8> {
+fn encode_stream(kind: StreamKind) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for (at, message) in messages().iter().enumerate() {
-        let continues = kind == StreamKind::Appends && [1, 2, 4].contains(&at);
-        let whole = kind.record(&message.encode_to_vec());
+    for (position, message) in messages().iter().enumerate() {
+        let continues = kind == StreamKind::Appends && [1, 2, 4].contains(&position);
+        let full = kind.encode_record(&message.encode_to_vec());
         bytes.extend(kind.keep_alive());
-        bytes.extend(if continues { continuation(message) } else { whole });
+        bytes.extend(if continues { encode_continuation(message) } else { full });
     }
     bytes
 }
 
-fn decoded(kind: StreamKind, bytes: &[u8], chunk: usize) -> Result<Vec<Message>, &'static str> {
+fn decode_stream(
+    kind: StreamKind,
+    bytes: &[u8],
+    chunk: usize,
+) -> Result<Vec<Message>, &'static str> {
     let mut decoder = StreamDecoder::new(kind, NodeId(2), NodeId(1), BYTES_MAX);
     let mut messages = Vec::new();
     for chunk in bytes.chunks(chunk) {
@@ -52,7 +56,7 @@ fn decoded(kind: StreamKind, bytes: &[u8], chunk: usize) -> Result<Vec<Message>,
         while let Some(message) = decoder.poll()? {
             messages.push(message);
         }
-        assert!(decoder.buffer.len() <= BYTES_MAX + NUMBER_BYTES);
+        assert!(decoder.buffer.len() <= BYTES_MAX + U64_BYTES);
     }
     Ok(messages)
 }
@@ -60,17 +64,21 @@ fn decoded(kind: StreamKind, bytes: &[u8], chunk: usize) -> Result<Vec<Message>,
 #[test]
 fn both_streams_are_decoded_in_chunks_of_any_size() {
     for kind in StreamKind::ALL {
-        let bytes = encoded(kind);
+        let bytes = encode_stream(kind);
         for chunk in 1..=bytes.len() {
-            assert_eq!(decoded(kind, &bytes, chunk), Ok(messages()), "{kind:?} in {chunk} bytes");
+            assert_eq!(
+                decode_stream(kind, &bytes, chunk),
+                Ok(messages()),
+                "{kind:?} in {chunk} bytes"
+            );
         }
     }
 }
 
 #[test]
-fn records_have_the_format_of_etcd() {
-    assert_eq!(StreamKind::Messages.record(b"m"), &b"\0\0\0\0\0\0\0\x01m"[..]);
-    assert_eq!(StreamKind::Appends.record(b"m"), &b"\x02\0\0\0\0\0\0\0\x01m"[..]);
+fn records_match_etcds_wire_format() {
+    assert_eq!(StreamKind::Messages.encode_record(b"m"), &b"\0\0\0\0\0\0\0\x01m"[..]);
+    assert_eq!(StreamKind::Appends.encode_record(b"m"), &b"\x02\0\0\0\0\0\0\0\x01m"[..]);
     assert_eq!(StreamKind::Appends.keep_alive(), &b"\0"[..]);
 }
 
@@ -78,38 +86,39 @@ fn records_have_the_format_of_etcd() {
 fn lengths_and_counts_above_the_limit_are_rejected_before_their_content_arrives() {
     let length = (BYTES_MAX as u64 + 1).to_be_bytes();
     let count = (ENTRIES_MAX as u64 + 1).to_be_bytes();
-    assert_eq!(decoded(StreamKind::Messages, &length, 1), Err(TOO_LONG));
+    assert_eq!(decode_stream(StreamKind::Messages, &length, 1), Err(TOO_LONG));
     for bytes in [
-        [&[WHOLE][..], &length[..]].concat(),
+        [&[FULL_APPEND][..], &length[..]].concat(),
         [&[CONTINUATION][..], &count[..]].concat(),
         // Each of these entries is short.
-        continuation(&append(0, BYTES_MAX as u64, 0)).to_vec(),
+        encode_continuation(&append(0, BYTES_MAX as u64, 0)).to_vec(),
     ] {
-        assert_eq!(decoded(StreamKind::Appends, &bytes, 1), Err(TOO_LONG));
+        assert_eq!(decode_stream(StreamKind::Appends, &bytes, 1), Err(TOO_LONG));
     }
 }
 
 #[test]
-fn an_unknown_form_and_an_overflowing_index_are_rejected() {
-    assert!(decoded(StreamKind::Appends, &[3], 1).is_err());
-    let mut bytes = StreamKind::Appends.record(&append(u64::MAX, 0, 0).encode_to_vec()).to_vec();
-    bytes.extend(continuation(&append(0, 1, 0)));
-    assert!(decoded(StreamKind::Appends, &bytes, 1).is_err());
+fn an_unknown_record_type_and_an_overflowing_index_are_rejected() {
+    assert!(decode_stream(StreamKind::Appends, &[3], 1).is_err());
+    let mut bytes =
+        StreamKind::Appends.encode_record(&append(u64::MAX, 0, 0).encode_to_vec()).to_vec();
+    bytes.extend(encode_continuation(&append(0, 1, 0)));
+    assert!(decode_stream(StreamKind::Appends, &bytes, 1).is_err());
 }
 
 #[test]
-fn a_damaged_stream_gives_the_same_result_in_any_chunks() {
+fn a_corrupted_stream_decodes_the_same_for_any_chunk_size() {
     let mut random = fastrand::Rng::with_seed(1);
     for kind in StreamKind::ALL {
-        let whole = encoded(kind);
+        let full = encode_stream(kind);
         for _ in 0..3000 {
-            let mut bytes = whole.clone();
+            let mut bytes = full.clone();
             for _ in 0..random.usize(1..4) {
-                let at = random.usize(..bytes.len());
-                bytes[at] = if random.bool() { random.u8(..4) } else { random.u8(..) };
+                let position = random.usize(..bytes.len());
+                bytes[position] = if random.bool() { random.u8(..4) } else { random.u8(..) };
             }
-            let at_once = decoded(kind, &bytes, bytes.len());
-            assert_eq!(decoded(kind, &bytes, random.usize(1..20)), at_once);
+            let unchunked = decode_stream(kind, &bytes, bytes.len());
+            assert_eq!(decode_stream(kind, &bytes, random.usize(1..20)), unchunked);
         }
     }
 }

@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use transport::suite::Recorder;
 use transport::{Peer, Standing};
-use transport_etcd::Etcd;
+use transport_etcd::EtcdTransport;
 use units::{ClusterId, NodeId};
 use upkeep::peer_rpc::{self, PeerRequest};
 
@@ -27,31 +27,36 @@ fn renew(request: Bytes) -> Option<Bytes> {
     Some(peer_rpc::PeerResponse::Renewed(id).into_wire())
 }
 
-pub(crate) fn open() -> Standing {
-    let mut standing = Standing::default();
-    standing.open_at = Some([3, 5, 0]);
-    standing
+pub(crate) fn mixed_status() -> Standing {
+    let mut status = Standing::default();
+    status.open_at = Some([3, 5, 0]);
+    status
 }
 
-pub(crate) struct Member {
-    pub(crate) etcd: Etcd,
+pub(crate) struct TestMember {
+    pub(crate) etcd: EtcdTransport,
     pub(crate) events: Arc<Recorder>,
     pub(crate) peer: Peer,
     address: SocketAddr,
 }
 
-impl Member {
+impl TestMember {
     /// A member of the cluster `c1` without a standing. It uses TLS if it has a certificate.
     pub(crate) fn start(runtime: &Runtime, id: u64, security: &Settings) -> Self {
         let acceptor = security.own.is_some().then(|| Acceptor::new(security, &[b"http/1.1"]));
         let scheme = if acceptor.is_some() { "https" } else { "http" };
         let (listener, address) = listen(runtime);
         let peer = Peer { id: NodeId(id), urls: vec![format!("{scheme}://{address}")] };
-        let options = Timeouts::Endless.options(ClusterId(0xc1), peer.id, peer.urls.clone());
+        let options = Timeouts::Unlimited.options(ClusterId(0xc1), peer.id, peer.urls.clone());
         let events = Recorder::new();
         events.answer_with(renew);
-        let etcd = Etcd::new(options, security, runtime.handle().clone(), Arc::clone(&events) as _);
-        runtime.spawn(serve(listener, acceptor, etcd.router().merge(version_page())));
+        let etcd = EtcdTransport::new(
+            options,
+            security,
+            runtime.handle().clone(),
+            Arc::clone(&events) as _,
+        );
+        runtime.spawn(serve(listener, acceptor, etcd.router().merge(version_endpoint())));
         Self { etcd, events, peer, address }
     }
 
@@ -64,21 +69,21 @@ impl Member {
         let mut stream = TcpStream::connect(self.address).expect("the member listens");
         stream.set_read_timeout(Some(PATIENCE)).expect("the timeout is not zero");
         stream.write_all(&[head.as_bytes(), body].concat()).expect("the member reads");
-        let mut line = String::new();
-        BufReader::new(stream).read_line(&mut line).expect("the member answers");
-        line.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status line")
+        let mut status_line = String::new();
+        BufReader::new(stream).read_line(&mut status_line).expect("the member answers");
+        status_line.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status line")
     }
 }
 
-pub(crate) fn version_page() -> Router {
-    let page = || async { r#"{"etcdserver":"3.5.33","etcdcluster":"3.5.0"}"# };
-    Router::new().route("/version", get(page))
+pub(crate) fn version_endpoint() -> Router {
+    let handler = || async { r#"{"etcdserver":"3.5.33","etcdcluster":"3.5.0"}"# };
+    Router::new().route("/version", get(handler))
 }
 
 /// Serves pages without TLS, and returns their URLs.
-pub(crate) fn serve_pages(runtime: &Runtime, pages: Router) -> Vec<String> {
+pub(crate) fn serve_endpoints(runtime: &Runtime, endpoints: Router) -> Vec<String> {
     let (listener, address) = listen(runtime);
-    runtime.spawn(serve(listener, None, pages));
+    runtime.spawn(serve(listener, None, endpoints));
     vec![format!("http://{address}")]
 }
 

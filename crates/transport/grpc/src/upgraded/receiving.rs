@@ -21,7 +21,7 @@ use tokio::time;
 use tonic::metadata::MetadataMap;
 
 use super::{PATH, PING, PONG, PROTOCOL, timed_out, upgrade_headers};
-use crate::link::{Peers, TEST_INTERVAL};
+use crate::link::{GrpcPeers, PING_INTERVAL};
 use crate::service::IncomingLane;
 
 /// The buffer for short frames. Most of a longer frame is read directly into its own memory.
@@ -31,20 +31,20 @@ const BUFFER_BYTES: usize = 16 << 10;
 const SILENT_INTERVALS_MAX: u32 = 5;
 
 /// Serves the path for upgrades. The lanes end when the last clone of the router is dropped.
-pub(crate) fn router(peers: Arc<Peers>) -> Router {
+pub(crate) fn router(peers: Arc<GrpcPeers>) -> Router {
     let lanes = Arc::new(Mutex::new(JoinSet::new()));
-    let answer = move |request: Request| async move { accept(&peers, request, &mut lanes.lock()) };
-    Router::new().route(PATH, get(answer))
+    let handler = move |request: Request| async move { accept(&peers, request, &mut lanes.lock()) };
+    Router::new().route(PATH, get(handler))
 }
 
 fn accept(
-    peers: &Arc<Peers>,
+    peers: &Arc<GrpcPeers>,
     request: Request,
     lanes: &mut JoinSet<()>,
 ) -> Result<(StatusCode, HeaderMap), (StatusCode, String)> {
     let (mut head, _) = request.into_parts();
-    let is_known = head.headers.get(header::UPGRADE).is_some_and(|name| name == PROTOCOL);
-    let Some(upgrade) = head.extensions.remove::<OnUpgrade>().filter(|_| is_known) else {
+    let is_supported = head.headers.get(header::UPGRADE).is_some_and(|name| name == PROTOCOL);
+    let Some(upgrade) = head.extensions.remove::<OnUpgrade>().filter(|_| is_supported) else {
         return Err((StatusCode::BAD_REQUEST, format!("expected an upgrade to {PROTOCOL}")));
     };
     let lane = IncomingLane::admit(peers, &MetadataMap::from_headers(head.headers))
@@ -58,7 +58,7 @@ fn accept(
         // A removed peer learns the reason when it connects again.
         let deliver = |frame| lane.deliver(frame).map_err(io::Error::other);
         let Err(error) = receive(TokioIo::new(socket), bytes_max, deliver).await;
-        lane.fail(&error);
+        lane.record_failure(&error);
     });
     Ok((StatusCode::SWITCHING_PROTOCOLS, upgrade_headers()))
 }
@@ -71,27 +71,27 @@ pub(super) async fn receive(
 ) -> io::Result<Infallible> {
     let (frames, pings) = tokio::io::split(socket);
     // If a ping cannot be written, the reads fail too, after the frames that have arrived.
-    let mut pinging = JoinSet::new();
-    pinging.spawn(ping(pings));
+    let mut ping_task = JoinSet::new();
+    ping_task.spawn(send_pings(pings));
     let silent_intervals = AtomicU32::new(0);
     let silence = async {
         while silent_intervals.fetch_add(1, Ordering::Relaxed) < SILENT_INTERVALS_MAX {
-            time::sleep(TEST_INTERVAL).await;
+            time::sleep(PING_INTERVAL).await;
         }
     };
     let on_progress = || silent_intervals.store(0, Ordering::Relaxed);
     tokio::select! {
         biased;
-        ended = read_frames(frames, bytes_max, on_progress, deliver) => ended,
+        result = read_frames(frames, bytes_max, on_progress, deliver) => result,
         () = silence => Err(timed_out()),
     }
 }
 
-async fn ping(mut socket: impl AsyncWrite + Unpin) -> io::Result<Infallible> {
+async fn send_pings(mut socket: impl AsyncWrite + Unpin) -> io::Result<Infallible> {
     loop {
         socket.write_u8(PING).await?;
         socket.flush().await?;
-        time::sleep(TEST_INTERVAL).await;
+        time::sleep(PING_INTERVAL).await;
     }
 }
 
@@ -102,7 +102,7 @@ pub(crate) async fn read_frames(
     on_progress: impl Fn(),
     mut deliver: impl FnMut(Bytes) -> io::Result<()>,
 ) -> io::Result<Infallible> {
-    let (mut socket, mut turn_bytes) = (BufReader::with_capacity(BUFFER_BYTES, socket), 0);
+    let (mut socket, mut bytes_since_yield) = (BufReader::with_capacity(BUFFER_BYTES, socket), 0);
     loop {
         let length = socket.read_u32().await?;
         on_progress();
@@ -111,8 +111,8 @@ pub(crate) async fn read_frames(
         }
         let length = length as usize;
         if length > bytes_max {
-            let why = format!("a frame has {length} bytes, and the limit is {bytes_max}");
-            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+            let message = format!("a frame has {length} bytes, and the limit is {bytes_max}");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         let mut frame = Vec::with_capacity(length).limit(length);
         while frame.has_remaining_mut() {
@@ -122,10 +122,10 @@ pub(crate) async fn read_frames(
             on_progress();
         }
         deliver(frame.into_inner().into())?;
-        turn_bytes += length;
-        if turn_bytes >= BATCH_BYTES_MAX {
+        bytes_since_yield += length;
+        if bytes_since_yield >= BATCH_BYTES_MAX {
             // The other lanes share this thread.
-            turn_bytes = 0;
+            bytes_since_yield = 0;
             yield_now().await;
         }
     }

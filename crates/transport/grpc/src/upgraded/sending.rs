@@ -19,7 +19,7 @@ use futures_util::{FutureExt, StreamExt, TryFutureExt, future};
 use hyper::client::conn::http1;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use links::{BATCH_BYTES_MAX, Outgoing};
+use links::{BATCH_BYTES_MAX, QueueReader};
 use parking_lot::Mutex;
 use tls::Stream;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, WriteHalf};
@@ -30,7 +30,7 @@ use transport::Lane;
 use urls::Target;
 
 use super::{PATH, PONG, timed_out, upgrade_headers};
-use crate::link::{PeerLink, TEST_INTERVAL, TEST_TIMEOUT, connector, lane_request};
+use crate::link::{GrpcLink, PING_INTERVAL, PING_TIMEOUT, connector_for, lane_request};
 
 /// The most bytes that a thread writes when it queues a frame: some ten microseconds with TLS.
 const INLINE_BYTES_MAX: usize = 64 << 10;
@@ -39,18 +39,18 @@ const INLINE_BYTES_MAX: usize = 64 << 10;
 const COPIED_BYTES_MAX: usize = 2 << 10;
 
 /// The most pieces in one write. A batch with more takes several system calls.
-const PIECES_MAX: usize = 16;
+const IO_SLICES_MAX: usize = 16;
 
 /// Opens a connection for the lane, and upgrades it.
-pub(crate) async fn connect(line: &PeerLink, lane: Lane) -> Result<TokioIo<Upgraded>, BoxError> {
-    let url = line.url().ok_or("the peer has no URL")?;
-    let Target { uri, socket } = Target::parse(url, false).map_err(|why| why.to_string())?;
+pub(crate) async fn connect(link: &GrpcLink, lane: Lane) -> Result<TokioIo<Upgraded>, BoxError> {
+    let url = link.url().ok_or("the peer has no URL")?;
+    let Target { uri, socket } = Target::parse(url, false).map_err(|error| error.to_string())?;
     let uri: Uri = uri.parse()?;
     let host = uri.authority().ok_or("the peer's URL has no host")?.as_str();
     let mut request = Request::get(PATH).header(header::HOST, host).body(Body::empty())?;
-    request.headers_mut().extend(lane_request(line, lane, ()).into_parts().0.into_headers());
+    request.headers_mut().extend(lane_request(link, lane, ()).into_parts().0.into_headers());
     request.headers_mut().extend(upgrade_headers());
-    let socket = connector(&line.local.dialer.http1, url, socket).call(uri).await?;
+    let socket = connector_for(&link.local.dialer.http1, url, socket).call(uri).await?;
     // Without the box, the compiler cannot show that this future is `Send`.
     upgrade(socket, request).boxed().await
 }
@@ -68,7 +68,7 @@ async fn upgrade(
 }
 
 /// Only answers pings until the event has happened.
-pub(crate) async fn idle_until<T>(
+pub(crate) async fn pong_until<T>(
     socket: &mut impl Stream,
     event: impl Future<Output = T>,
 ) -> io::Result<T> {
@@ -86,36 +86,42 @@ pub(crate) async fn idle_until<T>(
 /// Writes the frames until the connection ends.
 pub(crate) async fn send(
     socket: impl Stream + 'static,
-    frames: Outgoing,
+    frames: QueueReader,
 ) -> io::Result<Infallible> {
     let (mut pings, socket) = tokio::io::split(socket);
     let task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
     let writer = Arc::new_cyclic(|writer| {
         let on_frame = Arc::new(WriteOnWake { writer: Weak::clone(writer), task }).into();
-        Mutex::new(FrameWriter { socket, frames, on_frame, unsent: VecDeque::new(), error: None })
+        Mutex::new(UpgradedWriter {
+            socket,
+            frames,
+            on_frame,
+            unsent: VecDeque::new(),
+            error: None,
+        })
     });
     loop {
         tokio::select! {
-            ended = send_in_turns(&writer) => return ended,
-            ping = time::timeout(TEST_INTERVAL + TEST_TIMEOUT, pings.read_u8()) => {
+            result = send_with_yields(&writer) => return result,
+            ping = time::timeout(PING_INTERVAL + PING_TIMEOUT, pings.read_u8()) => {
                 ping.map_err(|_| timed_out())??;
-                writer.lock().answer_ping();
+                writer.lock().queue_pong();
             }
         }
     }
 }
 
 /// All lanes share one thread, and a peer that catches up must not delay the others' responses.
-async fn send_in_turns(writer: &Mutex<FrameWriter<impl Stream>>) -> io::Result<Infallible> {
+async fn send_with_yields(writer: &Mutex<UpgradedWriter<impl Stream>>) -> io::Result<Infallible> {
     loop {
         poll_fn(|context| writer.lock().poll_send(context, BATCH_BYTES_MAX)).await?;
         yield_now().await;
     }
 }
 
-struct FrameWriter<S> {
+struct UpgradedWriter<S> {
     socket: WriteHalf<S>,
-    frames: Outgoing,
+    frames: QueueReader,
     /// The waker for `frames`. It is registered only while all earlier frames are written.
     on_frame: Waker,
     /// The rest of one batch. No piece is empty.
@@ -126,7 +132,7 @@ struct FrameWriter<S> {
 
 /// A waker that writes the queued frames itself.
 struct WriteOnWake<S> {
-    writer: Weak<Mutex<FrameWriter<S>>>,
+    writer: Weak<Mutex<UpgradedWriter<S>>>,
     task: Waker,
 }
 
@@ -144,7 +150,7 @@ impl<S: Stream> Wake for WriteOnWake<S> {
     }
 }
 
-impl<S: Stream> FrameWriter<S> {
+impl<S: Stream> UpgradedWriter<S> {
     /// Writes batches until the queue is empty or the socket is full. Is ready once it has taken
     /// more than `bytes_max`, and must then be called again.
     fn poll_send(&mut self, task: &mut Context<'_>, bytes_max: usize) -> Poll<io::Result<()>> {
@@ -179,30 +185,30 @@ impl<S: Stream> FrameWriter<S> {
 
     fn poll_write(&mut self, task: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.unsent.is_empty() {
-            let mut slices = [IoSlice::new(&[]); PIECES_MAX];
-            for (slice, piece) in slices.iter_mut().zip(&self.unsent) {
-                *slice = IoSlice::new(piece);
+            let mut slices = [IoSlice::new(&[]); IO_SLICES_MAX];
+            for (slice, buffer) in slices.iter_mut().zip(&self.unsent) {
+                *slice = IoSlice::new(buffer);
             }
             let socket = Pin::new(&mut self.socket);
-            let mut written = ready!(match &slices[..self.unsent.len().min(PIECES_MAX)] {
+            let mut written = ready!(match &slices[..self.unsent.len().min(IO_SLICES_MAX)] {
                 [only] => socket.poll_write(task, only),
                 several => socket.poll_write_vectored(task, several),
             })?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            while let Some(piece) = self.unsent.pop_front_if(|piece| piece.len() <= written) {
-                written -= piece.len();
+            while let Some(buffer) = self.unsent.pop_front_if(|buffer| buffer.len() <= written) {
+                written -= buffer.len();
             }
-            if let Some(piece) = self.unsent.front_mut() {
-                piece.advance(written);
+            if let Some(buffer) = self.unsent.front_mut() {
+                buffer.advance(written);
             }
         }
         Pin::new(&mut self.socket).poll_flush(task)
     }
 
     /// Any bytes serve as an answer, so this adds none while some wait.
-    fn answer_ping(&mut self) {
+    fn queue_pong(&mut self) {
         if self.unsent.is_empty() {
             self.unsent.push_back(Bytes::copy_from_slice(&PONG.to_be_bytes()));
         }

@@ -5,52 +5,52 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use links::Queue;
+use links::LaneQueue;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::{JoinHandle, unconstrained, yield_now};
 use tokio::time::advance;
 
 use super::receiving::receive;
-use super::{idle_until, send};
-use crate::link::TEST_INTERVAL;
+use super::{pong_until, send};
+use crate::link::PING_INTERVAL;
 
 const BYTES_MAX: usize = 300_000;
 
 /// Advances the clock by so many intervals between pings, in steps after which the tasks run.
-async fn pass_intervals(count: u32) {
+async fn advance_ping_intervals(count: u32) {
     for _ in 0..20 * count {
-        advance(TEST_INTERVAL / 20).await;
+        advance(PING_INTERVAL / 20).await;
     }
 }
 
-fn sender(socket: DuplexStream) -> (Arc<Queue>, JoinHandle<ErrorKind>) {
-    let queue = Arc::<Queue>::default();
-    let task = tokio::spawn(send(socket, queue.outgoing()).map(|Err(error)| error.kind()));
+fn spawn_sender(socket: DuplexStream) -> (Arc<LaneQueue>, JoinHandle<ErrorKind>) {
+    let queue = Arc::<LaneQueue>::default();
+    let task = tokio::spawn(send(socket, queue.new_reader()).map(|Err(error)| error.kind()));
     (queue, task)
 }
 
-fn receiver(socket: DuplexStream) -> (UnboundedReceiver<Bytes>, JoinHandle<ErrorKind>) {
+fn spawn_receiver(socket: DuplexStream) -> (UnboundedReceiver<Bytes>, JoinHandle<ErrorKind>) {
     let (delivered, frames) = unbounded_channel();
     let deliver = move |frame| delivered.send(frame).map_err(io::Error::other);
     (frames, tokio::spawn(receive(socket, BYTES_MAX, deliver).map(|Err(error)| error.kind())))
 }
 
 #[tokio::test(start_paused = true)]
-async fn frames_of_any_length_arrive_in_order_through_partial_writes_and_idle_times() {
-    for (seed, room) in [(1, 61), (2, 5_000), (3, 1 << 20)] {
+async fn frames_of_any_length_arrive_in_order_despite_partial_writes_and_idle_periods() {
+    for (seed, capacity) in [(1, 61), (2, 5_000), (3, 1 << 20)] {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let (near, far) = duplex(room);
-        let ((queue, _), (mut frames, _)) = (sender(near), receiver(far));
-        let noise: Bytes = (0..BYTES_MAX).map(|_| rng.u8(..)).collect();
+        let (near, far) = duplex(capacity);
+        let ((queue, _), (mut frames, _)) = (spawn_sender(near), spawn_receiver(far));
+        let random_bytes: Bytes = (0..BYTES_MAX).map(|_| rng.u8(..)).collect();
         for count in 1..30 {
-            let frame = |_| noise.slice(BYTES_MAX - (BYTES_MAX >> rng.usize(..20))..);
+            let frame = |_| random_bytes.slice(BYTES_MAX - (BYTES_MAX >> rng.usize(..20))..);
             let sent: Vec<Bytes> = (0..count).map(frame).collect();
             assert!(sent.iter().all(|frame| queue.push(frame.clone())));
             for frame in sent {
                 assert!(frames.recv().await == Some(frame), "seed {seed}, {count} frames");
             }
-            pass_intervals(rng.u32(..10)).await;
+            advance_ping_intervals(rng.u32(..10)).await;
         }
     }
 }
@@ -58,7 +58,7 @@ async fn frames_of_any_length_arrive_in_order_through_partial_writes_and_idle_ti
 #[tokio::test(start_paused = true)]
 async fn the_thread_that_queues_a_frame_writes_it_only_if_it_is_short() {
     let (near, mut far) = duplex(1 << 20);
-    let (queue, _) = sender(near);
+    let (queue, _) = spawn_sender(near);
     yield_now().await;
     let mut written = Vec::new();
     for frame in [Bytes::from("short"), vec![0; BYTES_MAX].into()] {
@@ -70,9 +70,9 @@ async fn the_thread_that_queues_a_frame_writes_it_only_if_it_is_short() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_task_writes_its_frames_too() {
+async fn inline_writes_ignore_the_coop_budget_of_the_queuing_task() {
     let (near, mut far) = duplex(1 << 20);
-    let (queue, _) = sender(near);
+    let (queue, _) = spawn_sender(near);
     yield_now().await;
     assert!((0..1_000).all(|_| queue.push(Bytes::new())));
     let read = unconstrained(far.read(&mut [0; 8_000])).now_or_never();
@@ -82,18 +82,18 @@ async fn a_busy_task_writes_its_frames_too() {
 #[tokio::test(start_paused = true)]
 async fn each_end_closes_the_connection_to_a_silent_peer() {
     let ((one, _silent), (other, _silent_too)) = (duplex(100), duplex(100));
-    assert_eq!(sender(one).1.await.unwrap(), ErrorKind::TimedOut);
-    assert_eq!(receiver(other).1.await.unwrap(), ErrorKind::TimedOut);
+    assert_eq!(spawn_sender(one).1.await.unwrap(), ErrorKind::TimedOut);
+    assert_eq!(spawn_receiver(other).1.await.unwrap(), ErrorKind::TimedOut);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_frame_may_arrive_late_and_slowly() {
+async fn an_idle_or_slow_sender_does_not_time_out() {
     let (mut near, far) = duplex(100);
-    let (mut frames, _) = receiver(far);
-    idle_until(&mut near, pass_intervals(10)).await.unwrap();
+    let (mut frames, _) = spawn_receiver(far);
+    pong_until(&mut near, advance_ping_intervals(10)).await.unwrap();
     near.write_u32(10).await.unwrap();
     for _ in 0..10 {
-        pass_intervals(1).await;
+        advance_ping_intervals(1).await;
         near.write_u8(7).await.unwrap();
     }
     assert_eq!(frames.recv().await.unwrap(), [7; 10][..]);
@@ -105,7 +105,7 @@ async fn a_frame_that_is_incomplete_or_too_long_is_not_delivered() {
         let (mut near, far) = duplex(100);
         near.write_all(&[length.to_be_bytes(), *b"half"].concat()).await.unwrap();
         drop(near);
-        let (mut frames, ended) = receiver(far);
-        assert_eq!((ended.await.unwrap(), frames.recv().await), (kind, None));
+        let (mut frames, task) = spawn_receiver(far);
+        assert_eq!((task.await.unwrap(), frames.recv().await), (kind, None));
     }
 }

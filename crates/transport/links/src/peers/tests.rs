@@ -5,25 +5,25 @@ use super::*;
 use crate::{CALL_TIMEOUT, SNAPSHOT_BYTES_PER_SECOND};
 
 const CLUSTER: ClusterId = ClusterId(1);
-const OWN: NodeId = NodeId(1_000);
-const LATE: NodeId = NodeId(1_001);
+const LOCAL: NodeId = NodeId(1_000);
+const NEWCOMER: NodeId = NodeId(1_001);
 
 /// Makes no connection.
-struct Idle;
+struct NoopDialer;
 
-impl Dialer for Idle {
-    type Kept = ();
+impl Dialer for NoopDialer {
+    type ConnectionState = ();
 }
 
-fn caller(from: NodeId) -> Introduction {
-    Introduction { cluster: CLUSTER, from, to: OWN, urls: vec![format!("memory://{from}")] }
+fn hello_from(from: NodeId) -> PeerHello {
+    PeerHello { cluster: CLUSTER, from, to: LOCAL, urls: vec![format!("memory://{from}")] }
 }
 
 /// A table with the most strangers. None of them has a stream.
-fn full(connect_timeout: Duration) -> (Peers<Idle>, Vec<NodeId>) {
+fn full_table(connect_timeout: Duration) -> (PeerTable<NoopDialer>, Vec<NodeId>) {
     let options = Options {
         cluster: CLUSTER,
-        id: OWN,
+        id: LOCAL,
         urls: Vec::new(),
         frame_bytes_max: 1,
         call_timeout: CALL_TIMEOUT,
@@ -31,29 +31,30 @@ fn full(connect_timeout: Duration) -> (Peers<Idle>, Vec<NodeId>) {
         snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
         local_address: None,
     };
-    let (runtime, sink, meters) = (Handle::current(), Recorder::new(), Meters::default());
-    let peers = Peers::new(LocalMember { options, dialer: Idle, runtime, sink, meters }, |_| {});
-    let strangers: Vec<NodeId> = (1..=STRANGERS_MAX as u64).map(NodeId).collect();
-    for id in &strangers {
-        assert_eq!(peers.admit(&caller(*id)), Ok(()));
+    let (runtime, sink, meters) = (Handle::current(), Recorder::new(), TrafficMeters::default());
+    let peers =
+        PeerTable::new(LocalMember { options, dialer: NoopDialer, runtime, sink, meters }, |_| {});
+    let unlisted: Vec<NodeId> = (1..=UNLISTED_MAX as u64).map(NodeId).collect();
+    for id in &unlisted {
+        assert_eq!(peers.admit(&hello_from(*id)), Ok(()));
     }
-    (peers, strangers)
+    (peers, unlisted)
 }
 
 #[tokio::test]
-async fn a_stranger_keeps_its_place_while_it_may_connect() {
-    let (peers, _) = full(Duration::from_secs(3600));
-    assert_eq!(peers.admit(&caller(LATE)), Err(Refusal::Unknown));
+async fn an_unlisted_member_is_not_evicted_within_the_connect_timeout() {
+    let (peers, _) = full_table(Duration::from_secs(3600));
+    assert_eq!(peers.admit(&hello_from(NEWCOMER)), Err(HelloRejection::UnknownSender));
 }
 
 #[tokio::test]
-async fn only_a_stranger_without_streams_makes_room() {
-    let (peers, strangers) = full(Duration::ZERO);
-    let open = |id: &NodeId| peers.get(*id).unwrap().line.count_incoming();
-    let mut streams: Vec<_> = strangers.iter().map(open).collect();
-    assert_eq!(peers.admit(&caller(LATE)), Err(Refusal::Unknown));
+async fn only_an_unlisted_member_without_streams_is_evicted() {
+    let (peers, unlisted) = full_table(Duration::ZERO);
+    let open_stream = |id: &NodeId| peers.get(*id).unwrap().link.track_incoming();
+    let mut streams: Vec<_> = unlisted.iter().map(open_stream).collect();
+    assert_eq!(peers.admit(&hello_from(NEWCOMER)), Err(HelloRejection::UnknownSender));
     drop(streams.remove(0));
-    assert_eq!(peers.admit(&caller(LATE)), Ok(()));
-    assert!(peers.get(strangers[0]).is_none() && peers.traffic(strangers[0]).is_none());
-    assert!(strangers[1..].iter().all(|id| peers.get(*id).is_some()));
+    assert_eq!(peers.admit(&hello_from(NEWCOMER)), Ok(()));
+    assert!(peers.get(unlisted[0]).is_none() && peers.traffic(unlisted[0]).is_none());
+    assert!(unlisted[1..].iter().all(|id| peers.get(*id).is_some()));
 }

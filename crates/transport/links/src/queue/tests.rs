@@ -3,40 +3,42 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
 
-use super::{BATCH_BYTES_MAX, BATCH_FRAMES_MAX, FRAMES_MAX, LANE_BYTES_MAX, Outgoing, Queue};
+use super::{
+    BATCH_BYTES_MAX, BATCH_FRAMES_MAX, FRAMES_MAX, LANE_BYTES_MAX, LaneQueue, QueueReader,
+};
 
-fn next(outgoing: &mut Outgoing) -> Option<Option<usize>> {
-    outgoing.next().now_or_never().map(|batch| batch.map(|batch| batch.len()))
+fn next_batch_len(reader: &mut QueueReader) -> Option<Option<usize>> {
+    reader.next().now_or_never().map(|batch| batch.map(|batch| batch.len()))
 }
 
 #[test]
-fn many_small_frames_go_together() {
-    let queue = Arc::new(Queue::default());
-    let mut outgoing = queue.outgoing();
-    assert_eq!(next(&mut outgoing), None, "an empty queue has nothing yet");
+fn small_frames_are_batched() {
+    let queue = Arc::new(LaneQueue::default());
+    let mut reader = queue.new_reader();
+    assert_eq!(next_batch_len(&mut reader), None, "an empty queue has nothing yet");
     for _ in 0..=BATCH_FRAMES_MAX {
         assert!(queue.push(Bytes::from_static(b"small")));
     }
-    assert_eq!(next(&mut outgoing), Some(Some(BATCH_FRAMES_MAX)));
-    assert_eq!(next(&mut outgoing), Some(Some(1)));
-    assert_eq!(next(&mut outgoing), None);
+    assert_eq!(next_batch_len(&mut reader), Some(Some(BATCH_FRAMES_MAX)));
+    assert_eq!(next_batch_len(&mut reader), Some(Some(1)));
+    assert_eq!(next_batch_len(&mut reader), None);
 }
 
 #[test]
-fn a_large_frame_goes_alone() {
-    let queue = Arc::new(Queue::default());
-    let mut outgoing = queue.outgoing();
+fn a_large_frame_forms_its_own_batch() {
+    let queue = Arc::new(LaneQueue::default());
+    let mut reader = queue.new_reader();
     for size in [1, BATCH_BYTES_MAX + 1, 1, 1] {
         assert!(queue.push(Bytes::from(vec![0; size])));
     }
-    assert_eq!(next(&mut outgoing), Some(Some(1)));
-    assert_eq!(next(&mut outgoing), Some(Some(1)));
-    assert_eq!(next(&mut outgoing), Some(Some(2)));
+    assert_eq!(next_batch_len(&mut reader), Some(Some(1)));
+    assert_eq!(next_batch_len(&mut reader), Some(Some(1)));
+    assert_eq!(next_batch_len(&mut reader), Some(Some(2)));
 }
 
 #[test]
-fn a_full_queue_takes_nothing_until_it_is_emptied() {
-    let queue = Queue::default();
+fn a_full_queue_rejects_frames_until_it_is_cleared() {
+    let queue = LaneQueue::default();
     for _ in 0..FRAMES_MAX {
         assert!(queue.push(Bytes::new()));
     }
@@ -49,14 +51,14 @@ fn a_full_queue_takes_nothing_until_it_is_emptied() {
 }
 
 #[test]
-fn a_lost_connection_takes_no_frames_of_the_next() {
-    let queue = Arc::new(Queue::default());
-    let mut lost = queue.outgoing();
-    assert_eq!(next(&mut lost), None);
-    let mut outgoing = queue.outgoing();
+fn a_replaced_reader_gets_no_more_frames() {
+    let queue = Arc::new(LaneQueue::default());
+    let mut old_reader = queue.new_reader();
+    assert_eq!(next_batch_len(&mut old_reader), None);
+    let mut reader = queue.new_reader();
     assert!(queue.push(Bytes::from_static(b"frame")));
-    assert_eq!(next(&mut lost), Some(None));
-    assert_eq!(next(&mut outgoing), Some(Some(1)));
+    assert_eq!(next_batch_len(&mut old_reader), Some(None));
+    assert_eq!(next_batch_len(&mut reader), Some(Some(1)));
     assert!(queue.clear(), "what a connection has taken is lost with it");
     assert!(!queue.clear());
 }

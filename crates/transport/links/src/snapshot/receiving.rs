@@ -16,23 +16,23 @@ use tracing::{info, warn};
 use transport::{Source, UnreadableSnapshot};
 use units::NodeId;
 
-use super::{Piece, RESUME_AT, SILENCE_MAX, Sum, parse_resume_header};
+use super::{RESUME_AT, RunningChecksum, STALL_TIMEOUT, SnapshotMessage, parse_resume_header};
 use crate::{Dialer, LocalMember};
 
 /// How many snapshots are received at the same time, each from another peer. The snapshot of a new
 /// leader must not wait for that of a former one. More than four leaders during one transfer are
 /// not expected.
-const ARRIVALS_MAX: usize = 4;
+const TRANSFERS_MAX: usize = 4;
 
 /// How long an interrupted transfer is kept. Its sender may notice the interruption a minute later,
 /// and then tries to resume for another one.
-const INTERRUPTION_MAX: Duration = SILENCE_MAX.saturating_mul(2);
+const RESUME_TIMEOUT: Duration = STALL_TIMEOUT.saturating_mul(2);
 
 /// How often an interrupted transfer asks whether the sink still wants it.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-type PieceStream = BoxStream<'static, Result<Piece, UnreadableSnapshot>>;
-type VerdictSender = oneshot::Sender<Result<(), UnreadableSnapshot>>;
+type MessageStream = BoxStream<'static, Result<SnapshotMessage, UnreadableSnapshot>>;
+type TransferResultTx = oneshot::Sender<Result<(), UnreadableSnapshot>>;
 
 /// The snapshots that this member receives.
 pub struct IncomingSnapshots<D> {
@@ -49,7 +49,7 @@ struct TransferHandle {
 }
 
 enum TransferCommand {
-    Resume { offset: u64, pieces: PieceStream, verdict: VerdictSender },
+    Resume { offset: u64, messages: MessageStream, result_tx: TransferResultTx },
     Abort,
 }
 
@@ -68,23 +68,25 @@ impl<D: Dialer> IncomingSnapshots<D> {
     pub async fn receive(
         &self,
         from: NodeId,
-        mut pieces: PieceStream,
+        mut messages: MessageStream,
     ) -> Result<(), UnreadableSnapshot> {
-        let Piece::Header(header) = next_piece(Some(&mut pieces)).await? else {
+        let SnapshotMessage::Header(header) = next_message(Some(&mut messages)).await? else {
             return Err(UnreadableSnapshot("the snapshot does not begin with a header".to_owned()));
         };
-        let (verdict, decided) = oneshot::channel();
-        let ended = || UnreadableSnapshot("the receiver does not have this transfer".to_owned());
+        let (result_tx, result_rx) = oneshot::channel();
+        let no_transfer =
+            || UnreadableSnapshot("the receiver does not have this transfer".to_owned());
         if let Some((offset, header)) = parse_resume_header(&header) {
             let transfer = self.transfers.lock().get(&from).cloned();
-            let transfer = transfer.filter(|it| it.header == header).ok_or_else(ended)?;
-            let command = TransferCommand::Resume { offset, pieces, verdict };
-            transfer.commands.send(command).await.map_err(|_| ended())?;
+            let transfer =
+                transfer.filter(|candidate| candidate.header == header).ok_or_else(no_transfer)?;
+            let command = TransferCommand::Resume { offset, messages, result_tx };
+            transfer.commands.send(command).await.map_err(|_| no_transfer())?;
         } else {
             self.abort_interrupted().await;
-            self.begin(from, header, pieces, verdict)?;
+            self.start_transfer(from, header, messages, result_tx)?;
         }
-        decided.await.map_err(|_| ended())?
+        result_rx.await.map_err(|_| no_transfer())?
     }
 
     /// Like [`receive`](Self::receive), for a protocol that sends neither length nor checksum. The
@@ -99,11 +101,15 @@ impl<D: Dialer> IncomingSnapshots<D> {
         header: Bytes,
         content: BoxStream<'static, Result<Bytes, UnreadableSnapshot>>,
     ) -> Result<(), UnreadableSnapshot> {
-        let pieces = Summing { sum: Sum::of_header(&header), header: Some(header), content };
-        let pieces = stream::try_unfold(pieces, |mut pieces| async {
-            Ok(pieces.next_piece().await?.map(|piece| (piece, pieces)))
+        let messages = ChecksumAdapter {
+            received: RunningChecksum::new(&header),
+            header: Some(header),
+            content,
+        };
+        let messages = stream::try_unfold(messages, |mut messages| async {
+            Ok(messages.next_message().await?.map(|message| (message, messages)))
         });
-        self.receive(from, pieces.boxed()).await
+        self.receive(from, messages.boxed()).await
     }
 
     /// A sink may store only one snapshot, and a new one must not wait for a sender that is gone.
@@ -117,95 +123,104 @@ impl<D: Dialer> IncomingSnapshots<D> {
         }
     }
 
-    fn begin(
+    fn start_transfer(
         &self,
         from: NodeId,
         header: Bytes,
-        pieces: PieceStream,
-        verdict: VerdictSender,
+        messages: MessageStream,
+        result_tx: TransferResultTx,
     ) -> Result<(), UnreadableSnapshot> {
         let mut transfers = self.transfers.lock();
         transfers.retain(|_, transfer| !transfer.commands.is_closed());
-        if transfers.len() == ARRIVALS_MAX || transfers.contains_key(&from) {
+        if transfers.len() == TRANSFERS_MAX || transfers.contains_key(&from) {
             return Err(UnreadableSnapshot(format!(
-                "already receiving a snapshot from this peer, or {ARRIVALS_MAX} from other peers"
+                "already receiving a snapshot from this peer, or {TRANSFERS_MAX} from other peers"
             )));
         }
         let ((sender, commands), is_interrupted) = (mpsc::channel(1), Arc::default());
-        let mut arriving = Arriving {
+        let mut source = IncomingSource {
             local: Arc::clone(&self.local),
-            sum: Sum::of_header(&header),
+            received: RunningChecksum::new(&header),
             header: header.clone(),
-            pieces: Some(pieces),
-            verdict,
+            messages: Some(messages),
+            result_tx,
             commands,
             is_interrupted: Arc::clone(&is_interrupted),
-            is_whole: false,
+            is_complete: false,
         };
         transfers.insert(from, TransferHandle { header, commands: sender, is_interrupted });
         self.local.runtime.spawn_blocking(move || {
-            let taken = take_in(from, &mut arriving);
-            if taken.is_err() {
-                arriving.local.meters.of(from).broken();
+            let result = run_sink(from, &mut source);
+            if result.is_err() {
+                source.local.meters.for_peer(from).record_receive_failure();
             }
             // The peer may send its next snapshot as soon as it has the verdict.
-            drop(arriving.commands);
+            drop(source.commands);
             // The connection may be gone.
-            drop(arriving.verdict.send(taken));
+            drop(source.result_tx.send(result));
         });
         Ok(())
     }
 }
 
 /// Makes pieces of a snapshot that arrives without them.
-struct Summing {
+struct ChecksumAdapter {
     header: Option<Bytes>,
     content: BoxStream<'static, Result<Bytes, UnreadableSnapshot>>,
-    sum: Sum,
+    received: RunningChecksum,
 }
 
-impl Summing {
-    async fn next_piece(&mut self) -> Result<Option<Piece>, UnreadableSnapshot> {
+impl ChecksumAdapter {
+    async fn next_message(&mut self) -> Result<Option<SnapshotMessage>, UnreadableSnapshot> {
         if let Some(header) = self.header.take() {
-            return Ok(Some(Piece::Header(header)));
+            return Ok(Some(SnapshotMessage::Header(header)));
         }
         let Some(content) = self.content.next().await.transpose()? else {
-            return Ok(Some(Piece::End { bytes: self.sum.bytes, checksum: self.sum.checksum }));
+            return Ok(Some(SnapshotMessage::End {
+                bytes: self.received.bytes,
+                checksum: self.received.checksum,
+            }));
         };
-        self.sum.add(&content);
-        Ok(Some(Piece::Content(content)))
+        self.received.update(&content);
+        Ok(Some(SnapshotMessage::Content(content)))
     }
 }
 
-fn take_in<D: Dialer>(from: NodeId, arriving: &mut Arriving<D>) -> Result<(), UnreadableSnapshot> {
-    let local = Arc::clone(&arriving.local);
-    let (node, began) = (local.options.id, Instant::now());
+fn run_sink<D: Dialer>(
+    from: NodeId,
+    source: &mut IncomingSource<D>,
+) -> Result<(), UnreadableSnapshot> {
+    let local = Arc::clone(&source.local);
+    let (local_id, start) = (local.options.id, Instant::now());
     info!(
-        "local-member-id" = %node,
+        "local-member-id" = %local_id,
         "remote-snapshot-sender-id" = %from,
         "receiving database snapshot"
     );
-    let taken = local.sink.snapshot(from, arriving.header.clone(), arriving);
-    local.meters.of(from).received(usize::try_from(arriving.sum.bytes).unwrap_or(usize::MAX));
-    match taken {
+    let result = local.sink.snapshot(from, source.header.clone(), source);
+    local
+        .meters
+        .for_peer(from)
+        .record_received(usize::try_from(source.received.bytes).unwrap_or(usize::MAX));
+    match result {
         // The checksum is in the last piece. A sink that stops earlier has accepted unchecked
         // content.
-        Ok(()) if !arriving.is_whole => {
+        Ok(()) if !source.is_complete => {
             Err(UnreadableSnapshot("the receiver did not read the snapshot to its end".to_owned()))
         }
         Ok(()) => {
             info!(
-                "local-member-id" = %node,
+                "local-member-id" = %local_id,
                 "remote-snapshot-sender-id" = %from,
-                "incoming-snapshot-size-bytes" = arriving.sum.bytes,
-                "download-took" = ?began.elapsed(),
+                "incoming-snapshot-size-bytes" = source.received.bytes,
+                "download-took" = ?start.elapsed(),
                 "received and saved database snapshot"
             );
             Ok(())
         }
         Err(error) => {
             warn!(
-                "local-member-id" = %node,
+                "local-member-id" = %local_id,
                 "remote-snapshot-sender-id" = %from,
                 "error" = error.0,
                 "failed to save incoming database snapshot"
@@ -216,89 +231,94 @@ fn take_in<D: Dialer>(from: NodeId, arriving: &mut Arriving<D>) -> Result<(), Un
 }
 
 /// Never returns without a stream.
-async fn next_piece(pieces: Option<&mut PieceStream>) -> Result<Piece, UnreadableSnapshot> {
-    let Some(pieces) = pieces else { return pending().await };
-    let reason = match time::timeout(SILENCE_MAX, pieces.next()).await {
-        Ok(Some(piece)) => return piece,
+async fn next_message(
+    messages: Option<&mut MessageStream>,
+) -> Result<SnapshotMessage, UnreadableSnapshot> {
+    let Some(messages) = messages else { return pending().await };
+    let reason = match time::timeout(STALL_TIMEOUT, messages.next()).await {
+        Ok(Some(message)) => return message,
         Ok(None) => "the snapshot ended before it was complete".to_owned(),
-        Err(_) => format!("the sender sent nothing for {} s", SILENCE_MAX.as_secs()),
+        Err(_) => format!("the sender sent nothing for {} s", STALL_TIMEOUT.as_secs()),
     };
     Err(UnreadableSnapshot(reason))
 }
 
 /// The source of a snapshot that is being received.
-struct Arriving<D> {
+struct IncomingSource<D> {
     local: Arc<LocalMember<D>>,
     header: Bytes,
     /// `None` while the transfer is interrupted.
-    pieces: Option<PieceStream>,
+    messages: Option<MessageStream>,
     /// Leads to the newest connection.
-    verdict: VerdictSender,
+    result_tx: TransferResultTx,
     commands: mpsc::Receiver<TransferCommand>,
     is_interrupted: Arc<AtomicBool>,
-    sum: Sum,
+    received: RunningChecksum,
     /// Whether the end has arrived and its length and checksum are right.
-    is_whole: bool,
+    is_complete: bool,
 }
 
-impl<D: Dialer> Arriving<D> {
+impl<D: Dialer> IncomingSource<D> {
     /// The next piece, from the current connection or from one that resumes it.
-    async fn resumed_piece(&mut self) -> Result<Piece, UnreadableSnapshot> {
-        let (began, mut cause) = (Instant::now(), None);
+    async fn next_or_resume(&mut self) -> Result<SnapshotMessage, UnreadableSnapshot> {
+        let (start, mut cause) = (Instant::now(), None);
         loop {
-            let is_interrupted = self.pieces.is_none();
+            let is_interrupted = self.messages.is_none();
             self.is_interrupted.store(is_interrupted, Ordering::Relaxed);
             let is_wanted = || self.local.sink.resumes_snapshot(&self.header);
-            if is_interrupted && (began.elapsed() >= INTERRUPTION_MAX || !is_wanted()) {
+            if is_interrupted && (start.elapsed() >= RESUME_TIMEOUT || !is_wanted()) {
                 break;
             }
             // A timer on this thread would panic if the runtime shut down. A task is cancelled.
-            let pause = async { self.local.runtime.spawn(time::sleep(CHECK_INTERVAL)).await };
+            let tick = async { self.local.runtime.spawn(time::sleep(CHECK_INTERVAL)).await };
             tokio::select! {
-                piece = next_piece(self.pieces.as_mut()) => match piece {
-                    Ok(piece) => return Ok(piece),
-                    Err(error) => (self.pieces, cause) = (None, Some(error)),
+                message = next_message(self.messages.as_mut()) => match message {
+                    Ok(message) => return Ok(message),
+                    Err(error) => (self.messages, cause) = (None, Some(error)),
                 },
                 command = self.commands.recv() => match command {
-                    Some(TransferCommand::Resume { offset, pieces, verdict }) => {
-                        self.resume(offset, pieces, verdict);
+                    Some(TransferCommand::Resume { offset, messages, result_tx }) => {
+                        self.resume(offset, messages, result_tx);
                     }
                     Some(TransferCommand::Abort) | None => break,
                 },
-                paused = pause, if is_interrupted => if paused.is_err() { break },
+                ticked = tick, if is_interrupted => if ticked.is_err() { break },
             }
         }
         Err(cause.unwrap_or_else(|| UnreadableSnapshot("the connection was lost".to_owned())))
     }
 
-    fn resume(&mut self, offset: u64, pieces: PieceStream, verdict: VerdictSender) {
-        if offset == self.sum.bytes {
-            (self.pieces, self.verdict) = (Some(pieces), verdict);
+    fn resume(&mut self, offset: u64, messages: MessageStream, result_tx: TransferResultTx) {
+        if offset == self.received.bytes {
+            (self.messages, self.result_tx) = (Some(messages), result_tx);
         } else {
             // More content from the old connection would outdate the response.
-            self.pieces = None;
+            self.messages = None;
             // If this connection is gone too, the sender asks again.
-            drop(verdict.send(Err(UnreadableSnapshot(format!("{RESUME_AT}{}", self.sum.bytes)))));
+            drop(
+                result_tx
+                    .send(Err(UnreadableSnapshot(format!("{RESUME_AT}{}", self.received.bytes)))),
+            );
         }
     }
 }
 
-impl<D: Dialer> Source for Arriving<D> {
+impl<D: Dialer> Source for IncomingSource<D> {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
-        if self.is_whole {
+        if self.is_complete {
             return Ok(None);
         }
-        match self.local.runtime.clone().block_on(self.resumed_piece())? {
-            Piece::Content(content) => {
-                self.sum.add(&content);
+        match self.local.runtime.clone().block_on(self.next_or_resume())? {
+            SnapshotMessage::Content(content) => {
+                self.received.update(&content);
                 Ok(Some(content))
             }
-            Piece::End { bytes, checksum } => {
-                self.sum.check(bytes, checksum)?;
-                self.is_whole = true;
+            SnapshotMessage::End { bytes, checksum } => {
+                self.received.verify(bytes, checksum)?;
+                self.is_complete = true;
                 Ok(None)
             }
-            Piece::Header(_) => {
+            SnapshotMessage::Header(_) => {
                 Err(UnreadableSnapshot("the sender has aborted the snapshot".to_owned()))
             }
         }

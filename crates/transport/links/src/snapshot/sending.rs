@@ -13,11 +13,14 @@ use tokio::time;
 use tracing::{info, warn};
 use transport::{Source, UnreadableSnapshot};
 
-use super::{PIECE_BYTES_MAX, Piece, RESUME_AT, SILENCE_MAX, Sum, UNKNOWN_OFFSET, resume_header};
-use crate::{Dialer, LocalMember, PeerLink, Remote};
+use super::{
+    CHUNK_BYTES_MAX, RESUME_AT, RunningChecksum, STALL_TIMEOUT, SnapshotMessage, UNKNOWN_OFFSET,
+    resume_header,
+};
+use crate::{Dialer, LocalMember, PeerLink, RemotePeer};
 
 /// How many pieces are read before the network takes them.
-const PIECES_AHEAD: usize = 2;
+const READ_AHEAD_CHUNKS: usize = 2;
 
 /// The content that is kept to be sent again. A broken connection loses at most its flow-control
 /// window of 4 MiB, and a few pieces in the buffers on each side.
@@ -27,7 +30,7 @@ const REPLAY_BYTES: u64 = 12 << 20;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A slow transfer sends at least so many pieces a second, so that it never looks silent.
-const PIECES_PER_SECOND_MIN: u64 = 4;
+const CHUNKS_PER_SECOND_MIN: u64 = 4;
 
 /// Why an attempt to send a snapshot has failed.
 #[derive(Debug, thiserror::Error)]
@@ -45,86 +48,86 @@ pub enum TransferError {
 
 /// Sends a snapshot. Reports it as not arrived if another one is being sent to this peer.
 pub(crate) fn send<D, F>(
-    remote: &Remote<D>,
-    departing: OutgoingSnapshot,
+    remote: &RemotePeer<D>,
+    snapshot: OutgoingSnapshot,
     transmit: impl Fn(Arc<PeerLink<D>>, OutgoingSnapshot) -> F + Send + 'static,
 ) where
     D: Dialer,
     F: Future<Output = Result<u64, TransferError>> + Send,
 {
-    let line = Arc::clone(&remote.line);
-    if !line.begin_snapshot() {
-        line.local.sink.snapshot_sent(line.peer.id, false);
+    let link = Arc::clone(&remote.link);
+    if !link.try_start_snapshot() {
+        link.local.sink.snapshot_sent(link.peer.id, false);
         return;
     }
     // This value exists before the task, so that the sink gets its report even if the runtime shuts
     // down before the task runs.
-    let mut departure = Departure { line, arrived: false };
+    let mut guard = TransferGuard { link, arrived: false };
     remote.spawn(async move {
-        let line = Arc::clone(&departure.line);
-        let begin = Instant::now();
-        match transmit_resuming(&line, departing, transmit).await {
+        let link = Arc::clone(&guard.link);
+        let start = Instant::now();
+        match transmit_resuming(&link, snapshot, transmit).await {
             Ok(bytes) => {
                 info!(
-                    "local-member-id" = %line.local.options.id,
-                    "remote-peer-id" = %line.peer.id,
+                    "local-member-id" = %link.local.options.id,
+                    "remote-peer-id" = %link.peer.id,
                     "bytes" = bytes,
-                    "took" = ?begin.elapsed(),
+                    "took" = ?start.elapsed(),
                     "sent database snapshot"
                 );
-                line.meter.sent(usize::try_from(bytes).unwrap_or(usize::MAX));
-                departure.arrived = true;
+                link.meter.record_sent(usize::try_from(bytes).unwrap_or(usize::MAX));
+                guard.arrived = true;
             }
             Err(reason) => {
                 warn!(
-                    "local-member-id" = %line.local.options.id,
-                    "remote-peer-id" = %line.peer.id,
+                    "local-member-id" = %link.local.options.id,
+                    "remote-peer-id" = %link.peer.id,
                     "error" = %reason,
                     "failed to send database snapshot"
                 );
-                line.meter.lost(1);
+                link.meter.record_send_failures(1);
             }
         }
-        drop(departure);
+        drop(guard);
     });
 }
 
 /// Reports to the sink, when dropped, whether a snapshot arrived. So the sink gets one report,
 /// however the transfer ends.
-struct Departure<D: Dialer> {
-    line: Arc<PeerLink<D>>,
+struct TransferGuard<D: Dialer> {
+    link: Arc<PeerLink<D>>,
     arrived: bool,
 }
 
-impl<D: Dialer> Drop for Departure<D> {
+impl<D: Dialer> Drop for TransferGuard<D> {
     fn drop(&mut self) {
         // This precedes the report, because the sink may send the next snapshot when it gets the
         // report.
-        self.line.end_snapshot();
-        self.line.local.sink.snapshot_sent(self.line.peer.id, self.arrived);
+        self.link.end_snapshot();
+        self.link.local.sink.snapshot_sent(self.link.peer.id, self.arrived);
     }
 }
 
 /// Repeats `transmit` until there is a verdict, or until the transfer has stood still for too long.
 async fn transmit_resuming<D: Dialer, F: Future<Output = Result<u64, TransferError>>>(
-    line: &Arc<PeerLink<D>>,
+    link: &Arc<PeerLink<D>>,
     mut snapshot: OutgoingSnapshot,
     transmit: impl Fn(Arc<PeerLink<D>>, OutgoingSnapshot) -> F,
 ) -> Result<u64, TransferError> {
     // The peer's last offset, and the first interruption since that has advanced.
     let (mut received, mut interruption) = (0, None::<(Instant, String)>);
     loop {
-        let reason = match transmit(Arc::clone(line), snapshot.clone()).await {
+        let reason = match transmit(Arc::clone(link), snapshot.clone()).await {
             Ok(bytes) => return Ok(bytes),
             Err(TransferError::Rejected(reason)) if snapshot.resume_at == Some(UNKNOWN_OFFSET) => {
                 let cause = interruption.as_ref().map_or("", |(_, cause)| cause);
-                let offset = reason.strip_prefix(RESUME_AT).and_then(|it| it.parse().ok());
+                let offset = reason.strip_prefix(RESUME_AT).and_then(|digits| digits.parse().ok());
                 let offset = offset.filter(|offset| *offset != UNKNOWN_OFFSET);
                 let offset = offset.ok_or_else(|| {
                     TransferError::Rejected(format!("{cause}; cannot resume: {reason}"))
                 })?;
                 info!(
-                    "remote-peer-id" = %line.peer.id,
+                    "remote-peer-id" = %link.peer.id,
                     "received-bytes" = offset,
                     "cause" = cause,
                     "resuming database snapshot"
@@ -140,7 +143,7 @@ async fn transmit_resuming<D: Dialer, F: Future<Output = Result<u64, TransferErr
             Err(error) => return Err(error),
         };
         let (since, _) = interruption.get_or_insert_with(|| (Instant::now(), reason.clone()));
-        if since.elapsed() >= SILENCE_MAX || !line.local.sink.resumes_snapshot(&snapshot.header) {
+        if since.elapsed() >= STALL_TIMEOUT || !link.local.sink.resumes_snapshot(&snapshot.header) {
             return Err(TransferError::Interrupted(reason));
         }
         snapshot.resume_at = Some(UNKNOWN_OFFSET);
@@ -158,53 +161,53 @@ pub struct OutgoingSnapshot {
 }
 
 /// Why a source was not read to its end.
-enum Break {
+enum ReadAbort {
     /// The source failed.
     Source(UnreadableSnapshot),
     /// The peer rejected the snapshot. Its verdict has the reason.
-    Unwanted,
+    Rejected,
 }
 
 impl OutgoingSnapshot {
     pub(crate) fn new(header: Bytes, source: Box<dyn Source>) -> Self {
-        let (sum, recent) = (Sum::of_header(&header), VecDeque::new());
-        let content = ReplayableSource { source, ended: None, sum, recent };
+        let (read_so_far, recent) = (RunningChecksum::new(&header), VecDeque::new());
+        let content = ReplayableSource { source, end_result: None, read_so_far, recent };
         Self { header, content: Arc::new(Mutex::new(content)), resume_at: None }
     }
 
-    /// Reads the snapshot at the configured rate while `carry` sends its pieces.
+    /// Reads the snapshot at the configured rate while `upload` sends its pieces.
     ///
-    /// `carry` returns the peer's verdict: `Ok(Ok(()))` if the peer accepted the snapshot, and
+    /// `upload` returns the peer's verdict: `Ok(Ok(()))` if the peer accepted the snapshot, and
     /// `Ok(Err(reason))` if it rejected it. It returns `Err` if there is no verdict. This function
     /// returns the length of the content.
     ///
     /// # Errors
     ///
     /// When the peer did not accept the whole snapshot.
-    pub async fn carry<D: Dialer, F>(
+    pub async fn send_with<D: Dialer, F>(
         self,
         local: &LocalMember<D>,
-        carry: impl FnOnce(mpsc::Receiver<Piece>) -> F,
+        upload: impl FnOnce(mpsc::Receiver<SnapshotMessage>) -> F,
     ) -> Result<u64, TransferError>
     where
         F: Future<Output = Result<(), TransferError>>,
     {
-        let (pieces, taken) = mpsc::channel(PIECES_AHEAD);
+        let (messages, receiver) = mpsc::channel(READ_AHEAD_CHUNKS);
         let rate = local.options.snapshot_bytes_per_second;
-        let pump = local.runtime.spawn_blocking(move || self.pump(&pieces, rate));
-        // `carry` drops the receiver when it ends. The pump then fails to send, and ends too.
-        let verdict = match carry(taken).await {
+        let reader = local.runtime.spawn_blocking(move || self.read_source(&messages, rate));
+        // `upload` drops the receiver when it ends. The pump then fails to send, and ends too.
+        let response = match upload(receiver).await {
             Ok(()) => Ok(()),
             Err(TransferError::Rejected(reason)) => Err(reason),
             Err(broken) => return Err(broken),
         };
-        let reason = match (pump.await, verdict) {
+        let reason = match (reader.await, response) {
             (Ok(Ok(bytes)), Ok(())) => return Ok(bytes),
             (Err(panic), _) => panic.to_string(),
             // If the source fails, the peer rejects the incomplete snapshot. The source's error is
             // the cause.
-            (Ok(Err(Break::Source(error))), _) => error.0,
-            (Ok(Err(Break::Unwanted)), Ok(())) => {
+            (Ok(Err(ReadAbort::Source(error))), _) => error.0,
+            (Ok(Err(ReadAbort::Rejected)), Ok(())) => {
                 "the peer accepted the snapshot before all of it was sent".to_owned()
             }
             (_, Err(reason)) => reason,
@@ -213,32 +216,40 @@ impl OutgoingSnapshot {
     }
 
     /// Reads the source to its end. Blocks, and sleeps to keep to the rate.
-    fn pump(self, pieces: &mpsc::Sender<Piece>, rate: NonZeroU64) -> Result<u64, Break> {
-        let give = |piece: Piece| pieces.blocking_send(piece).map_err(|_| Break::Unwanted);
+    fn read_source(
+        self,
+        messages: &mpsc::Sender<SnapshotMessage>,
+        rate: NonZeroU64,
+    ) -> Result<u64, ReadAbort> {
+        let send = |message: SnapshotMessage| {
+            messages.blocking_send(message).map_err(|_| ReadAbort::Rejected)
+        };
         let header = self.resume_at.map(|offset| resume_header(offset, &self.header));
-        give(Piece::Header(header.unwrap_or(self.header)))?;
+        send(SnapshotMessage::Header(header.unwrap_or(self.header)))?;
         let mut offset = self.resume_at.unwrap_or(0);
         if offset == UNKNOWN_OFFSET {
-            return Err(Break::Unwanted);
+            return Err(ReadAbort::Rejected);
         }
         loop {
             let rate = if self.content.lock().source.is_urgent() { u64::MAX } else { rate.get() };
-            let bytes_max = usize::try_from(rate / PIECES_PER_SECOND_MIN).unwrap_or(usize::MAX);
-            let began = Instant::now();
+            let bytes_max = usize::try_from(rate / CHUNKS_PER_SECOND_MIN).unwrap_or(usize::MAX);
+            let start = Instant::now();
             // The lock is not held while sending, because the next attempt may begin before the
             // broken connection has dropped its channel.
-            let piece = self.content.lock().piece_at(offset);
-            let piece = piece.map_err(|error| {
+            let message = self.content.lock().message_at(offset);
+            let message = message.map_err(|error| {
                 // The receiver must not wait for a resumption. It may be gone already.
-                drop(give(Piece::Header(Bytes::new())));
-                Break::Source(error)
+                drop(send(SnapshotMessage::Header(Bytes::new())));
+                ReadAbort::Source(error)
             })?;
-            let Piece::Content(mut content) = piece else { return give(piece).map(|()| offset) };
-            content.truncate(bytes_max.clamp(1, PIECE_BYTES_MAX));
+            let SnapshotMessage::Content(mut content) = message else {
+                return send(message).map(|()| offset);
+            };
+            content.truncate(bytes_max.clamp(1, CHUNK_BYTES_MAX));
             offset += content.len() as u64;
-            let least = Duration::from_secs_f64(content.len() as f64 / rate as f64);
-            give(Piece::Content(content))?;
-            thread::sleep(least.saturating_sub(began.elapsed()));
+            let min_duration = Duration::from_secs_f64(content.len() as f64 / rate as f64);
+            send(SnapshotMessage::Content(content))?;
+            thread::sleep(min_duration.saturating_sub(start.elapsed()));
         }
     }
 }
@@ -247,33 +258,36 @@ impl OutgoingSnapshot {
 struct ReplayableSource {
     source: Box<dyn Source>,
     /// How the source has ended. It is not read again afterwards.
-    ended: Option<Result<(), UnreadableSnapshot>>,
-    sum: Sum,
+    end_result: Option<Result<(), UnreadableSnapshot>>,
+    read_so_far: RunningChecksum,
     /// The last chunks, each with its offset.
     recent: VecDeque<(u64, Bytes)>,
 }
 
 impl ReplayableSource {
     /// Some content from this offset on, or the end.
-    fn piece_at(&mut self, offset: u64) -> Result<Piece, UnreadableSnapshot> {
-        while offset == self.sum.bytes {
-            if let Some(ended) = self.ended.clone() {
-                return ended.map(|()| Piece::End { bytes: offset, checksum: self.sum.checksum });
+    fn message_at(&mut self, offset: u64) -> Result<SnapshotMessage, UnreadableSnapshot> {
+        while offset == self.read_so_far.bytes {
+            if let Some(end_result) = self.end_result.clone() {
+                return end_result.map(|()| SnapshotMessage::End {
+                    bytes: offset,
+                    checksum: self.read_so_far.checksum,
+                });
             }
             while self.recent.get(1).is_some_and(|(next, _)| offset - next >= REPLAY_BYTES) {
                 self.recent.pop_front();
             }
             match self.source.next() {
                 Ok(Some(chunk)) => {
-                    self.sum.add(&chunk);
+                    self.read_so_far.update(&chunk);
                     self.recent.push_back((offset, chunk));
                 }
-                end => self.ended = Some(end.map(drop)),
+                end => self.end_result = Some(end.map(drop)),
             }
         }
         let content = self.recent.iter().rev().find_map(|(start, chunk)| {
             let skipped = usize::try_from(offset.checked_sub(*start)?).ok()?;
-            (skipped < chunk.len()).then(|| Piece::Content(chunk.slice(skipped..)))
+            (skipped < chunk.len()).then(|| SnapshotMessage::Content(chunk.slice(skipped..)))
         });
         content.ok_or_else(|| UnreadableSnapshot(format!("cannot resume at byte {offset}")))
     }

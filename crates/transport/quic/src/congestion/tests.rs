@@ -10,28 +10,28 @@ use tokio::net::UdpSocket;
 use tokio::runtime::Runtime;
 use tokio::time;
 
-use super::{Either, FAR};
-use crate::dialer::Dialer;
+use super::{CubicOrBbr, FAR_RTT};
+use crate::dialer::QuicDialer;
 use crate::tuning;
 use crate::wire::PROTOCOL;
 
 /// Settings with a self-signed certificate, and the folder that contains it.
-pub(crate) fn self_made() -> (TempDir, Settings) {
-    let folder = TempDir::new().expect("a folder can be created");
-    let own = tls::self_made(folder.path(), &["127.0.0.1"], 1).expect("it can be made");
-    (folder, Settings { own: Some(own), trusts_any_server: true, ..Settings::default() })
+pub(crate) fn self_signed_settings() -> (TempDir, Settings) {
+    let temp_dir = TempDir::new().expect("a folder can be created");
+    let key_pair = tls::self_made(temp_dir.path(), &["127.0.0.1"], 1).expect("it can be made");
+    (temp_dir, Settings { own: Some(key_pair), trusts_any_server: true, ..Settings::default() })
 }
 
 pub(crate) fn server_config(settings: &Settings) -> ServerConfig {
-    let secured = Acceptor::new(settings, &[PROTOCOL]).config().expect("the files are there");
-    let secured = QuicServerConfig::try_from(secured).expect("TLS 1.3 is among the versions");
-    let mut config = ServerConfig::with_crypto(Arc::new(secured));
-    config.transport_config(tuning::transport());
+    let crypto = Acceptor::new(settings, &[PROTOCOL]).config().expect("the files are there");
+    let crypto = QuicServerConfig::try_from(crypto).expect("TLS 1.3 is among the versions");
+    let mut config = ServerConfig::with_crypto(Arc::new(crypto));
+    config.transport_config(tuning::transport_config());
     config
 }
 
 /// A member that accepts all connections.
-pub(crate) fn member(settings: &Settings) -> Endpoint {
+pub(crate) fn start_server(settings: &Settings) -> Endpoint {
     let endpoint = Endpoint::server(server_config(settings), (Ipv4Addr::LOCALHOST, 0).into());
     let endpoint = endpoint.expect("a loopback port is free");
     let accepting = endpoint.clone();
@@ -47,25 +47,27 @@ pub(crate) fn member(settings: &Settings) -> Endpoint {
 }
 
 /// The address of a relay to a member. A round trip through it takes at least twice `delay`.
-async fn long_way(member: SocketAddr, delay: Duration) -> SocketAddr {
-    let near = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a loopback port is free");
-    let far = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a loopback port is free");
-    let address = near.local_addr().expect("a bound socket has one");
+async fn delaying_relay(server: SocketAddr, delay: Duration) -> SocketAddr {
+    let front_socket =
+        UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a loopback port is free");
+    let back_socket =
+        UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a loopback port is free");
+    let address = front_socket.local_addr().expect("a bound socket has one");
     tokio::spawn(async move {
-        let (mut there, mut back) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+        let (mut to_server, mut to_client) = (vec![0; 1 << 16], vec![0; 1 << 16]);
         let mut sender = None;
         // One datagram at a time is enough for a handshake.
         loop {
             tokio::select! {
-                Ok((length, from)) = near.recv_from(&mut there) => {
+                Ok((length, from)) = front_socket.recv_from(&mut to_server) => {
                     sender = Some(from);
                     time::interval_at(time::Instant::now() + delay, delay).tick().await;
-                    far.send_to(&there[..length], member).await.expect("the member is there");
+                    back_socket.send_to(&to_server[..length], server).await.expect("the member is there");
                 }
-                Ok((length, _)) = far.recv_from(&mut back) => {
+                Ok((length, _)) = back_socket.recv_from(&mut to_client) => {
                     let sender = sender.expect("an answer follows a question");
                     time::interval_at(time::Instant::now() + delay, delay).tick().await;
-                    near.send_to(&back[..length], sender).await.expect("the dialer is there");
+                    front_socket.send_to(&to_client[..length], sender).await.expect("the dialer is there");
                 }
             }
         }
@@ -74,30 +76,30 @@ async fn long_way(member: SocketAddr, delay: Duration) -> SocketAddr {
 }
 
 /// Whether the member behind this address counts as far away.
-async fn is_far(dialer: &Dialer, address: SocketAddr) -> bool {
+async fn is_far(dialer: &QuicDialer, address: SocketAddr) -> bool {
     let connection = dialer.connect("127.0.0.1", address.port()).await.expect("a member listens");
     // The controller measures round trips only after the handshake.
-    let (mut lane, _) = connection.open_bi().await.expect("one stream may be opened");
-    lane.write_all(b"hello").await.expect("the window is open");
-    lane.finish().expect("it was not finished before");
-    assert_eq!(lane.stopped().await, Ok(None), "all was received");
+    let (mut stream, _) = connection.open_bi().await.expect("one stream may be opened");
+    stream.write_all(b"hello").await.expect("the window is open");
+    stream.finish().expect("it was not finished before");
+    assert_eq!(stream.stopped().await, Ok(None), "all was received");
     let controller = connection.congestion_state().into_any();
-    controller.downcast::<Either>().expect("it is the one of `tuning`").is_far
+    controller.downcast::<CubicOrBbr>().expect("it is the one of `tuning`").is_far
 }
 
 #[test]
 fn the_shortest_round_trip_decides_whether_a_peer_is_far_away() {
-    let (_folder, settings) = self_made();
-    let dialer = Dialer::new(&settings, None).expect("TLS 1.3 is among the versions");
+    let (_temp_dir, settings) = self_signed_settings();
+    let dialer = QuicDialer::new(&settings, None).expect("TLS 1.3 is among the versions");
     Runtime::new().expect("a runtime can be built").block_on(async {
-        let member = member(&settings);
-        let address = member.local_addr().expect("a bound socket has one");
+        let server = start_server(&settings);
+        let address = server.local_addr().expect("a bound socket has one");
         // If the processor is busy, all round trips of a connection may be long.
         let mut seen_near = false;
         for _ in 0..20 {
             seen_near = seen_near || !is_far(&dialer, address).await;
         }
         assert!(seen_near);
-        assert!(is_far(&dialer, long_way(address, FAR / 2).await).await);
+        assert!(is_far(&dialer, delaying_relay(address, FAR_RTT / 2).await).await);
     });
 }

@@ -1,35 +1,35 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use super::Dialer;
-use crate::congestion::tests::{member, self_made};
+use super::QuicDialer;
+use crate::congestion::tests::{self_signed_settings, start_server};
 
 /// A socket that is never read, so that it never answers.
-fn silent() -> (UdpSocket, SocketAddr) {
+fn silent_socket() -> (UdpSocket, SocketAddr) {
     let socket = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).expect("a loopback port is free");
     let address = socket.local_addr().expect("a bound socket has one");
     (socket, address)
 }
 
 #[tokio::test]
-async fn an_address_that_does_not_answer_does_not_hold_up_the_others() {
-    let (_folder, settings) = self_made();
-    let member = member(&settings);
-    let address = member.local_addr().expect("a bound socket has one");
-    let silent: Vec<_> = (0..10).map(|_| silent()).collect();
-    let addresses = silent.iter().map(|(_, address)| *address).chain([address]).collect();
-    let dialer = Dialer::new(&settings, None).expect("TLS 1.3 is among the versions");
+async fn an_unresponsive_address_does_not_delay_the_others() {
+    let (_temp_dir, settings) = self_signed_settings();
+    let server = start_server(&settings);
+    let address = server.local_addr().expect("a bound socket has one");
+    let silent_sockets: Vec<_> = (0..10).map(|_| silent_socket()).collect();
+    let addresses = silent_sockets.iter().map(|(_, address)| *address).chain([address]).collect();
+    let dialer = QuicDialer::new(&settings, None).expect("TLS 1.3 is among the versions");
     let connection = dialer.connect_any("127.0.0.1", addresses).await;
     assert_eq!(connection.expect("one address answers").remote_address(), address);
 }
 
 #[tokio::test]
 async fn connections_come_from_the_local_address() {
-    let (_folder, settings) = self_made();
-    let member = member(&settings);
-    let address = member.local_addr().expect("a bound socket has one");
-    let (_socket, unreachable) = silent();
+    let (_temp_dir, settings) = self_signed_settings();
+    let server = start_server(&settings);
+    let address = server.local_addr().expect("a bound socket has one");
+    let (_socket, unreachable) = silent_socket();
     let from = Ipv4Addr::new(127, 0, 0, 3).into();
-    let dialer = Dialer::new(&settings, Some(from)).expect("TLS 1.3 is among the versions");
+    let dialer = QuicDialer::new(&settings, Some(from)).expect("TLS 1.3 is among the versions");
     let connection = dialer.connect_any("127.0.0.1", vec![unreachable, address]).await;
     assert_eq!(connection.expect("one address can be reached").remote_address(), address);
     let endpoint = dialer.endpoint(address).expect("it exists since the connection was opened");

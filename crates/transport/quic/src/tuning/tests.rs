@@ -9,21 +9,21 @@ use quinn_proto::{Connection, ConnectionHandle, DatagramEvent, Dir, Endpoint};
 use tls::Connector;
 
 use super::FIRST_FLIGHT_BYTES_MAX;
-use crate::congestion::tests::{self_made, server_config};
+use crate::congestion::tests::{self_signed_settings, server_config};
 use crate::tuning;
 use crate::wire::PROTOCOL;
 
 /// One side of a connection, without a socket.
-struct Side {
+struct SimulatedEndpoint {
     address: SocketAddr,
     endpoint: Endpoint,
     connection: Option<(ConnectionHandle, Connection)>,
 }
 
-impl Side {
+impl SimulatedEndpoint {
     fn new(port: u16, server: Option<ServerConfig>) -> Self {
         let endpoint =
-            Endpoint::new(Arc::new(tuning::endpoint()), server.map(Arc::new), true, None);
+            Endpoint::new(Arc::new(tuning::endpoint_config()), server.map(Arc::new), true, None);
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         Self { address, endpoint, connection: None }
     }
@@ -47,11 +47,11 @@ impl Side {
 
     fn receive(&mut self, now: Instant, from: SocketAddr, datagrams: Vec<Vec<u8>>) {
         for datagram in datagrams {
-            let mut answer = Vec::new();
+            let mut response = Vec::new();
             let datagram = BytesMut::from(&datagram[..]);
-            match self.endpoint.handle(now, from, None, None, datagram, &mut answer) {
+            match self.endpoint.handle(now, from, None, None, datagram, &mut response) {
                 Some(DatagramEvent::NewConnection(incoming)) => {
-                    let accepted = self.endpoint.accept(incoming, now, &mut answer, None);
+                    let accepted = self.endpoint.accept(incoming, now, &mut response, None);
                     self.connection = Some(accepted.expect("the server accepts the client"));
                 }
                 Some(DatagramEvent::ConnectionEvent(_, event)) => {
@@ -71,15 +71,17 @@ impl Side {
 }
 
 /// How many bytes a client with much to send sends before an acknowledgement can arrive.
-fn first_flight(delay: Duration) -> u64 {
-    let (_folder, settings) = self_made();
-    let (mut client, mut server) =
-        (Side::new(1, None), Side::new(2, Some(server_config(&settings))));
+fn first_flight_bytes(delay: Duration) -> u64 {
+    let (_temp_dir, settings) = self_signed_settings();
+    let (mut client, mut server) = (
+        SimulatedEndpoint::new(1, None),
+        SimulatedEndpoint::new(2, Some(server_config(&settings))),
+    );
 
-    let secured = Connector::new(&settings, &[PROTOCOL]).config().expect("the files are there");
-    let secured = QuicClientConfig::try_from(secured).expect("TLS 1.3 is among the versions");
-    let mut config = ClientConfig::new(Arc::new(secured));
-    config.transport_config(tuning::transport());
+    let crypto = Connector::new(&settings, &[PROTOCOL]).config().expect("the files are there");
+    let crypto = QuicClientConfig::try_from(crypto).expect("TLS 1.3 is among the versions");
+    let mut config = ClientConfig::new(Arc::new(crypto));
+    config.transport_config(tuning::transport_config());
     let mut now = Instant::now();
     let connecting = client.endpoint.connect(now, config, server.address, "127.0.0.1");
     client.connection = Some(connecting.expect("the address and the name are valid"));
@@ -94,12 +96,12 @@ fn first_flight(delay: Duration) -> u64 {
     let stream = client.connection().streams().open(Dir::Bi).expect("one stream may be opened");
     let content = [7; 64 << 10];
     client.connection().send_stream(stream).write(&content).expect("the stream is open");
-    let answer = now + 2 * delay;
+    let first_ack_at = now + 2 * delay;
     let mut flight = 0;
     loop {
         flight += client.send(now).iter().map(Vec::len).sum::<usize>();
         match client.connection().poll_timeout() {
-            Some(next) if next < answer => now = next,
+            Some(next) if next < first_ack_at => now = next,
             _ => return flight as u64,
         }
         client.connection().handle_timeout(now);
@@ -108,9 +110,9 @@ fn first_flight(delay: Duration) -> u64 {
 
 /// Cubic controls the first path, and BBR the second one.
 #[test]
-fn the_first_flight_is_no_longer_than_allowed() {
+fn the_first_flight_stays_within_the_rfc_9002_limit() {
     for delay in [Duration::from_millis(1), Duration::from_millis(50)] {
-        let flight = first_flight(delay);
+        let flight = first_flight_bytes(delay);
         assert!(flight <= FIRST_FLIGHT_BYTES_MAX, "{flight} bytes with a delay of {delay:?}");
         assert!(flight > FIRST_FLIGHT_BYTES_MAX / 2, "only {flight} bytes, delay {delay:?}");
     }

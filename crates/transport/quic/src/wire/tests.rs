@@ -1,57 +1,57 @@
 use bytes::Bytes;
-use links::Introduction;
+use links::PeerHello;
 use units::{ClusterId, NodeId};
 
-use super::write_introduction;
-use super::{COPIED_BYTES_MAX, INTRODUCTION, Records, read_introduction, write_batch};
+use super::write_hello;
+use super::{COPIED_BYTES_MAX, HELLO, RecordDecoder, read_hello, write_batch};
 
-fn taken(records: &mut Records, chunk: &[u8]) -> Result<Vec<Bytes>, String> {
-    let mut taken = Vec::new();
+fn decode_chunk(decoder: &mut RecordDecoder, chunk: &[u8]) -> Result<Vec<Bytes>, String> {
+    let mut decoded = Vec::new();
     let chunk = Bytes::copy_from_slice(chunk);
-    records.take(chunk, |record| taken.push(record)).map_err(|broken| broken.to_string())?;
-    Ok(taken)
+    decoder.decode(chunk, |record| decoded.push(record)).map_err(|error| error.to_string())?;
+    Ok(decoded)
 }
 
 #[test]
-fn frames_come_out_as_they_went_in_however_they_are_cut() {
+fn frames_round_trip_for_any_chunk_size() {
     let large = vec![7; COPIED_BYTES_MAX + 1];
     let frames: Vec<Bytes> =
         [&b"one"[..], b"", b"three", &large, b"", b"six"].map(Bytes::copy_from_slice).into();
     let written: Vec<u8> = write_batch(frames.clone()).concat();
     for size in [1, 2, 3, 4, 5, 7, 11, 4096, COPIED_BYTES_MAX, written.len()] {
-        let mut records = Records::new(large.len());
+        let mut decoder = RecordDecoder::new(large.len());
         let mut read = Vec::new();
         for chunk in written.chunks(size) {
-            read.extend(taken(&mut records, chunk).expect("it was written so"));
+            read.extend(decode_chunk(&mut decoder, chunk).expect("it was written so"));
         }
         assert!(read == frames, "in chunks of {size}");
     }
 }
 
 #[test]
-fn frames_that_are_too_long_are_refused_before_they_are_there() {
-    for cut in 1..4 {
-        let mut records = Records::new(8);
+fn an_oversized_frame_is_rejected_before_its_content_arrives() {
+    for split_at in 1..4 {
+        let mut decoder = RecordDecoder::new(8);
         let length = 9_u32.to_be_bytes();
-        assert_eq!(taken(&mut records, &length[..cut]), Ok(vec![]));
-        let why = taken(&mut records, &length[cut..]).expect_err("it is too long");
-        assert_eq!(why, "a record is too long");
+        assert_eq!(decode_chunk(&mut decoder, &length[..split_at]), Ok(vec![]));
+        let error = decode_chunk(&mut decoder, &length[split_at..]).expect_err("it is too long");
+        assert_eq!(error, "a record is too long");
     }
 }
 
 #[test]
-fn an_introduction_is_read_as_it_was_written() {
+fn a_hello_round_trips_and_invalid_ones_are_rejected() {
     let urls = vec!["quic://a:1".to_owned(), "quic://b:2".to_owned()];
-    let introduction = Introduction { cluster: ClusterId(1), from: NodeId(2), to: NodeId(3), urls };
-    let written = write_introduction(&introduction, 4);
-    assert_eq!(written[0], INTRODUCTION);
-    let mut records = Records::new(1024);
-    let record = taken(&mut records, &written[1..]).expect("it is a record").remove(0);
-    let (read, life) = read_introduction(record.clone()).expect("it was written so");
-    assert_eq!((read, life), (introduction, 4));
+    let hello = PeerHello { cluster: ClusterId(1), from: NodeId(2), to: NodeId(3), urls };
+    let written = write_hello(&hello, 4);
+    assert_eq!(written[0], HELLO);
+    let mut decoder = RecordDecoder::new(1024);
+    let record = decode_chunk(&mut decoder, &written[1..]).expect("it is a record").remove(0);
+    let (read, incarnation) = read_hello(record.clone()).expect("it was written so");
+    assert_eq!((read, incarnation), (hello, 4));
     for length in 0..32 {
-        read_introduction(record.slice(..length)).expect_err("it is too short");
+        read_hello(record.slice(..length)).expect_err("it is too short");
     }
-    read_introduction(Bytes::from(vec![0; 32])).expect_err("0 is not an id");
-    read_introduction(Bytes::from(vec![255; 33])).expect_err("URLs are valid UTF-8");
+    read_hello(Bytes::from(vec![0; 32])).expect_err("0 is not an id");
+    read_hello(Bytes::from(vec![255; 33])).expect_err("URLs are valid UTF-8");
 }

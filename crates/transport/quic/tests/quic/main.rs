@@ -3,5 +3,5 @@
 mod member;
 mod network;
 mod paths;
-mod strangers;
 mod suite;
+mod untrusted_clients;

@@ -4,7 +4,7 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 
-use links::suite::{Timeouts, Waiting};
+use links::suite::{BlockingSink, Timeouts};
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
 use tokio::runtime::{Builder, Runtime};
@@ -17,25 +17,28 @@ use units::{ClusterId, NodeId};
 pub(crate) const FRAME_BYTES_MAX: usize = 8 << 20;
 
 /// The TLS settings of members, with the files that they name.
-pub(crate) struct Security {
+pub(crate) struct TestTls {
     pub(crate) settings: tls::Settings,
     _directory: TempDir,
 }
 
-impl Security {
+impl TestTls {
     /// A self-signed certificate that no member verifies.
-    pub(crate) fn self_made() -> Self {
+    pub(crate) fn self_signed() -> Self {
         let directory = TempDir::new().expect("a folder can be created");
-        let own = tls::self_made(directory.path(), &["127.0.0.1"], 1).expect("it can be made");
-        let settings =
-            tls::Settings { own: Some(own), trusts_any_server: true, ..tls::Settings::default() };
+        let key_pair = tls::self_made(directory.path(), &["127.0.0.1"], 1).expect("it can be made");
+        let settings = tls::Settings {
+            own: Some(key_pair),
+            trusts_any_server: true,
+            ..tls::Settings::default()
+        };
         Self { settings, _directory: directory }
     }
 
     /// A certificate that an authority has signed. Every member must present one.
-    pub(crate) fn certified(authority: &Authority, subject: Subject<'_>) -> Self {
+    pub(crate) fn signed_by(ca: &Authority, subject: Subject<'_>) -> Self {
         let directory = TempDir::new().expect("a folder can be created");
-        let mut settings = authority.settings(directory.path(), subject);
+        let mut settings = ca.settings(directory.path(), subject);
         settings.checks_addresses = true;
         Self { settings, _directory: directory }
     }
@@ -52,7 +55,7 @@ pub(crate) struct ReservedSocket {
 impl ReservedSocket {
     pub(crate) fn new() -> Self {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a loopback port is free");
-        Self { socket, runtime: None, timeouts: Timeouts::Endless }
+        Self { socket, runtime: None, timeouts: Timeouts::Unlimited }
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
@@ -87,7 +90,8 @@ impl ReservedSocket {
         let options = Options { frame_bytes_max: FRAME_BYTES_MAX, ..options };
         let socket = self.socket.try_clone().expect("a socket can be cloned");
         let handle = runtime.handle().clone();
-        let started = Quic::new(options, security, vec![socket], handle, Arc::new(Waiting(sink)));
+        let started =
+            Quic::new(options, security, vec![socket], handle, Arc::new(BlockingSink(sink)));
         self.runtime = Some(runtime);
         started
     }

@@ -12,36 +12,37 @@ use tokio::time::{self, Instant};
 
 /// What the relay does to datagrams.
 #[derive(Clone, Copy)]
-pub(crate) struct Faults {
+pub(crate) struct RelayFaults {
     pub(crate) seed: u64,
     /// The percentage of lost datagrams towards the member.
-    pub(crate) lost: u8,
+    pub(crate) loss_to_member: u8,
     /// The percentage of lost datagrams from the member.
-    pub(crate) lost_back: u8,
+    pub(crate) loss_from_member: u8,
     /// How long the relay delays each datagram.
     pub(crate) delay: Duration,
 }
 
-impl Faults {
-    pub(crate) const NONE: Self = Self { seed: 0, lost: 0, lost_back: 0, delay: Duration::ZERO };
+impl RelayFaults {
+    pub(crate) const NONE: Self =
+        Self { seed: 0, loss_to_member: 0, loss_from_member: 0, delay: Duration::ZERO };
 }
 
 /// The relay. Dropping it stops it.
-pub(crate) struct Network {
+pub(crate) struct UdpRelay {
     address: SocketAddr,
-    moved: Arc<Notify>,
+    rebind_signal: Arc<Notify>,
     runtime: Option<Runtime>,
 }
 
-impl Network {
-    pub(crate) fn before(member: SocketAddr, faults: Faults) -> Self {
+impl UdpRelay {
+    pub(crate) fn in_front_of(member: SocketAddr, faults: RelayFaults) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime can be built");
         let front = runtime.block_on(bind());
         let address = front.local_addr().expect("a bound socket has one");
-        let moved = Arc::new(Notify::new());
-        runtime.spawn(relay(front, member, faults, Arc::clone(&moved)));
-        Self { address, moved, runtime: Some(runtime) }
+        let rebind_signal = Arc::new(Notify::new());
+        runtime.spawn(relay(front, member, faults, Arc::clone(&rebind_signal)));
+        Self { address, rebind_signal, runtime: Some(runtime) }
     }
 
     pub(crate) fn url(&self) -> String {
@@ -55,12 +56,12 @@ impl Network {
     /// Changes the address from which the member receives datagrams, as a NAT does after it has
     /// dropped a mapping. From then on the relay drops handshakes, so that only existing
     /// connections work.
-    pub(crate) fn move_away(&self) {
-        self.moved.notify_one();
+    pub(crate) fn rebind(&self) {
+        self.rebind_signal.notify_one();
     }
 }
 
-impl Drop for Network {
+impl Drop for UdpRelay {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -73,35 +74,40 @@ async fn bind() -> Arc<UdpSocket> {
     Arc::new(socket.expect("a loopback port is free"))
 }
 
-async fn relay(front: Arc<UdpSocket>, member: SocketAddr, faults: Faults, moved: Arc<Notify>) {
+async fn relay(
+    front: Arc<UdpSocket>,
+    member: SocketAddr,
+    faults: RelayFaults,
+    rebind_signal: Arc<Notify>,
+) {
     let mut random = fastrand::Rng::with_seed(faults.seed);
     let mut back = bind().await;
-    let (mut sender, mut has_moved) = (None, false);
-    let mut on_their_way = JoinSet::new();
-    let (mut there, mut here) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+    let (mut sender, mut has_rebound) = (None, false);
+    let mut in_flight = JoinSet::new();
+    let (mut to_member, mut from_member) = (vec![0; 1 << 16], vec![0; 1 << 16]);
     loop {
-        while on_their_way.try_join_next().is_some() {}
-        let (socket, to, datagram, lost) = tokio::select! {
-            Ok((length, from)) = front.recv_from(&mut there) => {
+        while in_flight.try_join_next().is_some() {}
+        let (socket, to, datagram, loss_percent) = tokio::select! {
+            Ok((length, from)) = front.recv_from(&mut to_member) => {
                 sender = Some(from);
-                (&back, member, there[..length].to_vec(), faults.lost)
+                (&back, member, to_member[..length].to_vec(), faults.loss_to_member)
             }
-            Ok((length, _)) = back.recv_from(&mut here) => {
+            Ok((length, _)) = back.recv_from(&mut from_member) => {
                 let Some(sender) = sender else { continue };
-                (&front, sender, here[..length].to_vec(), faults.lost_back)
+                (&front, sender, from_member[..length].to_vec(), faults.loss_from_member)
             }
-            () = moved.notified() => {
-                (back, has_moved) = (bind().await, true);
+            () = rebind_signal.notified() => {
+                (back, has_rebound) = (bind().await, true);
                 continue;
             }
         };
         // Only the packets of a handshake have long headers (RFC 9000, §17.2).
         let is_handshake = datagram.first().is_some_and(|byte| byte & 0x80 != 0);
-        if random.u8(0..100) < lost || has_moved && is_handshake {
+        if random.u8(0..100) < loss_percent || has_rebound && is_handshake {
             continue;
         }
         let socket = Arc::clone(socket);
-        on_their_way.spawn(async move {
+        in_flight.spawn(async move {
             if !faults.delay.is_zero() {
                 time::interval_at(Instant::now() + faults.delay, faults.delay).tick().await;
             }

@@ -9,37 +9,37 @@ use transport::{Lane, Peer, Transport};
 use transport_quic::Quic;
 use units::{ClusterId, NodeId};
 
-use crate::member::{ReservedSocket, Security};
-use crate::network::{Faults, Network};
+use crate::member::{ReservedSocket, TestTls};
+use crate::network::{RelayFaults, UdpRelay};
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
 
-/// Two members. The first one reaches the second one through a [`Network`].
-struct Pair {
-    network: Network,
+/// Two members. The first one reaches the second one through a [`UdpRelay`].
+struct RelayedPair {
+    relay: UdpRelay,
     one: Quic,
-    heard_by_one: Arc<Recorder>,
-    heard: Arc<Recorder>,
+    sender_events: Arc<Recorder>,
+    events: Arc<Recorder>,
     _two: Quic,
-    _places: (ReservedSocket, ReservedSocket),
+    _sockets: (ReservedSocket, ReservedSocket),
     /// Its files must exist, because each handshake reads them.
-    _security: Security,
+    _security: TestTls,
 }
 
-impl Pair {
-    fn new(faults: Faults) -> Self {
-        let security = Security::self_made();
-        let (mut here, mut there) = (ReservedSocket::new(), ReservedSocket::new());
-        let network = Network::before(there.address(), faults);
-        let (heard_by_one, heard) = (Recorder::new(), Recorder::new());
-        let (one, _) = here.start(CLUSTER, ONE, &security.settings, heard_by_one.clone());
-        let (two, _) = there.start(CLUSTER, TWO, &security.settings, heard.clone());
-        two.set_peers(&[Peer { id: ONE, urls: vec![here.url()] }]);
-        one.set_peers(&[Peer { id: TWO, urls: vec![network.url()] }]);
-        let _places = (here, there);
-        Self { network, one, heard_by_one, heard, _two: two, _places, _security: security }
+impl RelayedPair {
+    fn new(faults: RelayFaults) -> Self {
+        let security = TestTls::self_signed();
+        let (mut socket_one, mut socket_two) = (ReservedSocket::new(), ReservedSocket::new());
+        let relay = UdpRelay::in_front_of(socket_two.address(), faults);
+        let (sender_events, events) = (Recorder::new(), Recorder::new());
+        let (one, _) = socket_one.start(CLUSTER, ONE, &security.settings, sender_events.clone());
+        let (two, _) = socket_two.start(CLUSTER, TWO, &security.settings, events.clone());
+        two.set_peers(&[Peer { id: ONE, urls: vec![socket_one.url()] }]);
+        one.set_peers(&[Peer { id: TWO, urls: vec![relay.url()] }]);
+        let _sockets = (socket_one, socket_two);
+        Self { relay, one, sender_events, events, _two: two, _sockets, _security: security }
     }
 
     fn send(&self, lane: Lane, numbers: std::ops::Range<u32>) {
@@ -51,40 +51,44 @@ impl Pair {
     }
 }
 
-fn numbers(heard: &Heard, lane: Lane) -> Vec<u32> {
-    let of_lane = heard.frames.iter().filter(|(_, on, _)| *on == lane);
-    of_lane.map(|(_, _, f)| u32::from_le_bytes([f[0], f[1], f[2], f[3]])).collect()
+fn frame_numbers(events: &Heard, lane: Lane) -> Vec<u32> {
+    let in_lane = events.frames.iter().filter(|(_, frame_lane, _)| *frame_lane == lane);
+    in_lane
+        .map(|(_, _, frame)| u32::from_le_bytes([frame[0], frame[1], frame[2], frame[3]]))
+        .collect()
 }
 
 #[test]
 fn frames_arrive_in_order_although_datagrams_are_lost() {
     for seed in 0..3 {
         let delay = Duration::from_millis(2);
-        let pair = Pair::new(Faults { seed, lost: 10, lost_back: 10, delay });
+        let pair =
+            RelayedPair::new(RelayFaults { seed, loss_to_member: 10, loss_from_member: 10, delay });
         for lane in Lane::ALL {
             pair.send(lane, 0..300);
         }
-        pair.heard.wait_until("all arrive", |heard| {
-            Lane::ALL.into_iter().all(|lane| numbers(heard, lane) == Vec::from_iter(0..300))
+        pair.events.wait_until("all arrive", |events| {
+            Lane::ALL.into_iter().all(|lane| frame_numbers(events, lane) == Vec::from_iter(0..300))
         });
-        let lost = |heard: &Heard| heard.unreachable.is_empty();
-        pair.heard_by_one.wait_until("no frame was dropped", lost);
+        let nothing_dropped = |events: &Heard| events.unreachable.is_empty();
+        pair.sender_events.wait_until("no frame was dropped", nothing_dropped);
     }
 }
 
 #[test]
 fn a_connection_survives_a_change_of_addresses() {
-    let pair = Pair::new(Faults::NONE);
+    let pair = RelayedPair::new(RelayFaults::NONE);
     pair.send(Lane::Append, 0..100);
-    pair.heard.wait_until("they arrive", |heard| heard.frames.len() == 100);
+    pair.events.wait_until("they arrive", |events| events.frames.len() == 100);
     for round in 1..4 {
-        pair.network.move_away();
+        pair.relay.rebind();
         pair.send(Lane::Append, round * 100..(round + 1) * 100);
         let count = (round as usize + 1) * 100;
-        pair.heard.wait_until("the next arrive", |heard| heard.frames.len() == count);
+        pair.events.wait_until("the next arrive", |events| events.frames.len() == count);
     }
-    pair.heard
-        .wait_until("in order", |heard| numbers(heard, Lane::Append) == Vec::from_iter(0..400));
+    pair.events.wait_until("in order", |events| {
+        frame_numbers(events, Lane::Append) == Vec::from_iter(0..400)
+    });
     assert!(pair.one.connected(TWO).is_some());
-    pair.heard_by_one.wait_until("no frame was dropped", |heard| heard.unreachable.is_empty());
+    pair.sender_events.wait_until("no frame was dropped", |events| events.unreachable.is_empty());
 }

@@ -9,33 +9,33 @@ use transport::suite::{self, World};
 use transport::{Peer, Sink, Transport};
 use units::{ClusterId, NodeId};
 
-use crate::member::{ReservedSocket, Security};
+use crate::member::{ReservedSocket, TestTls};
 
 struct Loopback {
-    places: BTreeMap<NodeId, ReservedSocket>,
-    security: Security,
+    sockets: BTreeMap<NodeId, ReservedSocket>,
+    security: TestTls,
     timeouts: Timeouts,
 }
 
 impl Loopback {
-    fn new(security: Security) -> Self {
-        Self { places: BTreeMap::new(), security, timeouts: Timeouts::Endless }
+    fn new(security: TestTls) -> Self {
+        Self { sockets: BTreeMap::new(), security, timeouts: Timeouts::Unlimited }
     }
 }
 
 impl World for Loopback {
     fn peer(&mut self, id: NodeId) -> Peer {
-        Peer { id, urls: vec![self.places.entry(id).or_insert_with(ReservedSocket::new).url()] }
+        Peer { id, urls: vec![self.sockets.entry(id).or_insert_with(ReservedSocket::new).url()] }
     }
 
     fn start(&mut self, cluster: ClusterId, id: NodeId, sink: Arc<dyn Sink>) -> Arc<dyn Transport> {
-        let place = self.places.entry(id).or_insert_with(ReservedSocket::new);
-        place.timeouts = self.timeouts;
-        Arc::new(place.start(cluster, id, &self.security.settings, sink).0)
+        let socket = self.sockets.entry(id).or_insert_with(ReservedSocket::new);
+        socket.timeouts = self.timeouts;
+        Arc::new(socket.start(cluster, id, &self.security.settings, sink).0)
     }
 
     fn stop(&mut self, id: NodeId) {
-        self.places.entry(id).or_insert_with(ReservedSocket::new).stop();
+        self.sockets.entry(id).or_insert_with(ReservedSocket::new).stop();
     }
 
     fn shorten_timeouts(&mut self) {
@@ -44,14 +44,12 @@ impl World for Loopback {
 }
 
 #[test]
-fn passes_the_suite_with_certificates_of_its_own_making() {
-    suite::run(&mut || Box::new(Loopback::new(Security::self_made())));
+fn passes_the_suite_with_self_signed_certificates() {
+    suite::run(&mut || Box::new(Loopback::new(TestTls::self_signed())));
 }
 
 #[test]
-fn passes_the_suite_with_certificates_that_are_checked() {
-    let authority = Authority::new("an authority");
-    suite::run(&mut || {
-        Box::new(Loopback::new(Security::certified(&authority, Subject::here("member"))))
-    });
+fn passes_the_suite_with_ca_signed_certificates() {
+    let ca = Authority::new("an authority");
+    suite::run(&mut || Box::new(Loopback::new(TestTls::signed_by(&ca, Subject::here("member")))));
 }

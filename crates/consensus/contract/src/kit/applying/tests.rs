@@ -22,7 +22,7 @@ fn entries(first: u64, last: u64) -> Vec<Entry> {
 }
 
 /// A log of five entries, none of them in memory.
-fn cold() -> Log {
+fn uncached_log() -> Log {
     let runs = Vec::from([TermRun { first: Index(1), term: Term(1) }]);
     Log::new(Position::default(), runs, Position { term: Term(1), index: Index(5) })
 }
@@ -31,49 +31,49 @@ fn cold() -> Log {
 /// entries.
 #[test]
 fn entries_that_are_read_beyond_the_request_are_not_applied() {
-    let log = cold();
-    let mut applying = ApplyProgress::new(Index(1));
-    let asked = applying.next(Index(3), &log, 1 << 20);
+    let log = uncached_log();
+    let mut progress = ApplyProgress::new(Index(1));
+    let request = progress.next(Index(3), &log, 1 << 20);
     let (first, last) = (Index(2), Index(3));
-    assert_eq!(asked, Some(Effect::ReadLog { first, last, bytes_max: 1 << 20 }));
-    assert_eq!(applying.next(Index(3), &log, 1 << 20), None, "one read at a time");
-    let handed = applying.read(Index(2), &entries(2, 5));
+    assert_eq!(request, Some(Effect::ReadLog { first, last, bytes_max: 1 << 20 }));
+    assert_eq!(progress.next(Index(3), &log, 1 << 20), None, "one read at a time");
+    let handed = progress.read(Index(2), &entries(2, 5));
     assert_eq!(handed, Some(Effect::Apply { entries: entries(2, 3) }));
-    assert_eq!(applying.read(Index(2), &entries(2, 5)), None, "the entries were requested once");
-    assert_eq!(applying.handed(), Index(3));
+    assert_eq!(progress.read(Index(2), &entries(2, 5)), None, "the entries were requested once");
+    assert_eq!(progress.handed(), Index(3));
 }
 
 #[test]
-fn an_unexpected_answer_is_ignored() {
-    let log = cold();
-    let mut applying = ApplyProgress::new(Index(1));
-    assert!(applying.next(Index(5), &log, 1 << 20).is_some());
-    applying.stop();
-    assert_eq!(applying.read(Index(2), &entries(2, 5)), None);
-    assert_eq!(applying.handed(), Index(1));
+fn the_result_of_a_canceled_read_is_ignored() {
+    let log = uncached_log();
+    let mut progress = ApplyProgress::new(Index(1));
+    assert!(progress.next(Index(5), &log, 1 << 20).is_some());
+    progress.stop();
+    assert_eq!(progress.read(Index(2), &entries(2, 5)), None);
+    assert_eq!(progress.handed(), Index(1));
 }
 
 #[test]
-fn an_empty_answer_is_asked_for_again() {
-    let log = cold();
-    let mut applying = ApplyProgress::new(Index(1));
-    let asked = applying.next(Index(5), &log, 1 << 20);
-    assert_eq!(applying.read(Index(2), &[]), None);
-    assert_eq!(applying.next(Index(5), &log, 1 << 20), asked);
+fn an_empty_read_is_retried() {
+    let log = uncached_log();
+    let mut progress = ApplyProgress::new(Index(1));
+    let request = progress.next(Index(5), &log, 1 << 20);
+    assert_eq!(progress.read(Index(2), &[]), None);
+    assert_eq!(progress.next(Index(5), &log, 1 << 20), request);
 }
 
 #[test]
-fn groups_wait_for_room() {
+fn a_batch_waits_until_it_fits_the_byte_limit() {
     let mut log = Log::new(Position::default(), Vec::new(), Position::default());
     entries(1, 5).into_iter().for_each(|entry| log.push(entry));
-    let two = 2 * weight(&entries(1, 1)[0]);
-    let mut applying = ApplyProgress::new(Index(0));
-    let first = applying.next(Index(5), &log, two + 1);
+    let two_entries_bytes = 2 * weight(&entries(1, 1)[0]);
+    let mut progress = ApplyProgress::new(Index(0));
+    let first = progress.next(Index(5), &log, two_entries_bytes + 1);
     assert_eq!(first, Some(Effect::Apply { entries: entries(1, 2) }));
-    assert_eq!(applying.next(Index(5), &log, two + 1), None);
-    applying.done(Index(1));
-    assert_eq!(applying.next(Index(5), &log, two + 1), None, "the group is not done");
-    applying.done(Index(2));
-    assert!(applying.next(Index(3), &log, two + 1).is_some());
-    assert_eq!((applying.handed(), applying.applied()), (Index(3), Index(2)));
+    assert_eq!(progress.next(Index(5), &log, two_entries_bytes + 1), None);
+    progress.done(Index(1));
+    assert_eq!(progress.next(Index(5), &log, two_entries_bytes + 1), None, "the group is not done");
+    progress.done(Index(2));
+    assert!(progress.next(Index(3), &log, two_entries_bytes + 1).is_some());
+    assert_eq!((progress.handed(), progress.applied()), (Index(3), Index(2)));
 }

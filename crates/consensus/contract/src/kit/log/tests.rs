@@ -23,8 +23,8 @@ impl Model {
     }
 
     fn term(&self, index: u64) -> Option<Term> {
-        let place = usize::try_from(index.checked_sub(self.head)?).ok()?;
-        self.terms.get(place).copied().map(Term)
+        let offset = usize::try_from(index.checked_sub(self.head)?).ok()?;
+        self.terms.get(offset).copied().map(Term)
     }
 }
 
@@ -37,7 +37,7 @@ fn position(index: u64, term: u64) -> Position {
     Position { term: Term(term), index: Index(index) }
 }
 
-fn check(log: &Log, model: &Model) {
+fn assert_matches_model(log: &Log, model: &Model) {
     assert_eq!(log.last().index.0, model.last());
     assert_eq!(Some(log.last().term), model.term(model.last()));
     for index in 0..model.last() + 3 {
@@ -56,8 +56,8 @@ fn check(log: &Log, model: &Model) {
     let cached: Vec<_> = log.cached(first, log.last().index).cloned().collect();
     let bytes: usize = cached.iter().map(weight).sum();
     assert_eq!(log.cached_bytes, bytes);
-    for (place, found) in cached.iter().enumerate() {
-        assert_eq!(found.index.0, first.0 + place as u64);
+    for (offset, found) in cached.iter().enumerate() {
+        assert_eq!(found.index.0, first.0 + offset as u64);
         assert_eq!(Some(found.term), model.term(found.index.0));
     }
 }
@@ -88,7 +88,7 @@ fn terms_always_match_a_simple_list() {
                     model.terms.push(term);
                 }
             }
-            check(&log, &model);
+            assert_matches_model(&log, &model);
         }
     }
 }
@@ -98,12 +98,12 @@ fn a_log_from_disk_knows_its_terms() {
     let runs =
         [(4, 2), (6, 5)].map(|(first, term)| TermRun { first: Index(first), term: Term(term) });
     let log = Log::new(position(3, 1), runs.to_vec(), position(7, 5));
-    check(&log, &Model { head: 3, terms: vec![1, 2, 2, 5, 5] });
+    assert_matches_model(&log, &Model { head: 3, terms: vec![1, 2, 2, 5, 5] });
     assert_eq!(log.cache_first(), Index(8));
 }
 
 #[test]
-fn entries_that_were_replaced_are_not_genuine() {
+fn entries_replaced_during_a_read_are_discarded() {
     let mut log = Log::new(Position::default(), Vec::new(), Position::default());
     for (index, term) in [(1, 1), (2, 1), (3, 3)] {
         log.push(entry(index, term));
@@ -115,7 +115,7 @@ fn entries_that_were_replaced_are_not_genuine() {
 }
 
 #[test]
-fn at_least_one_entry_fits() {
+fn a_batch_contains_at_least_one_entry() {
     let entries: Vec<_> = (1..=4).map(|index| entry(index, 1)).collect();
     let (taken, bytes) = fitting(entries.iter(), 1);
     assert_eq!((taken.len(), bytes), (1, weight(&entries[0])));

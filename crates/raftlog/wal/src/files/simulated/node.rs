@@ -11,26 +11,26 @@ pub(super) const SECTOR_BYTES: u64 = 512;
 /// The unit that most file systems write at once.
 const PAGE_SECTORS: u64 = 8;
 
-type Bytes = [u8; SECTOR_BYTES as usize];
+type SectorBytes = [u8; SECTOR_BYTES as usize];
 
-const ZEROS: Bytes = [0; SECTOR_BYTES as usize];
+const ZEROS: SectorBytes = [0; SECTOR_BYTES as usize];
 
 /// The content of a sector.
 #[derive(Clone)]
 pub(super) struct Sector {
     /// The content that reads return.
-    shown: Bytes,
+    actual: SectorBytes,
     /// The content without the damage, or `None` if the sector is not damaged.
-    meant: Option<Box<Bytes>>,
+    intended: Option<Box<SectorBytes>>,
 }
 
 #[derive(Clone)]
-pub(super) enum Node {
-    Directory(Directory),
+pub(super) enum Inode {
+    Directory(DirectoryData),
     File(FileData),
 }
 
-impl Node {
+impl Inode {
     pub(super) fn file(&self) -> Option<&FileData> {
         match self {
             Self::Directory(_) => None,
@@ -47,16 +47,16 @@ impl Node {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Directory {
+pub(super) struct DirectoryData {
     pub(super) names: BTreeMap<String, u64>,
     pub(super) durable: BTreeMap<String, u64>,
     /// The changes that turn the durable names into the current ones.
-    pub(super) unsynced: Vec<Change>,
+    pub(super) unsynced: Vec<DirectoryChange>,
 }
 
 /// Removes a name, adds a name for a file or directory, or does both atomically.
 #[derive(Clone)]
-pub(super) struct Change {
+pub(super) struct DirectoryChange {
     pub(super) removed: Option<String>,
     pub(super) added: Option<(String, u64)>,
 }
@@ -69,26 +69,26 @@ pub(super) struct FileData {
     /// Sectors that are written and not synced.
     dirty: BTreeMap<u64, Sector>,
     /// Sectors whose sync failed. Reads return them, but the cache does not write them again.
-    refused: BTreeMap<u64, Sector>,
+    failed_sync: BTreeMap<u64, Sector>,
     pub(super) locked_by: Option<u64>,
     pub(super) handles: u64,
 }
 
-impl Directory {
-    pub(super) fn change(&mut self, change: Change) {
+impl DirectoryData {
+    pub(super) fn apply_change(&mut self, change: DirectoryChange) {
         change.apply(&mut self.names);
         self.unsynced.push(change);
     }
 
-    pub(super) fn settle(&mut self) {
+    pub(super) fn persist(&mut self) {
         self.durable = self.names.clone();
         self.unsynced.clear();
     }
 
-    pub(super) fn crash(&mut self, random: &mut Random, hidden_failures: &mut HiddenFailures) {
+    pub(super) fn crash(&mut self, random: &mut SectorRng, hidden_failures: &mut HiddenFailures) {
         let mut lost = 0;
         for change in self.unsynced.drain(..) {
-            if random.coin() {
+            if random.coin_flip() {
                 change.apply(&mut self.durable);
                 hidden_failures.names_reordered += mem::take(&mut lost);
             } else {
@@ -100,7 +100,7 @@ impl Directory {
     }
 }
 
-impl Change {
+impl DirectoryChange {
     fn apply(&self, names: &mut BTreeMap<String, u64>) {
         if let Some(name) = &self.removed {
             names.remove(name);
@@ -113,51 +113,51 @@ impl Change {
 
 impl Sector {
     fn zeros() -> Self {
-        Self { shown: ZEROS, meant: None }
+        Self { actual: ZEROS, intended: None }
     }
 
-    fn new(shown: Bytes, meant: Bytes) -> Self {
-        Self { shown, meant: (shown != meant).then(|| Box::new(meant)) }
+    fn new(actual: SectorBytes, intended: SectorBytes) -> Self {
+        Self { actual, intended: (actual != intended).then(|| Box::new(intended)) }
     }
 
-    fn meant(&self) -> &Bytes {
-        self.meant.as_deref().unwrap_or(&self.shown)
+    fn intended(&self) -> &SectorBytes {
+        self.intended.as_deref().unwrap_or(&self.actual)
     }
 
     /// Whether reads of both sectors return the same bytes.
-    pub(super) fn shows_as(&self, other: &Self) -> bool {
-        self.shown == other.shown
+    pub(super) fn reads_same_as(&self, other: &Self) -> bool {
+        self.actual == other.actual
     }
 
     /// Writes bytes, which also repairs damage there.
     fn write(&mut self, bytes: &[u8], at: usize) {
-        self.shown[at..at + bytes.len()].copy_from_slice(bytes);
-        if let Some(mut meant) = self.meant.take() {
-            meant[at..at + bytes.len()].copy_from_slice(bytes);
-            *self = Self::new(self.shown, *meant);
+        self.actual[at..at + bytes.len()].copy_from_slice(bytes);
+        if let Some(mut intended) = self.intended.take() {
+            intended[at..at + bytes.len()].copy_from_slice(bytes);
+            *self = Self::new(self.actual, *intended);
         }
     }
 
     /// Damages a byte by flipping bits.
-    fn rot(&mut self, bits: u8, at: usize) {
-        let (mut shown, meant) = (self.shown, *self.meant());
-        shown[at] ^= bits;
-        *self = Self::new(shown, meant);
+    fn flip_bits(&mut self, bits: u8, at: usize) {
+        let (mut actual, intended) = (self.actual, *self.intended());
+        actual[at] ^= bits;
+        *self = Self::new(actual, intended);
     }
 }
 
 impl FileData {
     /// Damages a byte in every layer that contains it. Returns `false` if the file has no such
     /// byte.
-    pub(super) fn rot(&mut self, offset: u64, bits: u8) -> bool {
+    pub(super) fn flip_bits(&mut self, offset: u64, bits: u8) -> bool {
         if offset >= self.len {
             return false;
         }
-        let (sector, within) = (sector_of(offset), within_sector(offset));
+        let (sector, within) = (sector_of(offset), offset_in_sector(offset));
         self.durable.entry(sector).or_insert_with(Sector::zeros);
         for layer in self.layers_mut() {
             if let Some(content) = layer.get_mut(&sector) {
-                content.rot(bits, within);
+                content.flip_bits(bits, within);
             }
         }
         true
@@ -166,31 +166,31 @@ impl FileData {
     /// Whether any sector is damaged, on the disk or in the cache.
     pub(super) fn is_damaged(&self) -> bool {
         let end = self.len.max(self.durable_len).div_ceil(SECTOR_BYTES);
-        let layers = [&self.durable, &self.dirty, &self.refused];
+        let layers = [&self.durable, &self.dirty, &self.failed_sync];
         let mut sectors = layers.into_iter().flat_map(|layer| layer.range(..end));
-        sectors.any(|(_, content)| content.meant.is_some())
+        sectors.any(|(_, content)| content.intended.is_some())
     }
 
     /// Repairs every damaged sector.
-    pub(super) fn mend(&mut self) {
+    pub(super) fn repair_damage(&mut self) {
         for content in self.layers_mut().into_iter().flat_map(BTreeMap::values_mut) {
-            *content = Sector { shown: *content.meant(), meant: None };
+            *content = Sector { actual: *content.intended(), intended: None };
         }
     }
 
     /// Declares the current content of every sector correct.
-    pub(super) fn accept(&mut self) {
+    pub(super) fn forget_damage(&mut self) {
         for content in self.layers_mut().into_iter().flat_map(BTreeMap::values_mut) {
-            content.meant = None;
+            content.intended = None;
         }
     }
 
     fn layers_mut(&mut self) -> [&mut BTreeMap<u64, Sector>; 3] {
-        [&mut self.durable, &mut self.dirty, &mut self.refused]
+        [&mut self.durable, &mut self.dirty, &mut self.failed_sync]
     }
 
     pub(super) fn sector(&self, sector: u64) -> Sector {
-        let layers = [&self.dirty, &self.refused, &self.durable];
+        let layers = [&self.dirty, &self.failed_sync, &self.durable];
         let found = layers.into_iter().find_map(|layer| layer.get(&sector));
         found.cloned().unwrap_or_else(Sector::zeros)
     }
@@ -199,61 +199,62 @@ impl FileData {
         let end = self.len.min(offset + buffer.len() as u64);
         let (mut at, mut done) = (offset, 0);
         while at < end {
-            let within = within_sector(at);
-            let part = (SECTOR_BYTES - within as u64).min(end - at) as usize;
+            let within = offset_in_sector(at);
+            let chunk_len = (SECTOR_BYTES - within as u64).min(end - at) as usize;
             let content = self.sector(sector_of(at));
-            buffer[done..done + part].copy_from_slice(&content.shown[within..within + part]);
-            (at, done) = (at + part as u64, done + part);
+            buffer[done..done + chunk_len]
+                .copy_from_slice(&content.actual[within..within + chunk_len]);
+            (at, done) = (at + chunk_len as u64, done + chunk_len);
         }
         done
     }
 
-    pub(super) fn write(&mut self, bytes: &[u8], offset: u64, random: &mut Random) {
+    pub(super) fn write(&mut self, bytes: &[u8], offset: u64, random: &mut SectorRng) {
         let (mut at, mut rest) = (offset, bytes);
         while !rest.is_empty() {
-            let (sector, within) = (at / SECTOR_BYTES, within_sector(at));
-            let part = (SECTOR_BYTES as usize - within).min(rest.len());
+            let (sector, within) = (at / SECTOR_BYTES, offset_in_sector(at));
+            let chunk_len = (SECTOR_BYTES as usize - within).min(rest.len());
             let mut content = self.sector(sector);
-            content.write(&rest[..part], within);
-            self.refused.remove(&sector);
+            content.write(&rest[..chunk_len], within);
+            self.failed_sync.remove(&sector);
             let before = self.dirty.insert(sector, content);
             // The cache may write a sector back at any time before the next sync.
             if let Some(before) = before.filter(|_| random.below(4) == 0) {
                 self.durable.insert(sector, before);
             }
-            (at, rest) = (at + part as u64, &rest[part..]);
+            (at, rest) = (at + chunk_len as u64, &rest[chunk_len..]);
         }
         self.len = self.len.max(at);
     }
 
     /// Gives a sector its old content again, as if the last write had skipped it.
-    pub(super) fn leave_out(&mut self, sector: u64, before: &Sector) {
-        let meant = *self.sector(sector).meant();
-        self.refused.remove(&sector);
-        self.dirty.insert(sector, Sector::new(before.shown, meant));
+    pub(super) fn undo_write(&mut self, sector: u64, before: &Sector) {
+        let intended = *self.sector(sector).intended();
+        self.failed_sync.remove(&sector);
+        self.dirty.insert(sector, Sector::new(before.actual, intended));
     }
 
     /// Overwrites a sector with data that was meant for another one.
-    pub(super) fn spoil(&mut self, sector: u64, content: &Sector) {
-        let meant = *self.sector(sector).meant();
-        for layer in [&mut self.dirty, &mut self.refused] {
+    pub(super) fn overwrite_misdirected(&mut self, sector: u64, content: &Sector) {
+        let intended = *self.sector(sector).intended();
+        for layer in [&mut self.dirty, &mut self.failed_sync] {
             layer.remove(&sector);
         }
-        self.durable.insert(sector, Sector::new(content.shown, meant));
+        self.durable.insert(sector, Sector::new(content.actual, intended));
     }
 
     /// The truncated range reads as zeros if the file grows again, but a crash may restore its
     /// content.
     pub(super) fn set_length(&mut self, len: u64) {
-        let layers = [&self.durable, &self.dirty, &self.refused];
+        let layers = [&self.durable, &self.dirty, &self.failed_sync];
         let cut = len / SECTOR_BYTES;
         let beyond: BTreeSet<u64> =
             layers.iter().flat_map(|layer| layer.range(cut..)).map(|(sector, _)| *sector).collect();
         for sector in beyond.into_iter().filter(|_| len < self.len) {
-            let kept = if sector == cut { within_sector(len) } else { 0 };
+            let kept = if sector == cut { offset_in_sector(len) } else { 0 };
             let mut content = self.sector(sector);
             content.write(&ZEROS[kept..], kept);
-            self.refused.remove(&sector);
+            self.failed_sync.remove(&sector);
             self.dirty.insert(sector, content);
         }
         self.len = len;
@@ -261,7 +262,7 @@ impl FileData {
 
     /// Makes the unsynced sectors durable for which `keep` returns `true`, and the length if
     /// `keep_length` does.
-    pub(super) fn settle(
+    pub(super) fn persist(
         &mut self,
         mut keep: impl FnMut(u64) -> bool,
         keep_length: impl FnOnce() -> bool,
@@ -280,44 +281,44 @@ impl FileData {
 
     /// Makes a random selection of the unsynced sectors durable, as a crash does: sector by sector
     /// or page by page.
-    pub(super) fn settle_some(&mut self, random: &mut Random) {
-        let at_once = if random.coin() { 1 } else { PAGE_SECTORS };
+    pub(super) fn persist_random_subset(&mut self, random: &mut SectorRng) {
+        let sectors_per_unit = if random.coin_flip() { 1 } else { PAGE_SECTORS };
         let mut last = None;
         let keep = |sector: u64| match last {
-            Some((page, kept)) if page == sector / at_once => kept,
-            _ => last.insert((sector / at_once, random.coin())).1,
+            Some((page, kept)) if page == sector / sectors_per_unit => kept,
+            _ => last.insert((sector / sectors_per_unit, random.coin_flip())).1,
         };
-        self.settle(keep, || false);
-        if random.coin() {
+        self.persist(keep, || false);
+        if random.coin_flip() {
             self.durable_len = self.len;
         }
     }
 
     /// Simulates a failed sync. The sectors that were not written stop being dirty, so no later
     /// sync writes them. Returns whether there are such sectors.
-    pub(super) fn refuse(&mut self, random: &mut Random) -> bool {
-        self.settle_some(random);
-        let refused = mem::take(&mut self.dirty);
-        let drops = !refused.is_empty();
-        self.refused.extend(refused);
-        drops
+    pub(super) fn fail_sync(&mut self, random: &mut SectorRng) -> bool {
+        self.persist_random_subset(random);
+        let failed_sync = mem::take(&mut self.dirty);
+        let has_dropped = !failed_sync.is_empty();
+        self.failed_sync.extend(failed_sync);
+        has_dropped
     }
 
-    pub(super) fn crash(&mut self, random: &mut Random, hidden_failures: &mut HiddenFailures) {
+    pub(super) fn crash(&mut self, random: &mut SectorRng, hidden_failures: &mut HiddenFailures) {
         let (unsynced, durable_len) = (self.dirty.len(), self.durable_len);
-        self.settle_some(random);
+        self.persist_random_subset(random);
         hidden_failures.writes_lost += u64::from(unsynced > 0 && self.dirty.len() == unsynced);
         hidden_failures.writes_torn +=
             u64::from(!self.dirty.is_empty() && self.dirty.len() < unsynced);
         let keeps_length = self.durable_len == self.len;
         hidden_failures.lengths_lost += u64::from(!keeps_length && durable_len < self.len);
-        hidden_failures.cuts_undone += u64::from(!keeps_length && durable_len > self.len);
+        hidden_failures.truncations_undone += u64::from(!keeps_length && durable_len > self.len);
         self.dirty.clear();
-        self.refused.clear();
+        self.failed_sync.clear();
         self.len = self.durable_len;
         self.durable.retain(|sector, _| sector * SECTOR_BYTES < self.durable_len);
         if let Some(last) = self.durable.get_mut(&(self.len / SECTOR_BYTES)) {
-            let kept = within_sector(self.len);
+            let kept = offset_in_sector(self.len);
             last.write(&ZEROS[kept..], kept);
         }
     }
@@ -331,7 +332,7 @@ impl FileData {
 
 /// How much of a write takes effect if it fails after `bytes` bytes. Sectors are written completely
 /// or not at all.
-pub(super) fn whole_sectors(offset: u64, bytes: u64) -> u64 {
+pub(super) fn whole_sector_prefix(offset: u64, bytes: u64) -> u64 {
     let end = offset + bytes;
     (end - end % SECTOR_BYTES).saturating_sub(offset)
 }
@@ -341,15 +342,15 @@ pub(super) fn sector_of(offset: u64) -> u64 {
     offset / SECTOR_BYTES
 }
 
-fn within_sector(offset: u64) -> usize {
+fn offset_in_sector(offset: u64) -> usize {
     (offset % SECTOR_BYTES) as usize
 }
 
 /// SplitMix64: a small generator that yields the same numbers on every platform.
 #[derive(Clone)]
-pub(super) struct Random(pub(super) u64);
+pub(super) struct SectorRng(pub(super) u64);
 
-impl Random {
+impl SectorRng {
     pub(super) fn below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -358,7 +359,7 @@ impl Random {
         (mixed ^ (mixed >> 31)) % limit
     }
 
-    pub(super) fn coin(&mut self) -> bool {
+    pub(super) fn coin_flip(&mut self) -> bool {
         self.below(2) == 0
     }
 }

@@ -8,7 +8,7 @@ use super::SimulatedDisk;
 const NAME: &str = "file";
 
 /// Creates a disk with a synced file that consists of `length` equal bytes.
-fn disk_with(bytes: u8, length: usize) -> (SimulatedDisk, Box<dyn File>) {
+fn disk_with_file(bytes: u8, length: usize) -> (SimulatedDisk, Box<dyn File>) {
     let disk = SimulatedDisk::new(1);
     let file = disk.create(Path::new(NAME)).unwrap();
     file.write_at(&vec![bytes; length], 0).unwrap();
@@ -25,10 +25,10 @@ fn content(disk: &SimulatedDisk) -> Vec<u8> {
 }
 
 #[test]
-fn rot_is_there_until_it_is_written_over() {
-    let (disk, file) = disk_with(7, 1_000);
+fn a_flipped_bit_is_damage_until_an_overwrite_is_synced() {
+    let (disk, file) = disk_with_file(7, 1_000);
     assert!(!disk.is_damaged());
-    disk.rot(Path::new(NAME), 600, 1).unwrap();
+    disk.flip_bits(Path::new(NAME), 600, 1).unwrap();
     assert_eq!(content(&disk)[600], 6);
     assert_eq!(content(&disk.without_damage().unwrap()), [7; 1_000]);
     file.write_at(&[5; 2], 599).unwrap();
@@ -39,9 +39,9 @@ fn rot_is_there_until_it_is_written_over() {
 }
 
 #[test]
-fn rot_goes_with_its_file() {
-    let (disk, file) = disk_with(7, 1_000);
-    disk.rot(Path::new(NAME), 600, 1).unwrap();
+fn damage_disappears_when_its_file_is_removed_and_closed() {
+    let (disk, file) = disk_with_file(7, 1_000);
+    disk.flip_bits(Path::new(NAME), 600, 1).unwrap();
     disk.remove(Path::new(NAME)).unwrap();
     disk.sync_dir(Path::new("")).unwrap();
     assert!(disk.is_damaged(), "an open handle can still read the file");
@@ -51,33 +51,33 @@ fn rot_goes_with_its_file() {
 }
 
 #[test]
-fn a_misdirected_write_spoils_two_places_until_it_does_not_matter() {
-    let (disk, file) = disk_with(7, 1_024);
+fn a_misdirected_write_damages_two_sectors() {
+    let (disk, file) = disk_with_file(7, 1_024);
     disk.misdirect_next();
-    assert!(disk.misdirects() && !disk.is_damaged(), "no write has happened yet");
+    assert!(disk.is_misdirect_pending() && !disk.is_damaged(), "no write has happened yet");
     file.write_at(&[9; 512], 0).unwrap();
     file.sync().unwrap();
-    assert!(!disk.misdirects() && disk.is_damaged());
+    assert!(!disk.is_misdirect_pending() && disk.is_damaged());
     assert_eq!(content(&disk), [[7; 512], [9; 512]].concat());
-    let whole = disk.without_damage().unwrap();
-    assert_eq!(content(&whole), [[9; 512], [7; 512]].concat());
-    assert!(!whole.is_damaged());
+    let undamaged = disk.without_damage().unwrap();
+    assert_eq!(content(&undamaged), [[9; 512], [7; 512]].concat());
+    assert!(!undamaged.is_damaged());
     disk.forget_damage();
     assert!(!disk.is_damaged());
 }
 
 #[test]
-fn a_write_that_never_comes_is_not_misdirected() {
-    let (disk, _) = disk_with(7, 1_024);
+fn a_crash_cancels_a_pending_misdirection() {
+    let (disk, _) = disk_with_file(7, 1_024);
     disk.misdirect_next();
     disk.crash();
-    assert!(!disk.misdirects() && !disk.is_damaged());
+    assert!(!disk.is_misdirect_pending() && !disk.is_damaged());
 }
 
 #[test]
-fn a_disk_has_failed_once_it_said_so_and_until_its_programs_end() {
-    let (disk, file) = disk_with(7, 10);
-    disk.fail_next(super::Call::Sync);
+fn has_failed_is_set_by_a_failed_call_and_cleared_by_a_kill() {
+    let (disk, file) = disk_with_file(7, 10);
+    disk.fail_next(super::DiskCallKind::Sync);
     assert!(!disk.has_failed(), "no call has failed yet");
     file.sync().unwrap_err();
     assert!(disk.has_failed());

@@ -2,40 +2,40 @@ use std::path::Path;
 
 use nix::errno::Errno;
 
-use super::{ALLOCATIONS_MAX, Files, Syncs, System, is_allocated};
+use super::{ALLOCATE_ATTEMPTS_MAX, Files, FsyncMode, OsFiles, try_allocate};
 
 /// Returns the result of an allocation for which the system gives these answers, and the number of
 /// calls.
-fn outcome(answers: &[nix::Result<()>]) -> (std::io::Result<bool>, usize) {
-    let mut left = answers.iter().cycle();
+fn allocate_with(results: &[nix::Result<()>]) -> (std::io::Result<bool>, usize) {
+    let mut remaining = results.iter().cycle();
     let mut calls = 0;
-    let allocated = is_allocated(|| {
+    let allocated = try_allocate(|| {
         calls += 1;
-        *left.next().expect("there are answers")
+        *remaining.next().expect("there are answers")
     });
     (allocated, calls)
 }
 
 #[test]
-fn an_interrupted_allocation_is_tried_again() {
+fn an_interrupted_fallocate_is_retried() {
     let interrupted = Err(Errno::EINTR);
-    assert!(matches!(outcome(&[interrupted, interrupted, Ok(())]), (Ok(true), 3)));
-    assert!(matches!(outcome(&[interrupted]), (Ok(false), ALLOCATIONS_MAX)));
+    assert!(matches!(allocate_with(&[interrupted, interrupted, Ok(())]), (Ok(true), 3)));
+    assert!(matches!(allocate_with(&[interrupted]), (Ok(false), ALLOCATE_ATTEMPTS_MAX)));
 }
 
 #[test]
-fn a_file_system_that_cannot_allocate_gets_a_hole() {
+fn an_unsupported_fallocate_is_skipped_but_a_full_disk_is_an_error() {
     for error in [Errno::EINVAL, Errno::ENOSYS, Errno::EOPNOTSUPP] {
-        assert!(matches!(outcome(&[Err(error)]), (Ok(false), 1)), "{error}");
+        assert!(matches!(allocate_with(&[Err(error)]), (Ok(false), 1)), "{error}");
     }
-    let (refused, _) = outcome(&[Err(Errno::ENOSPC)]);
-    assert_eq!(refused.expect_err("the disk is full").kind(), std::io::ErrorKind::StorageFull);
+    let (result, _) = allocate_with(&[Err(Errno::ENOSPC)]);
+    assert_eq!(result.expect_err("the disk is full").kind(), std::io::ErrorKind::StorageFull);
 }
 
 #[test]
-fn a_file_system_that_does_not_sync_directories_is_no_fault() {
+fn an_unsupported_directory_fsync_is_not_an_error() {
     // Linux returns `EINVAL` for directories in `/proc`.
-    let synced = System { syncs: Syncs::Real }.sync_dir(Path::new("/proc"));
+    let synced = OsFiles { syncs: FsyncMode::Real }.sync_dir(Path::new("/proc"));
     assert!(synced.is_ok(), "{synced:?}");
-    assert!(System { syncs: Syncs::Real }.sync_dir(Path::new("/nowhere")).is_err());
+    assert!(OsFiles { syncs: FsyncMode::Real }.sync_dir(Path::new("/nowhere")).is_err());
 }

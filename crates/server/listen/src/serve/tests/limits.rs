@@ -17,11 +17,11 @@ use tokio::time;
 use tonic::transport::Endpoint;
 use tower_service::Service;
 
-use super::{Options, PATIENCE, Workers, for_all_clients, listening};
-use crate::requests::FEW;
+use super::{ConnectionThreads, Options, PATIENCE, for_all_clients, listening};
+use crate::requests::GUARANTEED_REQUESTS;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-const HEAD_BYTES: usize = 9;
+const FRAME_HEADER_BYTES: usize = 9;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -56,11 +56,18 @@ async fn serve(router: Router) -> SocketAddr {
     serve_with(router, Options::PEERS).await
 }
 
-async fn serve_within(router: Router, memory: &Memory) -> (SocketAddr, watch::Sender<bool>) {
-    let (service, listening) = (for_all_clients(router), listening().await.within(memory.clone()));
+async fn serve_with_budget(router: Router, memory: &Memory) -> (SocketAddr, watch::Sender<bool>) {
+    let (service, listening) =
+        (for_all_clients(router), listening().await.with_memory_budget(memory.clone()));
     let address = listening.address().expect("it is bound");
     let (stop, stopped) = watch::channel(false);
-    tokio::spawn(listening.serve(service, Workers::here(), Options::PEERS, stopped, PATIENCE));
+    tokio::spawn(listening.serve(
+        service,
+        ConnectionThreads::on_current_runtime(),
+        Options::PEERS,
+        stopped,
+        PATIENCE,
+    ));
     (address, stop)
 }
 
@@ -71,16 +78,24 @@ async fn serve_with(router: Router, options: Options) -> SocketAddr {
     let stop = watch::Sender::new(false);
     let stopped = stop.subscribe();
     tokio::spawn(async move {
-        listening.serve(for_all_clients(router), Workers::here(), options, stopped, PATIENCE).await;
+        listening
+            .serve(
+                for_all_clients(router),
+                ConnectionThreads::on_current_runtime(),
+                options,
+                stopped,
+                PATIENCE,
+            )
+            .await;
         drop(stop);
     });
     address
 }
 
 /// A client that writes frames itself.
-struct Client(TcpStream);
+struct RawH2Client(TcpStream);
 
-impl Client {
+impl RawH2Client {
     async fn connect(address: SocketAddr) -> Self {
         let mut client = Self(TcpStream::connect(address).await.expect("it listens"));
         client.write(&[PREFACE, &frame(SETTINGS, 0, 0, &[])].concat()).await;
@@ -97,7 +112,7 @@ impl Client {
     /// The payload of the next frame of a kind.
     async fn read(&mut self, wanted: u8) -> Vec<u8> {
         loop {
-            let mut head = [0; HEAD_BYTES];
+            let mut head = [0; FRAME_HEADER_BYTES];
             self.0.read_exact(&mut head).await.expect("the connection is open");
             let [a, b, c, kind, ..] = head;
             let mut payload = vec![0; u32::from_be_bytes([0, a, b, c]) as usize];
@@ -120,7 +135,7 @@ impl Client {
 #[tokio::test]
 async fn thousands_of_calls_may_be_cancelled_before_they_begin() {
     let address = serve(Router::new().route("/", post(async || "done"))).await;
-    let mut client = Client::connect(address).await;
+    let mut client = RawH2Client::connect(address).await;
     let mut frames = Vec::new();
     for stream in (1..40_000).step_by(2) {
         frames.extend(frame(HEADERS, END_HEADERS, stream, REQUEST));
@@ -137,35 +152,35 @@ async fn thousands_of_small_messages_may_wait_to_be_read() {
     const MESSAGES: usize = 40_000;
     /// As long as a request to keep a lease alive.
     const MESSAGE: [u8; 15] = [b'x'; 15];
-    let (go, gone) = watch::channel(false);
+    let (release, released) = watch::channel(false);
     let count = move |request: Request<Body>| {
-        let mut gone = gone.clone();
+        let mut released = released.clone();
         async move {
-            gone.wait_for(|gone| *gone).await.expect("the test goes on");
+            released.wait_for(|released| *released).await.expect("the test goes on");
             to_bytes(request.into_body(), usize::MAX).await.expect("it arrives").len().to_string()
         }
     };
     let address = serve(Router::new().route("/", post(count))).await;
-    let mut client = Client::connect(address).await;
+    let mut client = RawH2Client::connect(address).await;
     client.write(&frame(HEADERS, END_HEADERS, 1, REQUEST)).await;
     client.write(&frame(DATA, 0, 1, &MESSAGE).repeat(MESSAGES)).await;
     client.ping().await;
-    go.send_replace(true);
+    release.send_replace(true);
     client.write(&frame(DATA, END_STREAM, 1, &[])).await;
     let expected = (MESSAGES * MESSAGE.len()).to_string();
     assert_eq!(client.read(DATA).await, expected.as_bytes());
 }
 
 #[tokio::test]
-async fn bytes_that_a_request_does_not_read_count_in_the_budget() {
+async fn unread_request_bytes_count_toward_the_budget() {
     const BYTES: usize = 128 << 10;
     let never = async |request: Request<Body>| {
         std::future::pending::<()>().await;
         drop(request);
     };
     let memory = Memory::new(512 << 20);
-    let (address, _stop) = serve_within(Router::new().route("/", post(never)), &memory).await;
-    let mut client = Client::connect(address).await;
+    let (address, _stop) = serve_with_budget(Router::new().route("/", post(never)), &memory).await;
+    let mut client = RawH2Client::connect(address).await;
     client.write(&frame(HEADERS, END_HEADERS, 1, REQUEST)).await;
     client.write(&frame(DATA, 0, 1, &[0; 1 << 10]).repeat(BYTES >> 10)).await;
     client.ping().await;
@@ -178,23 +193,23 @@ async fn bytes_that_a_request_does_not_read_count_in_the_budget() {
 #[tokio::test]
 async fn a_long_body_does_not_enlarge_the_buffer_of_an_http1_connection() {
     let measure = async |body: Body| {
-        let pieces = body.into_data_stream().map_ok(|piece| piece.len());
-        let pieces: Vec<usize> = pieces.try_collect().await.expect("it arrives");
-        let long = pieces.iter().filter(|bytes| **bytes > 16 << 10).count();
-        format!("{} bytes, {long} long pieces, done", pieces.iter().sum::<usize>())
+        let chunks = body.into_data_stream().map_ok(|chunk| chunk.len());
+        let chunks: Vec<usize> = chunks.try_collect().await.expect("it arrives");
+        let long = chunks.iter().filter(|bytes| **bytes > 16 << 10).count();
+        format!("{} bytes, {long} long pieces, done", chunks.iter().sum::<usize>())
     };
     let router = Router::new().route("/", post(measure));
-    let (address, _stop) = serve_within(router, &Memory::new(512 << 20)).await;
+    let (address, _stop) = serve_with_budget(router, &Memory::new(512 << 20)).await;
     let mut client = TcpStream::connect(address).await.expect("it listens");
     let head = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n";
     client.write_all(&[head.to_vec(), vec![0; 1_000_000]].concat()).await.expect("written");
-    let answer = answer(&mut client).await;
-    assert!(answer.ends_with("1000000 bytes, 0 long pieces, done"), "{answer}");
+    let response = read_response(&mut client).await;
+    assert!(response.ends_with("1000000 bytes, 0 long pieces, done"), "{response}");
 }
 
 #[tokio::test]
 async fn pings_may_come_at_any_rate() {
-    let mut client = Client::connect(serve(Router::new()).await).await;
+    let mut client = RawH2Client::connect(serve(Router::new()).await).await;
     for _ in 0..1_000 {
         client.ping().await;
     }
@@ -216,47 +231,47 @@ async fn headers_may_be_long() {
     }
 }
 
-async fn ask(client: &mut TcpStream) {
+async fn send_get(client: &mut TcpStream) {
     client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("written");
 }
 
-async fn answer(client: &mut TcpStream) -> String {
-    let mut answer = Vec::new();
-    while !answer.ends_with(b"done") {
-        assert_ne!(client.read_buf(&mut answer).await.expect("it is open"), 0, "it is closed");
+async fn read_response(client: &mut TcpStream) -> String {
+    let mut response = Vec::new();
+    while !response.ends_with(b"done") {
+        assert_ne!(client.read_buf(&mut response).await.expect("it is open"), 0, "it is closed");
     }
-    String::from_utf8(answer).expect("it is text")
+    String::from_utf8(response).expect("it is text")
 }
 
 #[tokio::test]
-async fn a_client_may_close_its_sending_half_after_its_request() {
-    let (go, gone) = watch::channel(false);
+async fn a_client_may_half_close_after_its_request() {
+    let (release, released) = watch::channel(false);
     let slow = move || {
-        let mut gone = gone.clone();
-        async move { gone.wait_for(|gone| *gone).await.map_or("lost", |_| "done") }
+        let mut released = released.clone();
+        async move { released.wait_for(|released| *released).await.map_or("lost", |_| "done") }
     };
     let router = Router::new().route("/", get(slow)).route("/other", get(async || "done"));
     let address = serve(router).await;
     let mut client = TcpStream::connect(address).await.expect("it listens");
-    ask(&mut client).await;
+    send_get(&mut client).await;
     client.shutdown().await.expect("it is open");
     // All connections are on one thread. When this client gets its answer, the server has read that
     // the first client has closed its sending half.
     let mut other = TcpStream::connect(address).await.expect("it listens");
     other.write_all(b"GET /other HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("written");
-    answer(&mut other).await;
-    go.send_replace(true);
-    assert!(answer(&mut client).await.starts_with("HTTP/1.1 200"));
+    read_response(&mut other).await;
+    release.send_replace(true);
+    assert!(read_response(&mut client).await.starts_with("HTTP/1.1 200"));
 }
 
 /// Such a request may be a watch, or wait for a lock.
 #[tokio::test(start_paused = true)]
-async fn a_request_that_never_ends_is_dropped_when_its_client_has_gone() {
-    let (begun, mut requests) = mpsc::unbounded_channel();
+async fn an_endless_request_is_dropped_when_its_client_disconnects() {
+    let (started, mut requests) = mpsc::unbounded_channel();
     let endless = move || {
         // The request holds the sender of this channel, which therefore closes when it is dropped.
         let (request, dropped) = oneshot::channel::<()>();
-        begun.send(dropped).expect("the test goes on");
+        started.send(dropped).expect("the test goes on");
         async move {
             std::future::pending::<()>().await;
             drop(request);
@@ -264,7 +279,7 @@ async fn a_request_that_never_ends_is_dropped_when_its_client_has_gone() {
     };
     let address = serve(Router::new().route("/", get(endless))).await;
     let mut client = TcpStream::connect(address).await.expect("it listens");
-    ask(&mut client).await;
+    send_get(&mut client).await;
     let dropped = requests.recv().await.expect("the request arrives");
     drop(client);
     dropped.await.expect_err("the request is dropped");
@@ -276,8 +291,8 @@ async fn a_connection_may_be_idle_between_two_requests() {
     let address = serve(Router::new().route("/", get(async || "done"))).await;
     let mut client = TcpStream::connect(address).await.expect("it listens");
     for _ in 0..3 {
-        ask(&mut client).await;
-        answer(&mut client).await;
+        send_get(&mut client).await;
+        read_response(&mut client).await;
         time::advance(Duration::from_secs(3_600)).await;
     }
 }
@@ -302,39 +317,40 @@ async fn trickle(client: &mut TcpStream) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_head_that_never_ends_closes_the_connection_after_five_minutes() {
+async fn an_incomplete_request_head_times_out_after_five_minutes() {
     let address = serve(Router::new().route("/", get(async || "done"))).await;
     let mut client = TcpStream::connect(address).await.expect("it listens");
     assert_eq!(trickle(&mut client).await, 5);
     let mut client = TcpStream::connect(address).await.expect("it listens");
-    ask(&mut client).await;
-    answer(&mut client).await;
+    send_get(&mut client).await;
+    read_response(&mut client).await;
     time::advance(Duration::from_secs(3_600)).await;
     assert_eq!(trickle(&mut client).await, 5);
 }
 
 #[tokio::test]
-async fn a_client_that_opens_streams_without_end_does_not_lock_out_others() {
+async fn a_stream_flood_does_not_lock_out_other_clients() {
     // All requests wait for messages that never come, except those with the method GET.
     let wait = async |request: Request<Body>| {
         to_bytes(request.into_body(), usize::MAX).await.map_or(0, |body| body.len()).to_string()
     };
     let router = Router::new().route("/", post(wait).get(async || "done"));
-    let address = serve_with(router, Options { requests_max: FEW, ..Options::PEERS }).await;
-    let mut flood = Client::connect(address).await;
-    let last = 2 * u32::try_from(FEW).expect("it is small") + 1;
+    let address =
+        serve_with(router, Options { requests_max: GUARANTEED_REQUESTS, ..Options::PEERS }).await;
+    let mut flood = RawH2Client::connect(address).await;
+    let last = 2 * u32::try_from(GUARANTEED_REQUESTS).expect("it is small") + 1;
     let mut frames = Vec::new();
     for stream in (1..=last).step_by(2) {
         frames.extend(frame(HEADERS, END_HEADERS, stream, REQUEST));
     }
     flood.write(&frames).await;
-    let refusal = flood.read(HEADERS).await;
-    assert!(refusal.ends_with(UNAVAILABLE), "{refusal:?}");
+    let rejection = flood.read(HEADERS).await;
+    assert!(rejection.ends_with(UNAVAILABLE), "{rejection:?}");
 
     let mut other = TcpStream::connect(address).await.expect("it listens");
-    ask(&mut other).await;
-    answer(&mut other).await;
-    let mut other = Client::connect(address).await;
+    send_get(&mut other).await;
+    read_response(&mut other).await;
+    let mut other = RawH2Client::connect(address).await;
     other.write(&frame(HEADERS, END_HEADERS | END_STREAM, 1, GET_REQUEST)).await;
     assert_eq!(other.read(DATA).await, b"done");
     // When a request ends, there is room for another one.

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use api::ids;
 use client::{Client, Code, Get, Keys, Order, Put, SortBy, Watch};
-use config::listing;
+use config::format_initial_cluster;
 use tokio::time::sleep;
 use tracing::{info, warn};
 use urls::Urls;
@@ -49,7 +49,7 @@ pub(super) async fn discover_members(
         // A member of the service that has lost its leader would never report new founders.
         client: client?.requiring_leader(),
         key: format!("{root}/members/{}", ids::founding_member(urls, token)),
-        value: listing([(&config.name, urls)]),
+        value: format_initial_cluster([(&config.name, urls)]),
         root,
     };
     let mut backoff = BACKOFF_MIN;

@@ -6,7 +6,7 @@ use datadir::etcd::former_files;
 use datadir::{Conversion, Parts};
 use harness::{MemberSetup, until, within};
 use lifecycle::ConversionStatus;
-use listen::{Bound, Ports};
+use listen::{BoundSockets, PortSharing};
 use tokio::task::{JoinHandle, block_in_place};
 
 use crate::peer_client::status_text;
@@ -86,7 +86,7 @@ async fn conversion_waits_until_a_majority_has_started_etcdd() {
 
     // The second member begins a conversion for an open cluster, and ends before it is complete.
     let config = config_of(&setups[1], &cluster);
-    let bound = Bound::bind(&config.listen_peer_urls, Ports::Exclusive).await;
+    let bound = BoundSockets::bind(&config.listen_peer_urls, PortSharing::Exclusive).await;
     let mut port = EarlyPeerPort::new(bound.expect("the address is free"), &config);
     port.announce_conversion(ConversionStatus::ToMixed, None).expect("it listens");
     let is_withdrawn = |response: String| response.contains(" 503 ") && !response.contains(waiting);

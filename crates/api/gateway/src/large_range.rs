@@ -1,0 +1,82 @@
+//! Converts a long range to JSON piece by piece, as fast as its client reads.
+
+use axum::http::Response;
+use bytes::{Buf, BufMut, BytesMut};
+use futures_util::{Stream, stream};
+use grpc::PREFIX_BYTES;
+use prost_reflect::MessageDescriptor;
+use proto::Method;
+use tonic::Status;
+
+use crate::json::{ObjectWriter, malformed_response};
+use crate::messages::{GrpcMessageReader, ResponseData};
+
+/// The bytes of a message that are converted at once. That takes about a millisecond. A range with
+/// more is sent in pieces.
+const CHUNK_BYTES: usize = 128 << 10;
+
+struct RangeConverter {
+    messages: GrpcMessageReader,
+    /// The rest of the last data of the body.
+    data: Option<ResponseData>,
+    /// The bytes of the message's prefix that have not arrived.
+    prefix_bytes: usize,
+    /// The beginning of a field.
+    unconverted: BytesMut,
+    /// `None` after the last piece.
+    object: Option<ObjectWriter>,
+    text: String,
+}
+
+/// Whether this answer is converted in pieces.
+pub(crate) fn is_large_range(method: Method, response: &Response<grpc::GrpcBody>) -> bool {
+    method == Method::KvRange && response.body().message_bytes() > CHUNK_BYTES
+}
+
+/// The JSON text of an answer with one message. After an error, the text is incomplete.
+pub(crate) fn json_chunks(
+    descriptor: &MessageDescriptor,
+    response: Response<grpc::GrpcBody>,
+) -> impl Stream<Item = Result<String, Status>> + use<> {
+    let mut text = String::new();
+    let state = RangeConverter {
+        messages: GrpcMessageReader::new(response),
+        data: None,
+        prefix_bytes: PREFIX_BYTES,
+        unconverted: BytesMut::new(),
+        object: Some(ObjectWriter::begin(descriptor, &mut text)),
+        text,
+    };
+    stream::try_unfold(state, async |mut state| Ok(state.next().await?.map(|chunk| (chunk, state))))
+}
+
+impl RangeConverter {
+    async fn next(&mut self) -> Result<Option<String>, Status> {
+        let Some(mut object) = self.object.take() else { return Ok(None) };
+        // The other connections of this thread must not wait for the whole answer.
+        tokio::task::yield_now().await;
+        while self.text.len() < CHUNK_BYTES {
+            if self.data.take_if(|data| !data.has_remaining()).is_some() || self.data.is_none() {
+                self.data = self.messages.next_data().await.transpose()?;
+            }
+            let Some(data) = &mut self.data else {
+                if !self.unconverted.is_empty() {
+                    return Err(malformed_response());
+                }
+                object.end(&mut self.text);
+                return Ok(Some(std::mem::take(&mut self.text)));
+            };
+            let skipped = self.prefix_bytes.min(data.remaining());
+            data.advance(skipped);
+            self.prefix_bytes -= skipped;
+            self.unconverted.put(data.take(CHUNK_BYTES));
+            let rest = object
+                .write(&self.unconverted, &mut self.text)
+                .ok_or_else(malformed_response)?
+                .len();
+            self.unconverted.advance(self.unconverted.len() - rest);
+        }
+        self.object = Some(object);
+        Ok(Some(std::mem::take(&mut self.text)))
+    }
+}

@@ -1,0 +1,112 @@
+//! Takes memory for the messages of a websocket while they arrive.
+//!
+//! The library's buffer keeps the size of the longest message, so the grant only grows.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
+
+use budget::{Grant, Holder, Purpose, SMALL_BYTES_MAX};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// So many bytes are covered by the fixed charge of the connection.
+const COVERED_BYTES: usize = 8 << 10;
+
+/// One message is in the library's buffer while an earlier one waits for the call.
+const COPIES: usize = 2;
+
+/// The grant grows in these steps. It lasts long, so it must not use the reserve for small grants.
+const STEP_BYTES: usize = 2 * SMALL_BYTES_MAX;
+
+/// A socket whose reads fail with [`io::ErrorKind::OutOfMemory`] if the budget has no room.
+pub(super) struct MeteredSocket<S> {
+    pub(super) socket: S,
+    /// The bytes that were read since the last message. The reader of the messages resets it.
+    bytes: Arc<AtomicUsize>,
+    holder: Option<Holder>,
+    grant: Grant,
+}
+
+impl<S> MeteredSocket<S> {
+    pub(super) fn new(socket: S, bytes: Arc<AtomicUsize>, holder: Option<Holder>) -> Self {
+        Self { socket, bytes, holder, grant: Grant::default() }
+    }
+
+    fn record_read(&mut self, read: usize) -> io::Result<()> {
+        let bytes = self.bytes.fetch_add(read, Ordering::Relaxed) + read;
+        let Some(holder) = &self.holder else { return Ok(()) };
+        let (needed, before) = ((COPIES * bytes).next_multiple_of(STEP_BYTES), self.grant.bytes());
+        if bytes <= COVERED_BYTES || needed <= before {
+            return Ok(());
+        }
+        let (memory, more) = (holder.memory(), needed - before);
+        let grant = memory.try_take(Purpose::Gateway, more).map_err(|_| {
+            io::Error::new(io::ErrorKind::OutOfMemory, memory.refuse(Purpose::Gateway, more))
+        })?;
+        self.grant.merge(grant);
+        holder.hold(more);
+        Ok(())
+    }
+}
+
+impl<S> Drop for MeteredSocket<S> {
+    fn drop(&mut self) {
+        if let Some(holder) = &self.holder {
+            holder.release(self.grant.bytes());
+        }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for MeteredSocket<S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let (this, before) = (self.get_mut(), buffer.filled().len());
+        ready!(Pin::new(&mut this.socket).poll_read(context, buffer))?;
+        Poll::Ready(this.record_read(buffer.filled().len() - before))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for MeteredSocket<S> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.get_mut().socket).poll_write(context, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().socket).poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().socket).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use budget::{Memory, Reclaimer};
+
+    use super::*;
+
+    #[test]
+    fn a_large_message_reserves_memory_or_fails() {
+        let memory = Memory::new(512 << 20);
+        let holder = Reclaimer::new(memory.clone()).holder();
+        let mut socket = MeteredSocket::new((), Arc::default(), Some(holder));
+        socket.record_read(COVERED_BYTES).unwrap();
+        assert_eq!(memory.used(Purpose::Gateway), 0);
+        socket.record_read(1).unwrap();
+        assert_eq!(memory.used(Purpose::Gateway), STEP_BYTES);
+        let _all = memory.charge(Purpose::Answer, memory.largest_grant());
+        assert_eq!(socket.record_read(STEP_BYTES).unwrap_err().kind(), io::ErrorKind::OutOfMemory);
+        drop(socket);
+        assert_eq!(memory.used(Purpose::Gateway), 0);
+    }
+}

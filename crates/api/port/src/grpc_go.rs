@@ -1,0 +1,75 @@
+//! Recognizes gRPC calls, and has the words of Go's gRPC library for codes and unknown methods.
+
+use axum::http::{HeaderMap, HeaderValue, header};
+use proto::Method;
+use tonic::Status;
+
+/// The codes of gRPC, by their numbers, with the names that Go gives them.
+pub const CODE_NAMES: [&str; 17] = [
+    "OK",
+    "Canceled",
+    "Unknown",
+    "InvalidArgument",
+    "DeadlineExceeded",
+    "NotFound",
+    "AlreadyExists",
+    "PermissionDenied",
+    "ResourceExhausted",
+    "FailedPrecondition",
+    "Aborted",
+    "OutOfRange",
+    "Unimplemented",
+    "Internal",
+    "Unavailable",
+    "DataLoss",
+    "Unauthenticated",
+];
+
+pub(crate) const GRPC_CONTENT_TYPE: &str = "application/grpc";
+
+/// Whether a request is a gRPC call.
+pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
+    let kind = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
+    kind.is_some_and(|kind| kind.starts_with(GRPC_CONTENT_TYPE.as_bytes()))
+}
+
+/// The status for an unknown path. If the port has the API (`has_api`), the service may be known
+/// although the method is not.
+#[must_use]
+pub(crate) fn unknown_method(path: &str, has_api: bool) -> Status {
+    let names = path.strip_prefix('/').and_then(|path| path.rsplit_once('/'));
+    Status::unimplemented(match names {
+        Some((service, method)) if has_api && is_known_service(service) => {
+            format!("unknown method {method} for service {service}")
+        }
+        Some((service, _)) => format!("unknown service {service}"),
+        None => format!("malformed method name: {path:?}"),
+    })
+}
+
+/// Whether this is one of etcd's services.
+fn is_known_service(service: &str) -> bool {
+    let mut known = Method::all().filter_map(|method| method.path()[1..].split_once('/'));
+    known.any(|(known, _)| known == service)
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+
+    use super::unknown_method;
+
+    #[test]
+    fn the_error_names_the_unknown_method_or_service() {
+        for (path, text) in [
+            ("/etcdserverpb.KV/Fly", "unknown method Fly for service etcdserverpb.KV"),
+            ("nonsense", "malformed method name: \"nonsense\""),
+        ] {
+            let status = unknown_method(path, true);
+            assert_eq!((status.code(), status.message()), (Code::Unimplemented, text));
+        }
+        assert_eq!(unknown_method("/a.B/C", true).message(), "unknown service a.B");
+        let elsewhere = unknown_method("/etcdserverpb.KV/Put", false);
+        assert_eq!(elsewhere.message(), "unknown service etcdserverpb.KV");
+    }
+}

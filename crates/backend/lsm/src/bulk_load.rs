@@ -1,0 +1,170 @@
+//! Writes the first files of a tree, from records in ascending order.
+
+use std::sync::{Arc, mpsc};
+use std::{mem, panic, thread};
+
+use backend::Fault;
+use lsm_tree::InternalValue;
+use parking_lot::Mutex;
+
+use crate::file::{SstFile, TreeDir};
+use crate::sst_writer::SstWriter;
+
+/// One thread writes a file while the others wait for the syncs of previous files.
+const WRITER_THREADS: usize = 4;
+/// The size of the records that are passed to a writer at once. Waking a thread costs much less
+/// than writing them.
+const CHUNK_BYTES: usize = 256 << 10;
+/// The chunks that wait for a writer.
+const QUEUED_CHUNKS_MAX: usize = 16;
+
+/// Writes the files on this thread, and syncs them in pieces, because the disk serves requests.
+pub(crate) fn write_serially(
+    dir: &Arc<TreeDir>,
+    file_bytes: u64,
+    mut records: impl Iterator<Item = Result<InternalValue, Fault>>,
+) -> Result<Vec<SstFile>, Fault> {
+    let mut output = SstWriter::new(dir, file_bytes, &[]);
+    records.try_for_each(|record| output.push(record?))?;
+    output.finish()
+}
+
+/// Writes the files as fast as the disk allows, while this thread reads the records. The files are
+/// returned in no particular order.
+pub(crate) fn write_in_parallel(
+    dir: &Arc<TreeDir>,
+    file_bytes: u64,
+    records: impl Iterator<Item = Result<InternalValue, Fault>>,
+) -> Result<Vec<SstFile>, Fault> {
+    let (sender, chunks) = mpsc::sync_channel(QUEUED_CHUNKS_MAX);
+    let received = Mutex::new(Some(chunks.into_iter().flatten()));
+    let write = || {
+        let _close_guard = CloseOnDrop(&received);
+        run_writer(dir, file_bytes, &received)
+    };
+    thread::scope(|scope| {
+        let spawn = |_| thread::Builder::new().name("lsm-fill".into()).spawn_scoped(scope, write);
+        let writers: Result<Vec<_>, _> = (0..WRITER_THREADS).map(spawn).collect();
+        let writers = writers.map_err(|error| Fault::Io {
+            doing: "starting the thread lsm-fill".into(),
+            error: error.to_string(),
+        })?;
+        let (sent, mut files) = (send_records(records, sender), Vec::new());
+        for writer in writers {
+            files.extend(writer.join().unwrap_or_else(|cause| panic::resume_unwind(cause))?);
+        }
+        sent.map(|()| files)
+    })
+}
+
+/// Drops the receiver when a writer ends, so that the other threads do not continue after a fault.
+struct CloseOnDrop<'a, R>(&'a Mutex<Option<R>>);
+
+impl<R> Drop for CloseOnDrop<'_, R> {
+    fn drop(&mut self) {
+        *self.0.lock() = None;
+    }
+}
+
+/// Sends all records. Ends early if a writer has failed; that writer returns the fault.
+fn send_records(
+    records: impl Iterator<Item = Result<InternalValue, Fault>>,
+    sender: mpsc::SyncSender<Vec<InternalValue>>,
+) -> Result<(), Fault> {
+    let (mut chunk, mut bytes) = (Vec::new(), 0);
+    for record in records {
+        let record = record?;
+        bytes += size_of_val(&record) + record.key.user_key.len() + record.value.len();
+        chunk.push(record);
+        if bytes >= CHUNK_BYTES {
+            bytes = 0;
+            if sender.send(mem::take(&mut chunk)).is_err() {
+                break;
+            }
+        }
+    }
+    drop(sender.send(chunk));
+    Ok(())
+}
+
+/// Holds the lock for all records of a file, so that files do not overlap, but not for its sync.
+fn run_writer(
+    dir: &Arc<TreeDir>,
+    file_bytes: u64,
+    records: &Mutex<Option<impl Iterator<Item = InternalValue>>>,
+) -> Result<Vec<SstFile>, Fault> {
+    let mut files = Vec::new();
+    loop {
+        let mut output = SstWriter::new(dir, u64::MAX, &[]);
+        output.defers_sync = true;
+        for record in records.lock().iter_mut().flatten() {
+            output.push(record)?;
+            if output.current_file_bytes() >= file_bytes {
+                break;
+            }
+        }
+        let written = output.finish()?;
+        if written.is_empty() {
+            return Ok(files);
+        }
+        files.extend(written);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use lsm_tree::ValueType;
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::runs::build_runs;
+    use crate::tree::tests::tree_setup;
+
+    const FILE_BYTES: u64 = 64 << 10;
+
+    /// Records without an end, 1,000 for each of the first tables.
+    fn records() -> impl Iterator<Item = Result<InternalValue, Fault>> {
+        (0..u64::MAX).map(|number| {
+            let key = [&[(number / 1_000).min(9) as u8][..], &number.to_be_bytes()].concat();
+            let mut value = vec![0; 500];
+            fastrand::Rng::with_seed(number).fill(&mut value);
+            Ok(InternalValue::from_components(key, value, 0, ValueType::Value))
+        })
+    }
+
+    fn dir() -> (TempDir, Arc<TreeDir>) {
+        let temp_dir = TempDir::new().unwrap();
+        let (dir, _) = tree_setup(temp_dir.path(), FILE_BYTES, || u64::MAX);
+        fs::create_dir_all(dir.sst_dir()).unwrap();
+        (temp_dir, dir)
+    }
+
+    #[test]
+    fn the_files_of_all_writers_form_one_run_with_every_record() {
+        for write in [write_in_parallel, write_serially] {
+            let (_temp_dir, dir) = dir();
+            let runs = build_runs(write(&dir, FILE_BYTES, records().take(2_500)).unwrap());
+            assert!(runs.len() == 1 && runs[0].len() > 6);
+            let pair = |record: InternalValue| (record.key.user_key, record.value);
+            let read = runs[0].iter().flat_map(|file| file.scan().unwrap()).flatten();
+            assert!(read.map(pair).eq(records().take(2_500).flatten().map(pair)));
+        }
+    }
+
+    #[test]
+    fn a_failing_source_leaves_no_files() {
+        let ((_temp_dir, dir), fault) = (dir(), Fault::Full { doing: "reading".into() });
+        let failing = records().take(2_500).chain([Err(fault.clone())]);
+        assert_eq!(write_in_parallel(&dir, FILE_BYTES, failing).err(), Some(fault));
+        assert_eq!(fs::read_dir(dir.sst_dir()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_failing_writer_stops_all_threads() {
+        let (_temp_dir, dir) = dir();
+        fs::create_dir(dir.sst_dir().join("3")).unwrap();
+        assert!(write_in_parallel(&dir, FILE_BYTES, records()).is_err());
+    }
+}

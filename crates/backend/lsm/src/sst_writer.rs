@@ -1,0 +1,214 @@
+//! Writes records in ascending order to new files.
+
+use std::sync::Arc;
+use std::{fs, io};
+
+use backend::Fault;
+use lsm_tree::table::Writer;
+use lsm_tree::{Checksum, CompressionType, InternalValue};
+
+use crate::fault;
+use crate::file::{FileGuard, SstFile, TreeDir};
+
+/// The size of the first records of a file, which decide whether it is compressed. The size of the
+/// file is also checked after so many bytes.
+const SAMPLE_BYTES: usize = 64 << 10;
+/// The most records of that sample, because they are written without a rest.
+const SAMPLE_RECORDS_MAX: usize = 512;
+/// A file is compressed if that saves one in this many bytes. Less is not worth the time of reads.
+const SAVINGS_DIVISOR: usize = 4;
+/// The size of a block, which a get reads as a whole.
+const BLOCK_BYTES: u32 = 4 << 10;
+/// A file is synced after so many bytes. A sync of the raft log waits until the disk has written
+/// them.
+const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
+/// The same if there is time. Writing them takes less time than a request.
+const UNSYNCED_BYTES_BACKGROUND: u64 = 32 << 10;
+
+/// New files. Each has records of one table. Dropping this value removes them.
+pub(crate) struct SstWriter<'a> {
+    dir: &'a Arc<TreeDir>,
+    /// The size at which a file ends.
+    file_bytes: u64,
+    /// The keys at which a new file begins, in ascending order.
+    split_keys: &'a [&'a [u8]],
+    /// The table of the last record.
+    table: u8,
+    /// The first records of a file that is not open yet.
+    sample: Vec<InternalValue>,
+    /// The size of the records since the file's size was checked.
+    unchecked_bytes: usize,
+    current: Option<PartialFile>,
+    finished_files: Vec<SstFile>,
+    /// Whether there is time to sync in small pieces.
+    pub(crate) syncs_often: bool,
+    /// The bytes after which a file is synced otherwise.
+    pub(crate) unsynced_bytes_max: u64,
+    /// Whether the disk serves no requests, so that only the end of a file needs a sync.
+    pub(crate) defers_sync: bool,
+}
+
+/// The file that is being written.
+struct PartialFile {
+    writer: Writer,
+    /// The same file, because the writer does not offer its size or a sync.
+    file: fs::File,
+    /// The size at the last check.
+    bytes: u64,
+    synced_bytes: u64,
+    guard: FileGuard,
+}
+
+impl<'a> SstWriter<'a> {
+    pub(crate) fn new(dir: &'a Arc<TreeDir>, file_bytes: u64, split_keys: &'a [&'a [u8]]) -> Self {
+        let (sample, finished_files) = (Vec::new(), Vec::new());
+        Self {
+            dir,
+            file_bytes,
+            split_keys,
+            table: 0,
+            sample,
+            unchecked_bytes: 0,
+            current: None,
+            finished_files,
+            syncs_often: false,
+            unsynced_bytes_max: UNSYNCED_BYTES_MAX,
+            defers_sync: false,
+        }
+    }
+
+    /// Adds a record, whose key must be above the previous one.
+    pub(crate) fn push(&mut self, record: InternalValue) -> Result<(), Fault> {
+        let key = &record.key.user_key[..];
+        let passed = self.split_keys.iter().take_while(|split_key| **split_key <= key).count();
+        if passed > 0 || key[0] != self.table {
+            (self.split_keys, self.table) = (&self.split_keys[passed..], key[0]);
+            self.finish_file()?;
+        }
+        self.unchecked_bytes += key.len() + record.value.len();
+        match &mut self.current {
+            Some(current) => current.writer.write(record).map_err(|error| self.fault(&error))?,
+            None => self.sample.push(record),
+        }
+        if (self.unchecked_bytes >= SAMPLE_BYTES || self.sample.len() == SAMPLE_RECORDS_MAX)
+            && self.write_pending().map_err(|error| self.fault(&error))? >= self.file_bytes
+        {
+            self.finish_file()?;
+        }
+        Ok(())
+    }
+
+    /// The approximate size of the file that is being written.
+    pub(crate) fn current_file_bytes(&self) -> u64 {
+        self.current.as_ref().map_or(0, |current| current.bytes)
+    }
+
+    /// Returns the files, which are durable.
+    pub(crate) fn finish(mut self) -> Result<Vec<SstFile>, Fault> {
+        self.finish_file()?;
+        Ok(self.finished_files)
+    }
+
+    fn finish_file(&mut self) -> Result<(), Fault> {
+        if !self.sample.is_empty() {
+            self.write_pending().map_err(|error| self.fault(&error))?;
+        }
+        self.unchecked_bytes = 0;
+        if let Some(PartialFile { writer, file, guard, .. }) = self.current.take() {
+            let checksum =
+                finish_writer(writer, &file, &guard).map_err(|error| self.fault(&error))?;
+            self.finished_files.push(guard.open(checksum, 0)?);
+        }
+        Ok(())
+    }
+
+    /// Writes the waiting records. Returns the size of the file so far.
+    fn write_pending(&mut self) -> lsm_tree::Result<u64> {
+        let current = match &mut self.current {
+            Some(current) => current,
+            none => none.insert(PartialFile::new(self.dir.new_file(), &self.sample)?),
+        };
+        self.unchecked_bytes = 0;
+        self.sample.drain(..).try_for_each(|record| current.writer.write(record))?;
+        let bytes = current.file.metadata()?.len();
+        current.bytes = bytes;
+        let sync_interval =
+            if self.syncs_often { UNSYNCED_BYTES_BACKGROUND } else { self.unsynced_bytes_max };
+        if bytes >= current.synced_bytes + sync_interval {
+            if self.defers_sync {
+                start_writeback(&current.file, current.synced_bytes);
+            } else {
+                current.file.sync_data()?;
+            }
+            current.synced_bytes = bytes;
+        }
+        Ok(bytes)
+    }
+
+    fn fault(&self, error: &lsm_tree::Error) -> Fault {
+        fault::from_tree_error("writing", &self.dir.sst_dir(), &[], error)
+    }
+}
+
+/// Lets the disk write the file from this offset on, without waiting for it.
+pub(crate) fn start_writeback(file: &fs::File, from: u64) {
+    #[cfg(target_os = "linux")]
+    {
+        // A file system may refuse this advice. The sync at the end reports failed writes.
+        let _ = rustix::fs::fadvise(file, from, None, rustix::fs::Advice::DontNeed);
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _ = (file, from);
+}
+
+impl PartialFile {
+    fn new(guard: FileGuard, sample: &[InternalValue]) -> lsm_tree::Result<Self> {
+        let writer = Writer::new(guard.path(), guard.id, 0)?
+            .use_data_block_size(BLOCK_BYTES)
+            .use_data_block_compression(choose_compression(sample))
+            .use_partitioned_index()
+            .use_partitioned_filter()
+            .use_meta_partition_size(partition_bytes(sample));
+        let file = fs::File::options().write(true).open(guard.path())?;
+        Ok(Self { writer, file, bytes: 0, synced_bytes: 0, guard })
+    }
+}
+
+/// Completes a file durably, and returns its checksum.
+fn finish_writer(writer: Writer, file: &fs::File, guard: &FileGuard) -> lsm_tree::Result<Checksum> {
+    match writer.finish() {
+        // The writer's last step syncs the directory, which some file systems cannot do. If the
+        // error came from an earlier step, this sync fails or the file does not open.
+        Err(lsm_tree::Error::Io(error)) if error.kind() == io::ErrorKind::InvalidInput => {
+            file.sync_all()?;
+            Ok(fault::file_checksum(&guard.path()).map(Checksum::from_raw).ok_or(error)?)
+        }
+        finished => Ok(finished?.expect("a file begins with its first record").1),
+    }
+}
+
+/// The size of the sections of index and filter. The last key of each section stays in memory, so a
+/// section must have many keys even if they are long.
+fn partition_bytes(sample: &[InternalValue]) -> u32 {
+    const KEYS_MIN: usize = 32;
+    let bytes: usize = sample.iter().map(|record| record.key.user_key.len()).sum();
+    let bytes = u32::try_from(KEYS_MIN * (bytes / sample.len())).expect("a key has up to 64 KB");
+    bytes.max(4 << 10)
+}
+
+/// Compresses the values block by block, to find out whether that is worth it. Keys are left out,
+/// because a block stores their common beginning only once anyway.
+fn choose_compression(sample: &[InternalValue]) -> CompressionType {
+    let (mut block, mut bytes, mut saved) = (Vec::new(), 0, 0);
+    let mut block_start = 0;
+    for record in sample {
+        block.extend_from_slice(&record.value);
+        bytes += record.key.user_key.len() + record.value.len();
+        if bytes - block_start >= BLOCK_BYTES as usize {
+            saved += block.len().saturating_sub(lz4_flex::compress(&block).len());
+            block.clear();
+            block_start = bytes;
+        }
+    }
+    if saved > block_start / SAVINGS_DIVISOR { CompressionType::Lz4 } else { CompressionType::None }
+}

@@ -1,0 +1,188 @@
+//! The old values that views still see although the tree no longer contains them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
+
+use sled::IVec;
+
+/// The value of a key, or `None` if the key does not exist.
+pub(crate) type OldValue = Option<IVec>;
+
+/// The existing views, and the old values of keys that were changed since.
+///
+/// # Invariants
+///
+/// - If batch `n` changed a key and a view of an earlier batch exists, `former` contains the key's
+///   value before batch `n`.
+/// - `changed` lists the keys in `former` with the batches that changed them, oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct UndoLog {
+    /// The number of the last batch.
+    last_batch: u64,
+    /// For each batch, the number of views of it.
+    views: BTreeMap<u64, usize>,
+    /// For each key, the batches that changed it with the value before each of them, oldest first.
+    old_values: BTreeMap<IVec, VecDeque<(u64, OldValue)>>,
+    change_order: VecDeque<(u64, IVec)>,
+    /// The total size of the keys and values, in bytes.
+    bytes: usize,
+}
+
+impl UndoLog {
+    /// Creates a history for a tree that consists of this many batches.
+    pub(crate) fn new(last_batch: u64) -> Self {
+        Self { last_batch, ..Self::default() }
+    }
+
+    /// The approximate memory usage, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Opens a view of the last batch and returns the batch's number. The view must be closed.
+    pub(crate) fn open_view(&mut self) -> u64 {
+        *self.views.entry(self.last_batch).or_default() += 1;
+        self.last_batch
+    }
+
+    pub(crate) fn close_view(&mut self, batch_number: u64) {
+        let count = self.views.get_mut(&batch_number).expect("a view is closed once");
+        *count -= 1;
+        if *count == 0 {
+            self.views.remove(&batch_number);
+            self.prune();
+        }
+    }
+
+    /// Whether there are views, for which old values must be kept.
+    pub(crate) fn has_views(&self) -> bool {
+        !self.views.is_empty()
+    }
+
+    /// Keeps the value that a key has before the next batch. Must be called once for each key of
+    /// the batch.
+    pub(crate) fn save_old_value(&mut self, key: &[u8], old_value: OldValue) {
+        assert!(self.has_views(), "without views, the value would never be removed");
+        let (batch_number, key) = (self.last_batch + 1, IVec::from(key));
+        self.bytes += key.len() + old_value.as_ref().map_or(0, |value| value.len());
+        let old_values = self.old_values.entry(key.clone()).or_default();
+        assert!(
+            old_values.back().is_none_or(|(last, _)| *last < batch_number),
+            "called twice for a batch"
+        );
+        old_values.push_back((batch_number, old_value));
+        self.change_order.push_back((batch_number, key));
+    }
+
+    /// Records that the next batch is in the tree, and returns its number.
+    pub(crate) fn advance(&mut self) -> u64 {
+        self.last_batch += 1;
+        self.last_batch
+    }
+
+    /// Returns the value that a view of this batch sees, if it differs from the one in the tree.
+    pub(crate) fn value_for_view(&self, key: &[u8], batch_number: u64) -> Option<&OldValue> {
+        value_as_of(self.old_values.get(key)?, batch_number)
+    }
+
+    /// Returns the keys in a range whose values changed after this batch, with the values that a
+    /// view of the batch sees.
+    pub(crate) fn range(
+        &self,
+        range: (Bound<&[u8]>, Bound<&[u8]>),
+        batch_number: u64,
+    ) -> impl DoubleEndedIterator<Item = (&IVec, &OldValue)> {
+        let old_values = self.old_values.range::<[u8], _>(range);
+        old_values.filter_map(move |(key, old_values)| {
+            Some((key, value_as_of(old_values, batch_number)?))
+        })
+    }
+
+    /// Removes values that no view sees. Views of batch `n` and later do not need the values before
+    /// `n`.
+    fn prune(&mut self) {
+        let oldest = self.views.keys().next().copied().unwrap_or(u64::MAX);
+        while let Some((batch_number, _)) = self.change_order.front()
+            && *batch_number <= oldest
+        {
+            let (batch_number, key) =
+                self.change_order.pop_front().expect("the loop has checked it");
+            let old_values =
+                self.old_values.get_mut(&key).expect("every changed key has a former value");
+            let (first, old_value) =
+                old_values.pop_front().expect("every change has a former value");
+            assert_eq!(first, batch_number, "both are in the order of batches");
+            self.bytes -= key.len() + old_value.map_or(0, |value| value.len());
+            if old_values.is_empty() {
+                self.old_values.remove(&key);
+            }
+        }
+    }
+}
+
+/// Returns the value before the first batch that a view of batch `batch_number` does not see.
+fn value_as_of(old_values: &VecDeque<(u64, OldValue)>, batch_number: u64) -> Option<&OldValue> {
+    let position = old_values.partition_point(|(batch, _)| *batch <= batch_number);
+    old_values.get(position).map(|(_, old_value)| old_value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn value(text: &str) -> OldValue {
+        Some(IVec::from(text))
+    }
+
+    fn change(undo_log: &mut UndoLog, key: &str, old_value: OldValue) {
+        if undo_log.has_views() {
+            undo_log.save_old_value(key.as_bytes(), old_value);
+        }
+        undo_log.advance();
+    }
+
+    #[test]
+    fn a_view_sees_the_values_from_before_later_writes() {
+        let mut undo_log = UndoLog::new(4);
+        change(&mut undo_log, "a", None);
+        let early = undo_log.open_view();
+        change(&mut undo_log, "a", value("1"));
+        let late = undo_log.open_view();
+        change(&mut undo_log, "a", value("2"));
+        change(&mut undo_log, "b", None);
+        assert_eq!((early, late, undo_log.last_batch), (5, 6, 8));
+        assert_eq!(undo_log.value_for_view(b"a", early), Some(&value("1")));
+        assert_eq!(undo_log.value_for_view(b"a", late), Some(&value("2")));
+        assert_eq!(undo_log.value_for_view(b"b", late), Some(&None), "the key did not exist");
+        assert_eq!(
+            undo_log.value_for_view(b"a", undo_log.last_batch),
+            None,
+            "the tree has the value"
+        );
+        assert_eq!(undo_log.value_for_view(b"c", early), None, "the key never changed");
+        let all = (Bound::Unbounded, Bound::Unbounded);
+        let seen: Vec<_> = undo_log.range(all, late).collect();
+        assert_eq!(seen, [(&IVec::from("a"), &value("2")), (&IVec::from("b"), &None)]);
+    }
+
+    #[test]
+    fn values_that_no_view_sees_are_removed() {
+        let mut undo_log = UndoLog::new(0);
+        let (first, duplicate) = (undo_log.open_view(), undo_log.open_view());
+        change(&mut undo_log, "a", None);
+        let second = undo_log.open_view();
+        change(&mut undo_log, "a", value("1"));
+        undo_log.close_view(first);
+        assert_eq!(undo_log.value_for_view(b"a", duplicate), Some(&None), "there is a second view");
+        undo_log.close_view(duplicate);
+        assert_eq!(undo_log.value_for_view(b"a", second), Some(&value("1")));
+        assert_eq!(undo_log.change_order.len(), 1);
+        undo_log.close_view(second);
+        assert!(
+            !undo_log.has_views()
+                && undo_log.old_values.is_empty()
+                && undo_log.change_order.is_empty()
+        );
+        assert_eq!(undo_log.bytes(), 0);
+    }
+}

@@ -1,0 +1,166 @@
+//! The index of the log in memory, shared between the owner and its readers. It has the terms of
+//! all entries, and the entries that are not in the store yet.
+
+use std::collections::VecDeque;
+
+use raftlog::{ReadError, TermRun};
+use units::{Entry, Index, Position, Term};
+
+use crate::codec::LogGeneration;
+
+/// # Invariants
+///
+/// - The store contains the entries from `first` up to but excluding `unwritten`, under
+///   `generation`. `group` contains the later ones. `runs` has the term of each entry.
+/// - The next entry of an empty log has the index `first`, directly after `before`.
+#[derive(Debug)]
+pub(crate) struct KeyedLogState {
+    pub(crate) generation: LogGeneration,
+    first: Index,
+    /// The position directly before `first`.
+    previous: Position,
+    first_unwritten: Index,
+    unwritten_entries: Vec<Entry>,
+    term_runs: VecDeque<TermRun>,
+    /// Counts truncations and installs. A read that spans one of them must start again, because its
+    /// entries may not belong together.
+    epoch: u64,
+}
+
+impl KeyedLogState {
+    /// A log without entries, whose next entry follows `previous`.
+    pub(crate) fn empty(generation: LogGeneration, previous: Position) -> Self {
+        let first = previous.index.next();
+        Self {
+            generation,
+            first,
+            previous,
+            first_unwritten: first,
+            unwritten_entries: Vec::new(),
+            term_runs: VecDeque::new(),
+            epoch: 0,
+        }
+    }
+
+    pub(crate) fn first(&self) -> Index {
+        self.first
+    }
+
+    pub(crate) fn last(&self) -> Position {
+        let last = Index(self.first_unwritten.0 + self.unwritten_entries.len() as u64).previous();
+        match self.term_runs.back() {
+            Some(run) => Position { term: run.term, index: last },
+            None => self.previous,
+        }
+    }
+
+    pub(crate) fn unwritten_entries(&self) -> &[Entry] {
+        &self.unwritten_entries
+    }
+
+    pub(crate) fn first_unwritten(&self) -> Index {
+        self.first_unwritten
+    }
+
+    pub(crate) fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    pub(crate) fn term_runs(&self) -> Vec<TermRun> {
+        self.term_runs.iter().copied().collect()
+    }
+
+    /// Returns the term of an entry, or `None` if the log does not hold it.
+    pub(crate) fn term(&self, index: Index) -> Option<Term> {
+        if index < self.first || index > self.last().index {
+            return None;
+        }
+        let after = self.term_runs.partition_point(|run| run.first <= index);
+        Some(self.term_runs[after - 1].term)
+    }
+
+    /// Adds the next entry of the store while the log is being opened. The first call determines
+    /// where the log begins.
+    pub(crate) fn add_written(&mut self, position: Position) {
+        if self.term_runs.is_empty() {
+            self.first = position.index;
+            self.first_unwritten = position.index;
+        }
+        assert_eq!(position.index, self.first_unwritten, "entries in the store are contiguous");
+        self.first_unwritten = position.index.next();
+        self.record_term(position);
+    }
+
+    /// Appends entries that are not in the store yet. Truncates the entries from the first one's
+    /// index on.
+    pub(crate) fn append(&mut self, entries: &[Entry]) {
+        let Some(first) = entries.first() else { return };
+        self.truncate(first.index);
+        for entry in entries {
+            assert_eq!(entry.index, self.last().index.next(), "entries are contiguous");
+            self.unwritten_entries.push(entry.clone());
+            self.record_term(Position { term: entry.term, index: entry.index });
+        }
+    }
+
+    /// Records that the group is in the store.
+    pub(crate) fn mark_written(&mut self) {
+        self.first_unwritten = Index(self.first_unwritten.0 + self.unwritten_entries.len() as u64);
+        self.unwritten_entries.clear();
+    }
+
+    /// Removes the entries up to this one, which must be in the store.
+    pub(crate) fn trim(&mut self, last: Position) {
+        assert!(last.index < self.first_unwritten, "only written entries are trimmed");
+        assert!(last.index >= self.first, "a trim to {} is below entry {}", last.index, self.first);
+        self.previous = last;
+        self.first = last.index.next();
+        if self.first == self.first_unwritten && self.unwritten_entries.is_empty() {
+            self.term_runs.clear();
+        }
+        while self.term_runs.get(1).is_some_and(|run| run.first <= self.first) {
+            self.term_runs.pop_front();
+        }
+        if let Some(run) = self.term_runs.front_mut() {
+            run.first = self.first;
+        }
+    }
+
+    /// Continues the log after a snapshot.
+    pub(crate) fn install(&mut self, generation: LogGeneration, previous: Position) {
+        let epoch = self.epoch + 1;
+        *self = Self { epoch, ..Self::empty(generation, previous) };
+    }
+
+    /// Checks whether a read can begin at this index.
+    pub(crate) fn check_readable(&self, first: Index) -> Result<(), ReadError> {
+        let last = self.last().index;
+        if first < self.first {
+            return Err(ReadError::Trimmed { first: self.first });
+        }
+        if first > last {
+            return Err(ReadError::Missing { last });
+        }
+        Ok(())
+    }
+
+    fn truncate(&mut self, from: Index) {
+        if from > self.last().index {
+            return;
+        }
+        assert!(from >= self.first, "a truncation at {from} is below entry {}", self.first);
+        self.epoch += 1;
+        let kept_count = from.0.saturating_sub(self.first_unwritten.0);
+        self.unwritten_entries.truncate(usize::try_from(kept_count).expect("counted in memory"));
+        self.first_unwritten = self.first_unwritten.min(from);
+        while self.term_runs.back().is_some_and(|run| run.first >= from) {
+            self.term_runs.pop_back();
+        }
+    }
+
+    fn record_term(&mut self, position: Position) {
+        if self.term_runs.back().is_none_or(|run| run.term != position.term) {
+            self.term_runs.push_back(TermRun { first: position.index, term: position.term });
+        }
+    }
+}

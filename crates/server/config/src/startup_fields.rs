@@ -1,0 +1,210 @@
+//! The settings of a member as etcd's log line `starting an etcd server` lists them: the same
+//! fields in the same order, because tools read them. The metrics show some of them, too.
+
+use std::env::consts::OS;
+use std::thread;
+use std::time::Duration;
+
+use client::Credentials;
+use serde_json::{Value as Json, json};
+use urls::Urls;
+
+use crate::build_info::{GO_VERSION, architecture, git_sha};
+use crate::cluster::format_initial_cluster;
+use crate::gates::{GateState, states};
+use crate::{ClusterState, Config, LeaseCheckpoints};
+
+type StartupLogField = (&'static str, Json);
+
+impl Config {
+    /// All feature gates, for metrics.
+    #[doc(hidden)]
+    pub fn feature_gate_states(&self) -> Vec<GateState> {
+        states(|gate| {
+            Some(match gate {
+                "CompactHashCheck" => self.cluster.compact_hash_check,
+                "FastLeaseKeepAlive" => self.fast_lease_keep_alive,
+                "InitialCorruptCheck" => self.initial_corrupt_check,
+                "LeaseCheckpoint" => self.lease_checkpoints != LeaseCheckpoints::Never,
+                "LeaseCheckpointPersist" => self.lease_checkpoints == LeaseCheckpoints::Stored,
+                "PriorityRequest" => self.priority_request,
+                "SetMemberLocalAddr" => self.set_member_local_addr,
+                _ => return None,
+            })
+        })
+    }
+
+    /// The fields of the line. `is_initialized` tells whether the member has a log, from which it
+    /// knows its cluster.
+    #[doc(hidden)]
+    pub fn startup_log_fields(&self, is_initialized: bool, release: &str) -> Vec<StartupLogField> {
+        let mut fields = build_fields(release);
+        fields.push(("member-initialized", json!(is_initialized)));
+        fields.extend(self.member_fields());
+        fields.extend(self.address_fields(is_initialized));
+        fields.extend(self.limit_fields());
+        fields.extend(self.maintenance_fields());
+        fields.extend(self.discovery_fields());
+        fields.push(("downgrade-check-interval", duration(self.cluster.downgrade_check_interval)));
+        fields.push(("max-learners", json!(self.learners_max)));
+        fields.push(("v2-deprecation", json!("write-only")));
+        fields
+    }
+
+    /// The settings that should be equal on all members: the names of their flags, and their values
+    /// as these flags take them. This leaves out the [live ones](Self::live_settings).
+    #[doc(hidden)]
+    pub fn shared_settings(&self) -> Vec<(&'static str, String)> {
+        let mut settings = vec![
+            (
+                "audit-log-outputs",
+                if self.cluster.audit.outputs.is_empty() { "off" } else { "on" }.to_owned(),
+            ),
+            ("election-timeout", self.election_timeout.as_millis().to_string()),
+            ("heartbeat-interval", self.heartbeat.as_millis().to_string()),
+            ("learner-serves", self.cluster.serves_as_learner().to_string()),
+            ("max-learners", self.learners_max.to_string()),
+            ("max-request-bytes", self.request_bytes_max.to_string()),
+            ("max-txn-ops", self.txn_ops_max.to_string()),
+            ("pre-vote", self.pre_vote.to_string()),
+        ];
+        let autopilot = &self.cluster.autopilot;
+        settings.extend(autopilot.is_on.then(|| ("autopilot", "true".to_owned())));
+        if autopilot.machine_dir.is_some() {
+            settings.push(("certificate-life", go::format_duration(autopilot.certificate_life)));
+        }
+        // Members with other kinds of consensus can be mixed.
+        if let Some(journal) = &self.cluster.journal {
+            settings.push(("consensus", "journal".to_owned()));
+            settings.push(("journal-checkpoint-bytes", journal.checkpoint_bytes_min.to_string()));
+        }
+        settings
+    }
+
+    fn member_fields(&self) -> [StartupLogField; 13] {
+        let wal_dir = json!(self.wal_dir.as_deref().unwrap_or("".as_ref()));
+        [
+            ("name", json!(self.name)),
+            ("data-dir", json!(self.data_dir)),
+            ("wal-dir", wal_dir.clone()),
+            ("wal-dir-dedicated", wal_dir),
+            ("member-dir", json!(self.data_dir.join("member"))),
+            ("force-new-cluster", json!(self.cluster.force_new)),
+            ("heartbeat-interval", json!(format!("{:?}", self.heartbeat))),
+            ("election-timeout", json!(format!("{:?}", self.election_timeout))),
+            ("initial-election-tick-advance", json!(self.initial_election_tick_advance)),
+            ("snapshot-count", json!(self.snapshot_count)),
+            ("max-wals", json!(self.wals_max)),
+            ("max-snapshots", json!(self.snapshots_max)),
+            ("snapshot-catchup-entries", json!(self.snapshot_catchup_entries)),
+        ]
+    }
+
+    fn address_fields(&self, is_initialized: bool) -> [StartupLogField; 11] {
+        let metrics = self.listen_metrics_urls.as_ref().map_or_else(Vec::new, Urls::to_strings);
+        // Etcd does not read these flags if the member knows its cluster.
+        let (cluster, token) = match is_initialized {
+            true => (String::new(), ""),
+            false => (format_initial_cluster(&self.initial_cluster), &*self.initial_cluster_token),
+        };
+        let state = match self.initial_cluster_state {
+            ClusterState::New => "new",
+            ClusterState::Existing => "existing",
+        };
+        let local = self.local_address().map(|address| address.to_string());
+        [
+            ("initial-advertise-peer-urls", json!(self.advertise_peer_urls.to_strings())),
+            ("listen-peer-urls", json!(self.listen_peer_urls.to_strings())),
+            ("advertise-client-urls", json!(self.advertise_client_urls.to_strings())),
+            ("listen-client-urls", json!(self.listen_client_urls.to_strings())),
+            ("listen-metrics-urls", json!(metrics)),
+            ("local-address", json!(local.unwrap_or_default())),
+            ("cors", json!(self.http.cors)),
+            ("host-whitelist", json!(self.http.host_whitelist)),
+            ("initial-cluster", json!(cluster)),
+            ("initial-cluster-state", json!(state)),
+            ("initial-cluster-token", json!(token)),
+        ]
+    }
+
+    fn limit_fields(&self) -> [StartupLogField; 6] {
+        [
+            ("quota-backend-bytes", self.quota_bytes.map_or(json!(-1), Json::from)),
+            ("max-request-bytes", json!(self.request_bytes_max)),
+            ("max-concurrent-streams", json!(self.concurrent_streams_max)),
+            ("pre-vote", json!(self.pre_vote)),
+            ("feature-gates", json!(self.changed_gates())),
+            // An earlier flag of etcd, which the gate `InitialCorruptCheck` replaces.
+            ("initial-corrupt-check", json!(false)),
+        ]
+    }
+
+    fn maintenance_fields(&self) -> [StartupLogField; 5] {
+        let (mode, retention) = self.auto_compaction.log_fields();
+        [
+            ("corrupt-check-time-interval", duration(self.cluster.corrupt_check_interval)),
+            ("compact-check-time-interval", duration(self.cluster.compact_hash_check_interval)),
+            ("auto-compaction-mode", json!(mode)),
+            ("auto-compaction-retention", json!(retention)),
+            ("auto-compaction-interval", json!(retention)),
+        ]
+    }
+
+    fn discovery_fields(&self) -> [StartupLogField; 12] {
+        let client = &self.cluster.discovery_client;
+        let tls = client.tls.clone().unwrap_or_default();
+        let (cert, key) = tls.own.map(|own| (own.certificate, own.key)).unwrap_or_default();
+        let user = match &client.credentials {
+            Some(Credentials::User { name, .. }) => name,
+            _ => "",
+        };
+        [
+            ("discovery-token", json!(self.cluster.discovery_token)),
+            ("discovery-endpoints", json!(client.endpoints.join(","))),
+            ("discovery-dial-timeout", duration(client.connect_timeout)),
+            ("discovery-request-timeout", duration(client.timeout)),
+            ("discovery-keepalive-time", duration(client.keep_alive_every)),
+            ("discovery-keepalive-timeout", duration(client.keep_alive_timeout)),
+            ("discovery-insecure-transport", json!(self.cluster.discovery_insecure_transport)),
+            ("discovery-insecure-skip-tls-verify", json!(tls.trusts_any_server)),
+            ("discovery-cert", json!(cert)),
+            ("discovery-key", json!(key)),
+            ("discovery-cacert", json!(tls.trusted.unwrap_or_default())),
+            ("discovery-user", json!(user)),
+        ]
+    }
+
+    /// The feature gates that do not have their defaults, by name.
+    fn changed_gates(&self) -> String {
+        let checkpoints = self.lease_checkpoints;
+        let gates = [
+            ("CompactHashCheck=true", self.cluster.compact_hash_check),
+            ("FastLeaseKeepAlive=false", !self.fast_lease_keep_alive),
+            ("InitialCorruptCheck=true", self.initial_corrupt_check),
+            ("LeaseCheckpoint=true", checkpoints != LeaseCheckpoints::Never),
+            ("LeaseCheckpointPersist=true", checkpoints == LeaseCheckpoints::Stored),
+            ("PriorityRequest=true", self.priority_request),
+            ("SetMemberLocalAddr=true", self.set_member_local_addr),
+        ];
+        let changed = gates.iter().filter(|(_, is_changed)| *is_changed).map(|(gate, _)| *gate);
+        changed.collect::<Vec<_>>().join(",")
+    }
+}
+
+fn build_fields(release: &str) -> Vec<StartupLogField> {
+    let processors = thread::available_parallelism().map_or(1, usize::from);
+    vec![
+        ("etcd-version", json!(proto::ETCD_VERSION.to_string())),
+        ("git-sha", json!(git_sha(release))),
+        ("go-version", json!(GO_VERSION)),
+        ("go-os", json!(OS)),
+        ("go-arch", json!(architecture())),
+        ("max-cpu-set", json!(processors)),
+        ("max-cpu-available", json!(processors)),
+    ]
+}
+
+/// A duration as Go writes it. A check that is disabled has the interval 0.
+fn duration(duration: impl Into<Option<Duration>>) -> Json {
+    json!(go::format_duration(duration.into().unwrap_or_default()))
+}

@@ -1,0 +1,336 @@
+//! Clients that violate the protocol, that are not members, or that have the wrong certificate.
+
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use harness::{PATIENCE, soon};
+use quinn::crypto::rustls::QuicClientConfig;
+use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, EndpointConfig, TokioRuntime};
+use tls::Connector;
+use tls::authority::{Authority, Subject};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+use transport::suite::Recorder;
+use transport::{Lane, Peer, Transport};
+use transport_quic::{PROTOCOL, Quic, open_tunnel};
+use units::{ClusterId, NodeId};
+
+use crate::member::{FRAME_BYTES_MAX, ReservedSocket, TestTls};
+use crate::network::{RelayFaults, UdpRelay};
+
+const CLUSTER: ClusterId = ClusterId(0xc1);
+const ONE: NodeId = NodeId(1);
+const TWO: NodeId = NodeId(2);
+
+/// How long to wait for something that must not happen.
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
+
+/// A client that knows the protocol of members.
+struct RawClient(Endpoint);
+
+impl RawClient {
+    fn new() -> Self {
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a loopback port is free");
+        let config = EndpointConfig::default();
+        let endpoint = Endpoint::new(config, None, socket, Arc::new(TokioRuntime));
+        Self(endpoint.expect("within a runtime"))
+    }
+
+    fn start_connect(
+        &self,
+        to: SocketAddr,
+        settings: &tls::Settings,
+        protocol: &[u8],
+    ) -> quinn::Connecting {
+        let crypto = Connector::new(settings, &[protocol]).config().expect("files are there");
+        let crypto = QuicClientConfig::try_from(crypto).expect("TLS 1.3 is enabled");
+        let config = ClientConfig::new(Arc::new(crypto));
+        self.0.connect_with(config, to, "127.0.0.1").expect("the address and the name are valid")
+    }
+
+    async fn connect(&self, to: SocketAddr, settings: &tls::Settings) -> Connection {
+        let connecting = self.start_connect(to, settings, PROTOCOL);
+        soon(connecting).await.expect("the handshake succeeds")
+    }
+
+    /// Connects as a member that is accepted.
+    async fn connect_as_member(&self, to: SocketAddr, settings: &tls::Settings) -> Connection {
+        let connection = self.connect(to, settings).await;
+        let (mut send, mut recv) = soon(connection.open_bi()).await.expect("it may open a stream");
+        soon(send.write_all(&hello_bytes())).await.expect("the introduction is read");
+        let mut hello_ack = [0; 12];
+        soon(recv.read_exact(&mut hello_ack)).await.expect("the introduction is accepted");
+        connection
+    }
+}
+
+/// The introduction of the second member to the first.
+fn hello_bytes() -> Bytes {
+    let mut record = BytesMut::new();
+    for number in [CLUSTER.0, TWO.0, ONE.0, 1] {
+        record.put_u64(number);
+    }
+    record.put_slice(b"quic://127.0.0.1:1");
+    let mut bytes = BytesMut::from(&[1][..]);
+    bytes.put_u32(u32::try_from(record.len()).expect("it is short"));
+    bytes.put_slice(&record);
+    bytes.freeze()
+}
+
+struct Fixture {
+    socket: ReservedSocket,
+    security: TestTls,
+    events: Arc<Recorder>,
+    one: Quic,
+}
+
+impl Fixture {
+    fn new(security: TestTls) -> Self {
+        let (mut socket, events) = (ReservedSocket::new(), Recorder::new());
+        let (one, _) = socket.start(CLUSTER, ONE, &security.settings, events.clone());
+        one.set_peers(&[Peer { id: TWO, urls: vec!["quic://127.0.0.1:1".to_owned()] }]);
+        Self { socket, security, events, one }
+    }
+
+    /// Runs a client against the member.
+    fn run_client<T>(
+        &self,
+        scenario: impl AsyncFnOnce(RawClient, SocketAddr, &tls::Settings) -> T,
+    ) -> T {
+        let to = self.socket.address();
+        self.socket
+            .runtime()
+            .block_on(async { scenario(RawClient::new(), to, &self.security.settings).await })
+    }
+
+    /// Checks that the member still receives frames of another member.
+    fn assert_still_receives(&self) {
+        self.run_client(async |client, to, settings| {
+            let connection = client.connect_as_member(to, settings).await;
+            let mut lane = soon(connection.open_uni()).await.expect("it may open lanes");
+            let frame = [&[2][..], &5_u32.to_be_bytes(), b"hello"].concat();
+            soon(lane.write_all(&frame)).await.expect("the lane is open");
+            self.events.wait_until("the frame arrives", |events| {
+                events.frames.contains(&(TWO, Lane::Append, Bytes::from_static(b"hello")))
+            });
+        });
+    }
+}
+
+async fn close_reason(connection: &Connection) -> String {
+    match soon(connection.closed()).await {
+        ConnectionError::ApplicationClosed(close) => {
+            String::from_utf8_lossy(&close.reason).into_owned()
+        }
+        other => panic!("{other}"),
+    }
+}
+
+#[test]
+fn a_protocol_violation_closes_only_the_offending_connection() {
+    let fixture = Fixture::new(TestTls::self_signed());
+    let send_bidi = |bytes: &'static [u8], is_member: bool| {
+        fixture.run_client(async |client: RawClient, to, settings| {
+            let connection = match is_member {
+                true => client.connect_as_member(to, settings).await,
+                false => client.connect(to, settings).await,
+            };
+            let (mut send, _recv) = soon(connection.open_bi()).await.expect("it may open a stream");
+            soon(send.write_all(bytes)).await.expect("the stream is open");
+            send.finish().expect("the stream is open");
+            close_reason(&connection).await
+        })
+    };
+    assert_eq!(send_bidi(&[9], false), "a stream has an unknown kind");
+    assert_eq!(send_bidi(&[2], false), "a stream has an unknown kind");
+    assert_eq!(send_bidi(&[1, 255, 255, 255, 255], false), "a record is too long");
+    assert_eq!(send_bidi(&[1, 0, 0, 0, 3, 1, 2, 3], false), "a record is too short");
+    assert_eq!(send_bidi(&[1, 0, 0], false), "a stream ended too early");
+    assert_eq!(send_bidi(&[7], true), "a stream has an unknown kind");
+    assert_eq!(send_bidi(&[2, 255, 0, 0, 0], true), "a record is too long");
+    let send_uni = |bytes: &'static [u8], count: usize| {
+        fixture.run_client(async |client: RawClient, to, settings| {
+            let connection = client.connect_as_member(to, settings).await;
+            let mut lanes = Vec::new();
+            for _ in 0..count {
+                let mut lane = soon(connection.open_uni()).await.expect("it may open lanes");
+                // The member may have closed the connection because of the first lane.
+                drop(soon(lane.write_all(bytes)).await);
+                lanes.push(lane);
+            }
+            close_reason(&connection).await
+        })
+    };
+    assert_eq!(send_uni(&[1], 2), "a lane was opened twice");
+    assert_eq!(send_uni(&[4], 1), "unknown lane");
+    assert_eq!(send_uni(&[2, 0, 128, 0, 1], 1), "a record is too long");
+    fixture.assert_still_receives();
+}
+
+#[test]
+fn before_its_hello_a_client_gets_one_stream_and_a_small_window() {
+    let fixture = Fixture::new(TestTls::self_signed());
+    fixture.run_client(async |client: RawClient, to, settings| {
+        let other = client.start_connect(to, settings, b"etcdd-peer/2");
+        let error = soon(other).await.expect_err("its protocol has another version");
+        assert!(error.to_string().contains("known protocol"), "{error}");
+        let connection = client.connect(to, settings).await;
+        timeout(QUIET_PERIOD, connection.open_uni())
+            .await
+            .expect_err("no lane without introduction");
+        let (mut send, _recv) = soon(connection.open_bi()).await.expect("one stream");
+        timeout(QUIET_PERIOD, connection.open_bi()).await.expect_err("and no second one");
+        // The first byte begins an introduction, and the next ones announce one that is too long.
+        let oversized = vec![1; 1 << 20];
+        timeout(QUIET_PERIOD, send.write_all(&oversized)).await.ok();
+        drop(close_reason(&connection).await);
+    });
+    fixture.assert_still_receives();
+}
+
+#[test]
+fn a_client_that_sends_no_hello_is_disconnected() {
+    let fixture = Fixture::new(TestTls::self_signed());
+    fixture.run_client(async |client: RawClient, to, settings| {
+        let connection = client.connect(to, settings).await;
+        assert_eq!(close_reason(&connection).await, "the client did not introduce itself in time");
+    });
+}
+
+/// The clients of these handshakes never receive an answer, as if their addresses were forged.
+#[test]
+fn stalled_handshakes_do_not_block_other_clients() {
+    let fixture = Fixture::new(TestTls::self_signed());
+    let faults = RelayFaults { loss_from_member: 100, ..RelayFaults::NONE };
+    let relay = UdpRelay::in_front_of(fixture.socket.address(), faults);
+    fixture.run_client(async |client: RawClient, _, settings| {
+        let handshakes: Vec<_> =
+            (0..400).map(|_| client.start_connect(relay.address(), settings, PROTOCOL)).collect();
+        fixture.socket.runtime().spawn(async move {
+            for connecting in handshakes {
+                drop(connecting.await);
+            }
+        });
+        // A client that receives answers is accepted.
+        let member = RawClient::new().connect_as_member(fixture.socket.address(), settings).await;
+        assert!(member.close_reason().is_none());
+        drop(client);
+    });
+}
+
+#[test]
+fn unfinished_frames_and_requests_occupy_bounded_memory() {
+    let fixture = Fixture::new(TestTls::self_signed());
+    fixture.run_client(async |client: RawClient, to, settings| {
+        let connection = client.connect_as_member(to, settings).await;
+        let mut lane = soon(connection.open_uni()).await.expect("it may open lanes");
+        // The member holds all bytes of a frame that does not end.
+        let length = u32::try_from(FRAME_BYTES_MAX).expect("it fits 32 bits").to_be_bytes();
+        soon(lane.write_all(&[&[2][..], &length].concat())).await.expect("the lane is open");
+        let body = vec![0; FRAME_BYTES_MAX - 1];
+        soon(lane.write_all(&body)).await.expect("the lane is open");
+        // Requests that do not end share room for one frame, so all but the first one wait.
+        let mut waiting = Vec::new();
+        while let Ok(stream) = timeout(QUIET_PERIOD, connection.open_bi()).await {
+            let (mut send, recv) = stream.expect("the connection is open");
+            soon(send.write_all(&[&[2][..], &length].concat())).await.expect("it is open");
+            let mut sent = 0;
+            // The first request gets the room. On a busy machine that may take long.
+            let wait = if waiting.is_empty() { PATIENCE } else { QUIET_PERIOD };
+            while let Ok(Ok(count)) = timeout(wait, send.write(&body[sent..])).await {
+                sent += count;
+                if sent == body.len() {
+                    break;
+                }
+            }
+            waiting.push((send, recv, sent));
+            if waiting.len() == 4 {
+                break;
+            }
+        }
+        let complete = waiting.iter().filter(|(_, _, sent)| *sent == body.len()).count();
+        assert_eq!(complete, 1, "one request has all the room");
+        assert!(waiting.iter().all(|(_, _, sent)| *sent == body.len() || *sent <= 5 << 20));
+        // The other lanes still work.
+        let mut heartbeat_lane = soon(connection.open_uni()).await.expect("it may open lanes");
+        let heartbeat = [&[1][..], &4_u32.to_be_bytes(), b"beat"].concat();
+        soon(heartbeat_lane.write_all(&heartbeat)).await.expect("the lane is open");
+        fixture.events.wait_until("the heartbeat arrives", |events| {
+            events.frames == [(TWO, Lane::Heartbeat, Bytes::from_static(b"beat"))]
+        });
+    });
+    // No member listens at the client's URL, so its own connection was the only link.
+    harness::until("the link ends", || fixture.one.connected(TWO).is_none());
+}
+
+#[test]
+fn certificates_are_checked_on_both_sides() {
+    let (ca, other_ca) = (Authority::new("ours"), Authority::new("another"));
+    let fixture = Fixture::new(TestTls::signed_by(&ca, Subject::here("member")));
+    let elsewhere = Subject { hosts: &["192.0.2.7"], ..Subject::here("stolen") };
+    let unsigned = TestTls::self_signed();
+    for (presented, case) in [
+        (TestTls::signed_by(&other_ca, Subject::here("member")).settings, "untrusted authority"),
+        (unsigned.settings.clone(), "self-signed"),
+        (TestTls::signed_by(&ca, elsewhere).settings, "for another address"),
+    ] {
+        let trusting = tls::Settings { trusts_any_server: true, trusted: None, ..presented };
+        fixture.run_client(async |client: RawClient, to, _| {
+            let connecting = client.start_connect(to, &trusting, PROTOCOL);
+            // With TLS 1.3 the handshake is complete for the client before the server has verified
+            // the client's certificate.
+            let Ok(connection) = soon(connecting).await else { return };
+            let error = soon(connection.closed()).await;
+            assert!(!matches!(error, ConnectionError::TimedOut), "{case}: {error}");
+        });
+    }
+    // A member does not send anything to a peer whose certificate it rejects.
+    let impostor = Fixture::new(TestTls::signed_by(&other_ca, Subject::here("member")));
+    let address = impostor.socket.address();
+    fixture.one.set_peers(&[
+        Peer { id: ONE, urls: vec![] },
+        Peer { id: TWO, urls: vec![format!("quic://{address}")] },
+    ]);
+    fixture.one.send(TWO, Lane::Append, Bytes::from_static(b"secret"));
+    fixture.events.wait_until("the frame is dropped", |events| events.unreachable == [TWO]);
+    impostor.events.wait_until("no frame arrives", |events| events.frames.is_empty());
+    fixture.assert_still_receives();
+}
+
+/// Without this check, `quinn` panics in the first handshake.
+#[test]
+fn settings_without_tls_13_are_rejected() {
+    let protocol = tls::Protocol::of("", "TLS1.2", &[]).expect("the version exists");
+    let settings = tls::Settings { protocol, ..TestTls::self_signed().settings };
+    let expected = "QUIC needs TLS 1.3, but the TLS settings exclude it";
+    let mut socket = ReservedSocket::new();
+    let result = socket.try_start(CLUSTER, ONE, &settings, Recorder::new());
+    assert_eq!(result.err().expect("the transport does not start").to_string(), expected);
+    let port = socket.address().port();
+    let result = socket.runtime().block_on(soon(open_tunnel(None, &settings, "127.0.0.1", port)));
+    assert_eq!(result.err().expect("the client does not connect").to_string(), expected);
+}
+
+#[test]
+fn a_tunnel_carries_bytes_in_both_directions() {
+    let security = TestTls::self_signed();
+    let mut socket = ReservedSocket::new();
+    let (_one, mut tunnels) = socket.start(CLUSTER, ONE, &security.settings, Recorder::new());
+    socket.runtime().block_on(soon(async {
+        let port = socket.address().port();
+        let tunnel_client = open_tunnel(None, &security.settings, "127.0.0.1", port).await;
+        let mut tunnel_client = tunnel_client.expect("the member accepts the connection");
+        tunnel_client.write_all(b"request").await.expect("the stream is open");
+        let mut tunnel = tunnels.recv().await.expect("the tunnel arrives");
+        let mut request = [0; 7];
+        tunnel.read_exact(&mut request).await.expect("the request arrives");
+        assert_eq!(&request, b"request");
+        tunnel.write_all(b"answer").await.expect("the stream is open");
+        tunnel.shutdown().await.expect("the stream is open");
+        let mut response = Vec::new();
+        tunnel_client.read_to_end(&mut response).await.expect("the answer arrives");
+        assert_eq!(response, b"answer");
+    }));
+}
