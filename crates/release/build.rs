@@ -5,18 +5,21 @@ use std::env;
 use std::path::Path;
 use std::process::Command;
 
-const VARIABLE: &str = "ETCDD_COMMIT";
+const COMMIT_ENV: &str = "ETCDD_COMMIT";
 
 /// `git archive` replaces the content of this file with the commit; see `.gitattributes`.
-const ARCHIVED: &str = include_str!("commit");
+const ARCHIVE_COMMIT: &str = include_str!("commit");
 
 /// The digits of a commit that are shown. Git's own abbreviation depends on the clone.
-const DIGITS: usize = 9;
+const COMMIT_DIGITS: usize = 9;
 
 fn main() -> Result<(), String> {
-    println!("cargo::rerun-if-env-changed={VARIABLE}");
+    println!("cargo::rerun-if-env-changed={COMMIT_ENV}");
     let number = env!("CARGO_PKG_VERSION");
-    let release = match given()?.or_else(|| abbreviated(ARCHIVED)).or_else(checked_out) {
+    let release = match commit_from_env()?
+        .or_else(|| abbreviate(ARCHIVE_COMMIT))
+        .or_else(commit_from_checkout)
+    {
         Some(commit) => format!("{number}+{commit}"),
         None => number.to_owned(),
     };
@@ -25,18 +28,18 @@ fn main() -> Result<(), String> {
 }
 
 /// The value of the variable. It becomes part of a header, a label and a log line.
-fn given() -> Result<Option<String>, String> {
-    let Some(commit) = env::var_os(VARIABLE).filter(|commit| !commit.is_empty()) else {
+fn commit_from_env() -> Result<Option<String>, String> {
+    let Some(commit) = env::var_os(COMMIT_ENV).filter(|commit| !commit.is_empty()) else {
         return Ok(None);
     };
     let commit = commit.to_string_lossy().into_owned();
     if !commit.chars().all(|letter| letter.is_ascii_alphanumeric() || ".-".contains(letter)) {
-        return Err(format!("{VARIABLE} may have letters, digits, dots and hyphens: {commit:?}"));
+        return Err(format!("{COMMIT_ENV} may have letters, digits, dots and hyphens: {commit:?}"));
     }
-    Ok(abbreviated(&commit).or(Some(commit)))
+    Ok(abbreviate(&commit).or(Some(commit)))
 }
 
-fn checked_out() -> Option<String> {
+fn commit_from_checkout() -> Option<String> {
     // A copy of the source can lie in the working tree of another project.
     if git(&["rev-parse", "--show-prefix"])? != "crates/release/" {
         return None;
@@ -50,13 +53,13 @@ fn checked_out() -> Option<String> {
             println!("cargo::rerun-if-changed={path}");
         }
     }
-    abbreviated(&git(&["rev-parse", "HEAD"])?)
+    abbreviate(&git(&["rev-parse", "HEAD"])?)
 }
 
 /// The beginning of a hash; `None` for any other text.
-fn abbreviated(hash: &str) -> Option<String> {
+fn abbreviate(hash: &str) -> Option<String> {
     let is_hash = hash.trim().chars().all(|digit| digit.is_ascii_hexdigit());
-    hash.get(..DIGITS).filter(|_| is_hash).map(str::to_owned)
+    hash.get(..COMMIT_DIGITS).filter(|_| is_hash).map(str::to_owned)
 }
 
 /// The output of a command of Git; `None` without Git or without a repository.

@@ -8,15 +8,15 @@ const COLUMNS: usize = 79;
 
 /// A line on standard error. Its last state is printed when this value is dropped, and only a
 /// terminal gets the earlier ones.
-pub(crate) struct Bar {
+pub(crate) struct ProgressBar {
     done: u64,
     total: u64,
-    begun: Instant,
+    started: Instant,
 }
 
-impl Bar {
+impl ProgressBar {
     pub(crate) fn new(total: u64) -> Self {
-        Self { done: 0, total, begun: Instant::now() }
+        Self { done: 0, total, started: Instant::now() }
     }
 
     pub(crate) fn set(&mut self, done: u64) {
@@ -25,27 +25,27 @@ impl Bar {
 
     pub(crate) fn draw(&self) {
         if stderr().is_terminal() {
-            eprint!("{}\r", line(self.done, self.total, self.begun.elapsed()));
+            eprint!("{}\r", render(self.done, self.total, self.started.elapsed()));
         }
     }
 }
 
-impl Drop for Bar {
+impl Drop for ProgressBar {
     fn drop(&mut self) {
-        eprintln!("{}", line(self.done, self.total, self.begun.elapsed()));
+        eprintln!("{}", render(self.done, self.total, self.started.elapsed()));
     }
 }
 
-fn line(done: u64, total: u64, took: Duration) -> String {
-    let share = done as f64 / total as f64;
+fn render(done: u64, total: u64, elapsed: Duration) -> String {
+    let fraction = done as f64 / total as f64;
     let speed = match done {
         0 => "?".to_owned(),
-        _ => format!("{:.0}", done as f64 / took.as_secs_f64()),
+        _ => format!("{:.0}", done as f64 / elapsed.as_secs_f64()),
     };
     let left = format!("{done} / {total} [");
-    let right = format!("] {:.2}% {speed} p/s", share * 100.0);
+    let right = format!("] {:.2}% {speed} p/s", fraction * 100.0);
     let width = COLUMNS.saturating_sub(left.len() + right.len());
-    let mut arrow = "-".repeat((share * width as f64).ceil() as usize);
+    let mut arrow = "-".repeat((fraction * width as f64).ceil() as usize);
     if done < total && arrow.pop().is_some() {
         arrow.push('>');
     }
@@ -54,11 +54,11 @@ fn line(done: u64, total: u64, took: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, line};
+    use super::{Duration, render};
 
     #[test]
     fn the_arrow_grows_in_a_line_of_constant_length() {
-        let at = |done| line(done, 60, Duration::from_secs(15));
+        let at = |done| render(done, 60, Duration::from_secs(15));
         assert_eq!(at(0), format!("0 / 60 [{:_<58}] 0.00% ? p/s", ""));
         assert_eq!(at(15), format!("15 / 60 [{:_<56}] 25.00% 1 p/s", "------------->"));
         assert_eq!(at(60), format!("60 / 60 [{:-<55}] 100.00% 4 p/s", ""));

@@ -1,5 +1,6 @@
 //! The functions of the commands, one module per group.
 
+pub(crate) mod about;
 pub(crate) mod auth;
 pub(crate) mod autopilot;
 pub(crate) mod backup;
@@ -20,7 +21,6 @@ pub(crate) mod maintenance;
 pub(crate) mod member;
 pub(crate) mod migrate;
 pub(crate) mod mirror;
-pub(crate) mod own;
 mod revocation;
 pub(crate) mod role;
 pub(crate) mod snapshot;
@@ -37,7 +37,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use crate::failure::Failure;
+use crate::failure::CliFailure;
 
 /// An argument as the name of a file.
 fn path(argument: &[u8]) -> &Path {
@@ -45,9 +45,9 @@ fn path(argument: &[u8]) -> &Path {
 }
 
 /// The name of a user or a role. With replaced characters, it could be that of another one.
-fn exact_name(argument: &[u8]) -> Result<&str, Failure> {
+fn exact_name(argument: &[u8]) -> Result<&str, CliFailure> {
     str::from_utf8(argument)
-        .map_err(|_| Failure::arguments(format!("{} is not UTF-8", go::quote(argument))))
+        .map_err(|_| CliFailure::bad_arguments(format!("{} is not UTF-8", go::quote(argument))))
 }
 
 /// An argument as text, for arguments that are names or numbers. Keys and values are bytes.

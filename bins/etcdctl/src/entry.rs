@@ -5,16 +5,16 @@ use std::process::ExitCode;
 
 use cmdline::command;
 
-use crate::{features, leftover, offline, tree, v2};
+use crate::{features, offline, tree, v2, v2_fallback};
 
 /// Runs `etcdctl` with the arguments of this process. This is not a stable API.
 pub fn run() -> ExitCode {
     let arguments: Vec<Vec<u8>> = std::env::args_os().skip(1).map(OsStringExt::into_vec).collect();
-    let names_v2 = std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "2");
-    let outcome = match names_v2 && !leftover::means_v3(&arguments) {
-        true if features::V2.is_on => return v2::run(&arguments),
+    let is_v2_requested = std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "2");
+    let outcome = match is_v2_requested && !v2_fallback::should_run_as_v3(&arguments) {
+        true if features::V2.is_enabled => return v2::run(&arguments),
         true => Err(features::V2.missing()),
-        false => command::run(&tree::ROOT, &arguments).map_err(offline::with_reason),
+        false => command::run(&tree::ROOT, &arguments).map_err(offline::explain_unknown_flag),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -6,39 +6,55 @@
 //!
 //! Only `minimal` removes commands, because a build with `--no-default-features` must keep all.
 
-use crate::failure::Failure;
+use crate::failure::CliFailure;
 
-pub(crate) const BACKUP: Feature =
-    Feature { name: "backup", is_on: cfg!(any(feature = "backup", not(feature = "minimal"))) };
-pub(crate) const CHECKS: Feature =
-    Feature { name: "checks", is_on: cfg!(any(feature = "checks", not(feature = "minimal"))) };
-pub(crate) const CONSOLE: Feature =
-    Feature { name: "console", is_on: cfg!(any(feature = "console", not(feature = "minimal"))) };
-pub(crate) const DOCTOR: Feature =
-    Feature { name: "doctor", is_on: cfg!(any(feature = "doctor", not(feature = "minimal"))) };
-pub(crate) const FILES: Feature =
-    Feature { name: "files", is_on: cfg!(any(feature = "files", not(feature = "minimal"))) };
-pub(crate) const INSPECT: Feature =
-    Feature { name: "inspect", is_on: cfg!(any(feature = "inspect", not(feature = "minimal"))) };
-pub(crate) const MIGRATE: Feature =
-    Feature { name: "migrate", is_on: cfg!(any(feature = "migrate", not(feature = "minimal"))) };
-pub(crate) const MIRROR: Feature =
-    Feature { name: "mirror", is_on: cfg!(any(feature = "mirror", not(feature = "minimal"))) };
-pub(crate) const V2: Feature =
-    Feature { name: "v2", is_on: cfg!(any(feature = "v2", not(feature = "minimal"))) };
+pub(crate) const BACKUP: CommandFeature = CommandFeature {
+    name: "backup",
+    is_enabled: cfg!(any(feature = "backup", not(feature = "minimal"))),
+};
+pub(crate) const CHECKS: CommandFeature = CommandFeature {
+    name: "checks",
+    is_enabled: cfg!(any(feature = "checks", not(feature = "minimal"))),
+};
+pub(crate) const CONSOLE: CommandFeature = CommandFeature {
+    name: "console",
+    is_enabled: cfg!(any(feature = "console", not(feature = "minimal"))),
+};
+pub(crate) const DOCTOR: CommandFeature = CommandFeature {
+    name: "doctor",
+    is_enabled: cfg!(any(feature = "doctor", not(feature = "minimal"))),
+};
+pub(crate) const FILES: CommandFeature = CommandFeature {
+    name: "files",
+    is_enabled: cfg!(any(feature = "files", not(feature = "minimal"))),
+};
+pub(crate) const INSPECT: CommandFeature = CommandFeature {
+    name: "inspect",
+    is_enabled: cfg!(any(feature = "inspect", not(feature = "minimal"))),
+};
+pub(crate) const MIGRATE: CommandFeature = CommandFeature {
+    name: "migrate",
+    is_enabled: cfg!(any(feature = "migrate", not(feature = "minimal"))),
+};
+pub(crate) const MIRROR: CommandFeature = CommandFeature {
+    name: "mirror",
+    is_enabled: cfg!(any(feature = "mirror", not(feature = "minimal"))),
+};
+pub(crate) const V2: CommandFeature =
+    CommandFeature { name: "v2", is_enabled: cfg!(any(feature = "v2", not(feature = "minimal"))) };
 
 /// A Cargo feature, and whether this build has its group.
 #[derive(Clone, Copy)]
-pub(crate) struct Feature {
+pub(crate) struct CommandFeature {
     name: &'static str,
-    pub(crate) is_on: bool,
+    pub(crate) is_enabled: bool,
 }
 
-impl Feature {
+impl CommandFeature {
     /// The failure of a command that needs this feature.
-    pub(crate) fn missing(self) -> Failure {
+    pub(crate) fn missing(self) -> CliFailure {
         let name = self.name;
-        Failure::feature(format!(
+        CliFailure::bad_feature(format!(
             "this etcdctl was built without the Cargo feature {name}, and the command needs it; \
              build it with --features {name}"
         ))

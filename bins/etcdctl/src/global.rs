@@ -6,10 +6,10 @@ use client::Credentials;
 use go::quote;
 use srv::{Domain, Service};
 
-use crate::failure::{Exit, Failure};
-use crate::flags::{Flag, FlagType, Parsed};
-use crate::offline::Offline;
-use crate::print::Format;
+use crate::failure::{CliFailure, ExitKind};
+use crate::flags::{Flag, FlagType, ParsedArgs};
+use crate::offline::OfflineSource;
+use crate::print::OutputFormat;
 
 #[cfg(test)]
 mod tests;
@@ -82,7 +82,7 @@ pub(crate) static FLAGS: [Flag; 21] = [
 ];
 
 /// Variables with the prefix `ETCDCTL_` that replace no flag. The command `watch` reads them.
-const OTHER_VARIABLES: [&str; 2] = ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
+const NON_FLAG_ENV_VARS: [&str; 2] = ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
 
 /// The largest message that Go's gRPC library accepts.
 const RECEIVE_BYTES_MAX: usize = i32::MAX as usize;
@@ -92,9 +92,9 @@ const SEND_BYTES_MAX: usize = 2 << 20;
 
 /// The settings of all commands, parsed and validated.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Settings {
+pub(crate) struct GlobalSettings {
     /// The file that replaces the cluster. With it, there are no endpoints, TLS or credentials.
-    pub(crate) offline: Option<Offline>,
+    pub(crate) offline: Option<OfflineSource>,
     pub(crate) endpoints: Vec<String>,
     pub(crate) tls: Option<tls::Settings>,
     pub(crate) credentials: Option<Credentials>,
@@ -102,27 +102,27 @@ pub(crate) struct Settings {
     /// Whether a flag or a variable has set `command_timeout`.
     pub(crate) is_command_timeout_set: bool,
     pub(crate) dial_timeout: Duration,
-    pub(crate) keep_alive_every: Duration,
+    pub(crate) keep_alive_interval: Duration,
     pub(crate) keep_alive_timeout: Duration,
     pub(crate) receive_bytes_max: usize,
     pub(crate) send_bytes_max: usize,
-    pub(crate) format: Format,
+    pub(crate) format: OutputFormat,
     pub(crate) hex: bool,
     /// Lines for standard error: warnings about variables, and the settings if `--debug` is set.
-    pub(crate) remarks: Vec<String>,
+    pub(crate) diagnostics: Vec<String>,
 }
 
-impl Settings {
+impl GlobalSettings {
     /// The flags with which another command reaches the same source. They contain no password.
-    pub(crate) fn shown_flags(&self) -> Vec<String> {
+    pub(crate) fn connection_flags(&self) -> Vec<String> {
         let mut files = Vec::new();
         let mut flags = Vec::new();
         match &self.offline {
-            Some(Offline::Snapshot { path, identity_file }) => {
+            Some(OfflineSource::Snapshot { path, identity_file }) => {
                 files.push(("snapshot", path));
                 files.extend(identity_file.iter().map(|path| ("identity-file", path)));
             }
-            Some(Offline::Directory { path, wal_dir }) => {
+            Some(OfflineSource::Directory { path, wal_dir }) => {
                 files.push(("data-dir", path));
                 files.extend(wal_dir.iter().map(|path| ("wal-dir", path)));
             }
@@ -146,26 +146,28 @@ impl Settings {
         flags
     }
 
-    /// Reads flags and variables. A variable applies if its flag is not set. Calls `ask` if a
+    /// Reads flags and variables. A variable applies if its flag is not set. Calls `prompt_password` if a
     /// password is needed.
     pub(crate) fn read(
-        flags: &Parsed,
-        variables: impl IntoIterator<Item = (String, String)>,
-        ask: impl FnOnce() -> Result<String, Failure>,
-    ) -> Result<Self, Failure> {
+        flags: &ParsedArgs,
+        env_vars: impl IntoIterator<Item = (String, String)>,
+        prompt_password: impl FnOnce() -> Result<String, CliFailure>,
+    ) -> Result<Self, CliFailure> {
         // `migrate check` examines a cluster. Its `--data-dir` only names a disk.
         let is_migrate_check = flags.command == ["migrate", "check"];
-        let offline = if is_migrate_check { None } else { Offline::named(flags, "")? };
+        let offline = if is_migrate_check { None } else { OfflineSource::from_flags(flags, "")? };
         let mut flags = flags.clone();
-        let mut remarks = take_variables(&mut flags, variables)?;
+        let mut diagnostics = apply_env_vars(&mut flags, env_vars)?;
         let format = match flags.string("write-out") {
-            "yaml" if flags.command == ["get"] => Format::Yaml,
-            name => Format::parse(name)?,
+            "yaml" if flags.command == ["get"] => OutputFormat::Yaml,
+            name => OutputFormat::parse(name)?,
         };
-        refuse_empty(&flags)?;
+        reject_empty_tls_paths(&flags)?;
         if flags.bool("debug") {
-            remarks.extend(
-                FLAGS.iter().map(|flag| format!("{}={}", variable(flag), shown(flag, &flags))),
+            diagnostics.extend(
+                FLAGS
+                    .iter()
+                    .map(|flag| format!("{}={}", env_var_name(flag), redacted_value(flag, &flags))),
             );
         }
         let bytes = |name, default| match usize::try_from(flags.int(name)) {
@@ -175,9 +177,10 @@ impl Settings {
         let (endpoints, tls, credentials) = match offline {
             Some(_) => (Vec::new(), None, None),
             None => (
-                discovered(&flags, &mut remarks)?.unwrap_or_else(|| endpoints_of(&flags)),
-                tls_of(&flags)?,
-                credentials_of(&flags, ask)?,
+                discover_endpoints(&flags, &mut diagnostics)?
+                    .unwrap_or_else(|| parse_endpoints(&flags)),
+                parse_tls(&flags)?,
+                parse_credentials(&flags, prompt_password)?,
             ),
         };
         Ok(Self {
@@ -186,105 +189,111 @@ impl Settings {
             tls,
             credentials,
             command_timeout: flags.duration("command-timeout"),
-            is_command_timeout_set: flags.given("command-timeout"),
+            is_command_timeout_set: flags.is_set("command-timeout"),
             dial_timeout: flags.duration("dial-timeout"),
-            keep_alive_every: flags.duration("keepalive-time"),
+            keep_alive_interval: flags.duration("keepalive-time"),
             keep_alive_timeout: flags.duration("keepalive-timeout"),
             receive_bytes_max: bytes("max-recv-bytes", RECEIVE_BYTES_MAX),
             send_bytes_max: bytes("max-request-bytes", SEND_BYTES_MAX),
             format,
             hex: flags.bool("hex"),
-            remarks,
+            diagnostics,
         })
     }
 
     /// The file or the endpoints, for messages.
     pub(crate) fn source_name(&self) -> String {
-        self.offline.as_ref().map_or_else(|| self.endpoints.join(","), Offline::name)
+        self.offline.as_ref().map_or_else(|| self.endpoints.join(","), OfflineSource::name)
     }
 }
 
 /// The endpoints without surrounding spaces. Empty ones, such as after a trailing comma, are left
 /// out.
-fn endpoints_of(flags: &Parsed) -> Vec<String> {
+fn parse_endpoints(flags: &ParsedArgs) -> Vec<String> {
     let endpoints = flags.strings("endpoints").iter().map(|endpoint| endpoint.trim());
     endpoints.filter(|endpoint| !endpoint.is_empty()).map(str::to_owned).collect()
 }
 
 /// The name of the variable that sets a flag.
-fn variable(flag: &Flag) -> String {
+fn env_var_name(flag: &Flag) -> String {
     format!("ETCDCTL_{}", flag.name.to_ascii_uppercase().replace('-', "_"))
 }
 
 /// Sets flags from variables and returns warnings. It is an error if a flag and its variable are
 /// both set, even if the variable is empty, because their precedence would not be obvious.
-fn take_variables(
-    flags: &mut Parsed,
-    variables: impl IntoIterator<Item = (String, String)>,
-) -> Result<Vec<String>, Failure> {
-    let mut remarks = Vec::new();
-    for (name, value) in variables {
-        let is_this_api = name == "ETCDCTL_API" && value == "3";
-        if !name.starts_with("ETCDCTL_") || is_this_api || OTHER_VARIABLES.contains(&&*name) {
+fn apply_env_vars(
+    flags: &mut ParsedArgs,
+    env_vars: impl IntoIterator<Item = (String, String)>,
+) -> Result<Vec<String>, CliFailure> {
+    let mut diagnostics = Vec::new();
+    for (name, value) in env_vars {
+        let is_v3_selector = name == "ETCDCTL_API" && value == "3";
+        if !name.starts_with("ETCDCTL_") || is_v3_selector || NON_FLAG_ENV_VARS.contains(&&*name) {
             continue;
         }
-        let Some(flag) = FLAGS.iter().find(|flag| variable(flag) == name) else {
+        let Some(flag) = FLAGS.iter().find(|flag| env_var_name(flag) == name) else {
             // The commands of the v2 API take `name:password` from this variable.
             let user = value.split_once(':').filter(|_| name == "ETCDCTL_USERNAME");
             let variable = format!("{name}={}", user.map_or(&*value, |(user, _)| user));
-            remarks.push(logged("warn", "unrecognized environment variable", &variable));
+            diagnostics.push(env_log_line("warn", "unrecognized environment variable", &variable));
             continue;
         };
-        if flags.given(flag.name) {
+        if flags.is_set(flag.name) {
             let why = "conflicting environment variable is shadowed by corresponding command-line \
                        flag (either unset environment variable or disable flag))";
-            remarks.push(logged("fatal", why, &name));
-            return Err(Failure::logged(Exit::Error, remarks.join("\n")));
+            diagnostics.push(env_log_line("fatal", why, &name));
+            return Err(CliFailure::log_lines(ExitKind::Error, diagnostics.join("\n")));
         }
         if value.is_empty() {
             continue;
         }
         if let Err(why) = flags.assign(flag.name, &value) {
-            remarks.push(format!("Warning: {name} is ignored: {why}"));
+            diagnostics.push(format!("Warning: {name} is ignored: {why}"));
         }
     }
-    Ok(remarks)
+    Ok(diagnostics)
 }
 
 /// A log line about a variable, as etcd's `etcdctl` prints it, without its time and source line.
-fn logged(level: &str, message: &str, variable: &str) -> String {
+fn env_log_line(level: &str, message: &str, variable: &str) -> String {
     let (message, variable) = (quote(message.as_bytes()), quote(variable.as_bytes()));
     format!("{{\"level\":\"{level}\",\"msg\":{message},\"environment-variable\":{variable}}}")
 }
 
 /// Rejects empty file names, because they usually come from an unset variable in a script.
-fn refuse_empty(flags: &Parsed) -> Result<(), Failure> {
+fn reject_empty_tls_paths(flags: &ParsedArgs) -> Result<(), CliFailure> {
     for name in ["cert", "key", "cacert"] {
-        if flags.given(name) && flags.string(name).is_empty() {
-            return Err(Failure::arguments(format!("empty string is passed to --{name} option")));
+        if flags.is_set(name) && flags.string(name).is_empty() {
+            return Err(CliFailure::bad_arguments(format!(
+                "empty string is passed to --{name} option"
+            )));
         }
     }
     Ok(())
 }
 
 /// The endpoints in the SRV records of `--discovery-srv`; `None` without that flag.
-fn discovered(flags: &Parsed, remarks: &mut Vec<String>) -> Result<Option<Vec<String>>, Failure> {
+fn discover_endpoints(
+    flags: &ParsedArgs,
+    diagnostics: &mut Vec<String>,
+) -> Result<Option<Vec<String>>, CliFailure> {
     let [name, suffix] =
         ["discovery-srv", "discovery-srv-name"].map(|flag| flags.string(flag).to_owned());
     if name.is_empty() {
         return Ok(None);
     }
-    let endpoints = look_up(&Domain { name, suffix }, flags.bool("insecure-discovery"), remarks);
-    let endpoints = endpoints.map_err(|message| Failure::new(Exit::Error, message))?;
+    let endpoints =
+        lookup_srv(&Domain { name, suffix }, flags.bool("insecure-discovery"), diagnostics);
+    let endpoints = endpoints.map_err(|message| CliFailure::new(ExitKind::Error, message))?;
     // As in etcd, `--endpoints` applies if no record is left.
     Ok((!endpoints.is_empty()).then_some(endpoints))
 }
 
 /// The client URLs in a domain's SRV records. Each one that is left out gets a remark.
-pub(crate) fn look_up(
+pub(crate) fn lookup_srv(
     domain: &Domain,
     accepts_insecure: bool,
-    remarks: &mut Vec<String>,
+    diagnostics: &mut Vec<String>,
 ) -> Result<Vec<String>, String> {
     let [mut endpoints, plain] = match domain.urls(Service::Clients) {
         [Err(secure), Err(plain)] => {
@@ -296,7 +305,7 @@ pub(crate) fn look_up(
     if accepts_insecure {
         endpoints.extend(plain);
     } else {
-        remarks.extend(
+        diagnostics.extend(
             plain.iter().map(|url| format!("ignoring discovered insecure endpoint {url:?}")),
         );
     }
@@ -304,7 +313,7 @@ pub(crate) fn look_up(
 }
 
 /// The value of a flag for `--debug`, without passwords and tokens.
-fn shown(flag: &Flag, flags: &Parsed) -> String {
+fn redacted_value(flag: &Flag, flags: &ParsedArgs) -> String {
     let value = flags.value(flag.name).to_string();
     match (flag.name, value.split_once(':')) {
         ("auth-jwt-token" | "password", _) if !value.is_empty() => "(hidden)".to_owned(),
@@ -314,16 +323,16 @@ fn shown(flag: &Flag, flags: &Parsed) -> String {
 }
 
 /// The credentials, if there is a token or a user. A token is used instead of a user.
-fn credentials_of(
-    flags: &Parsed,
-    ask: impl FnOnce() -> Result<String, Failure>,
-) -> Result<Option<Credentials>, Failure> {
+fn parse_credentials(
+    flags: &ParsedArgs,
+    prompt_password: impl FnOnce() -> Result<String, CliFailure>,
+) -> Result<Option<Credentials>, CliFailure> {
     let [token, user, password] =
         ["auth-jwt-token", "user", "password"].map(|name| flags.string(name).to_owned());
     if !token.is_empty() {
         return Ok(Some(Credentials::Token(token)));
     }
-    user_credentials(user, password, ask)
+    user_credentials(user, password, prompt_password)
 }
 
 /// The credentials of a user, which may be `name:password`. Like etcd's `etcdctl`, this function
@@ -331,36 +340,36 @@ fn credentials_of(
 pub(crate) fn user_credentials(
     user: String,
     password: String,
-    ask: impl FnOnce() -> Result<String, Failure>,
-) -> Result<Option<Credentials>, Failure> {
+    prompt_password: impl FnOnce() -> Result<String, CliFailure>,
+) -> Result<Option<Credentials>, CliFailure> {
     if user.is_empty() {
         return Ok(None);
     }
     let (name, password) = match user.split_once(':') {
         _ if !password.is_empty() => (user, password),
         Some((name, password)) => (name.to_owned(), password.to_owned()),
-        None => (user, ask()?),
+        None => (user, prompt_password()?),
     };
-    let complete = !name.is_empty() && !password.is_empty();
-    Ok(complete.then_some(Credentials::User { name, password }))
+    let is_complete = !name.is_empty() && !password.is_empty();
+    Ok(is_complete.then_some(Credentials::User { name, password }))
 }
 
 /// The TLS settings, if any flag asks for TLS. An endpoint with the scheme `https` uses TLS in any
 /// case.
-fn tls_of(flags: &Parsed) -> Result<Option<tls::Settings>, Failure> {
+fn parse_tls(flags: &ParsedArgs) -> Result<Option<tls::Settings>, CliFailure> {
     let own = tls::Pair::of(flags.string("cert"), flags.string("key"));
-    let own = own.map_err(|error| Failure::arguments(error.to_string()))?;
+    let own = own.map_err(|error| CliFailure::bad_arguments(error.to_string()))?;
     let trusted = Some(flags.string("cacert")).filter(|file| !file.is_empty()).map(Into::into);
     let trusts_any_server = flags.bool("insecure-skip-tls-verify");
     // Only a certificate for the domain proves that the SRV records are not forged.
     let server_name = Some(flags.string("discovery-srv").to_owned())
         .filter(|domain| !domain.is_empty() && !flags.bool("insecure-discovery"));
-    let is_wanted = own.is_some()
+    let needs_tls = own.is_some()
         || server_name.is_some()
         || trusted.is_some()
         || trusts_any_server
         || !flags.bool("insecure-transport");
     let settings =
         tls::Settings { own, trusted, trusts_any_server, server_name, ..tls::Settings::default() };
-    Ok(is_wanted.then_some(settings))
+    Ok(needs_tls.then_some(settings))
 }

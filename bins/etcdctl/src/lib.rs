@@ -29,7 +29,6 @@ mod commands;
 mod entry;
 mod features;
 mod global;
-mod leftover;
 mod offline;
 mod password;
 mod print;
@@ -39,6 +38,7 @@ mod prompt;
 mod signals;
 mod tree;
 mod v2;
+mod v2_fallback;
 
 use cmdline::{command, failure, flags, help};
 

@@ -2,30 +2,30 @@
 
 use std::io::{self, IsTerminal, Write, stdin, stdout};
 
-use crate::failure::{Exit, Failure};
+use crate::failure::{CliFailure, ExitKind};
 
 /// Asks for the password of an existing user.
-pub(crate) fn ask() -> Result<String, Failure> {
-    read("Password: ").map_err(|error| Failure::new(Exit::Error, error.to_string()))
+pub(crate) fn prompt_existing() -> Result<String, CliFailure> {
+    read("Password: ").map_err(|error| CliFailure::new(ExitKind::Error, error.to_string()))
 }
 
 /// Asks for the password of the user at the destination of a mirror.
-pub(crate) fn ask_for_destination() -> Result<String, Failure> {
+pub(crate) fn prompt_destination() -> Result<String, CliFailure> {
     Ok(read("Destination Password: ")?)
 }
 
 /// Asks twice for the new password of a user.
-pub(crate) fn ask_for_new(user: &str) -> Result<String, Failure> {
+pub(crate) fn prompt_new(user: &str) -> Result<String, CliFailure> {
     let read = |prompt: String| {
         read(&prompt)
-            .map_err(|error| Failure::arguments(format!("failed to ask password: {error}")))
+            .map_err(|error| CliFailure::bad_arguments(format!("failed to ask password: {error}")))
     };
     let password = read(format!("Password of {user}: "))?;
     if password.is_empty() {
-        return Err(Failure::arguments("empty password"));
+        return Err(CliFailure::bad_arguments("empty password"));
     }
     if read(format!("Type password of {user} again for confirmation: "))? != password {
-        return Err(Failure::arguments("given passwords are different"));
+        return Err(CliFailure::bad_arguments("given passwords are different"));
     }
     Ok(password)
 }

@@ -1,6 +1,6 @@
 //! Prints answers in one of six formats.
 //!
-//! Each format is a function from an [`Answer`] to a [`Page`]. It returns `None` if it does not
+//! Each format is a function from an [`Printable`] to a [`Rendered`]. It returns `None` if it does not
 //! support this kind of answer. The exception is `yaml`, which only has the answer of `get`.
 
 mod fields;
@@ -25,11 +25,11 @@ use proto::etcdserverpb::{
     PutResponse, RangeResponse, ResponseHeader, StatusResponse, TxnResponse, WatchResponse,
 };
 
-use crate::failure::{Failure, write_out};
+use crate::failure::{CliFailure, write_stdout};
 
 /// An answer to print.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Answer<'a> {
+pub(crate) enum Printable<'a> {
     Alarms(&'a AlarmResponse),
     AuthStatus(&'a AuthStatusResponse),
     /// A response that consists of its header, such as that to a change of a user or a role. With
@@ -38,11 +38,11 @@ pub(crate) enum Answer<'a> {
     Delete(&'a DeleteRangeResponse),
     /// With the name of the command.
     Downgrade(&'a DowngradeResponse, &'a str),
-    Get(&'a RangeResponse, Show),
+    Get(&'a RangeResponse, RangeOutput),
     Grant(&'a LeaseGrantResponse),
     /// By endpoint.
     Hashes(&'a [(String, HashKvResponse)]),
-    Health(&'a [Health]),
+    EndpointHealth(&'a [EndpointHealth]),
     KeepAlive(&'a LeaseKeepAliveResponse),
     Leases(&'a LeaseLeasesResponse),
     /// With the name of the new member.
@@ -63,7 +63,7 @@ pub(crate) enum Answer<'a> {
     Roles(&'a AuthRoleListResponse),
     /// By endpoint.
     Statuses(&'a [(String, StatusResponse)]),
-    TimeToLive(&'a LeaseTimeToLiveResponse, Keys),
+    TimeToLive(&'a LeaseTimeToLiveResponse, AttachedKeys),
     Txn(&'a TxnResponse),
     /// With the name of the user.
     User(&'a AuthUserGetResponse, &'a str),
@@ -73,21 +73,21 @@ pub(crate) enum Answer<'a> {
 
 /// Whether `get` prints keys and values or only values.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Show {
+pub(crate) enum RangeOutput {
     Pairs,
     Values,
 }
 
 /// Whether the keys of a lease were requested.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Keys {
-    Asked,
-    NotAsked,
+pub(crate) enum AttachedKeys {
+    Requested,
+    NotRequested,
 }
 
 /// The result of the health check of an endpoint.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Health {
+pub(crate) struct EndpointHealth {
     pub(crate) endpoint: String,
     pub(crate) took: Duration,
     /// Why the endpoint is unhealthy; `None` if it is healthy.
@@ -96,7 +96,7 @@ pub(crate) struct Health {
 
 /// An output format.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Format {
+pub(crate) enum OutputFormat {
     Fields,
     Json,
     Protobuf,
@@ -105,15 +105,15 @@ pub(crate) enum Format {
     Yaml,
 }
 
-impl Format {
-    pub(crate) fn parse(name: &str) -> Result<Self, Failure> {
+impl OutputFormat {
+    pub(crate) fn parse(name: &str) -> Result<Self, CliFailure> {
         match name {
             "fields" => Ok(Self::Fields),
             "json" => Ok(Self::Json),
             "protobuf" => Ok(Self::Protobuf),
             "simple" => Ok(Self::Simple),
             "table" => Ok(Self::Table),
-            _ => Err(Failure::feature("unsupported output format")),
+            _ => Err(CliFailure::bad_feature("unsupported output format")),
         }
     }
 
@@ -131,14 +131,14 @@ impl Format {
 
 /// The printed form of an answer.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Page {
+pub(crate) struct Rendered {
     /// The text for standard output.
     pub(crate) out: Vec<u8>,
     /// The text for standard error.
     pub(crate) err: Vec<u8>,
 }
 
-impl Page {
+impl Rendered {
     fn out(out: impl Into<Vec<u8>>) -> Self {
         Self { out: out.into(), err: Vec::new() }
     }
@@ -147,46 +147,49 @@ impl Page {
 /// Prints answers in a chosen format.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Printer {
-    pub(crate) format: Format,
+    pub(crate) format: OutputFormat,
     /// Whether bytes and ids are printed as hexadecimal digits, if the format supports it.
     pub(crate) hex: bool,
 }
 
 impl Printer {
     /// Prints an answer.
-    pub(crate) fn show(self, answer: Answer<'_>) -> Result<(), Failure> {
-        let page = self.page(answer)?;
-        write_out(&page.out)?;
+    pub(crate) fn show(self, printable: Printable<'_>) -> Result<(), CliFailure> {
+        let rendered = self.render(printable)?;
+        write_stdout(&rendered.out)?;
         // A failure to write to standard error cannot be reported anywhere.
-        drop(std::io::stderr().write_all(&page.err));
+        drop(std::io::stderr().write_all(&rendered.err));
         Ok(())
     }
 
-    fn page(self, answer: Answer<'_>) -> Result<Page, Failure> {
-        let page = match self.format {
-            Format::Fields => fields::page(answer, self.hex),
-            Format::Json => json::page(answer, self.hex),
-            Format::Protobuf => protobuf::page(answer),
-            Format::Simple => simple::page(answer, self.hex),
-            Format::Table => table::page(answer),
-            Format::Yaml => match answer {
-                Answer::Get(response, _) => Some(Page::out(yaml::range(response))),
+    fn render(self, printable: Printable<'_>) -> Result<Rendered, CliFailure> {
+        let rendered = match self.format {
+            OutputFormat::Fields => fields::render(printable, self.hex),
+            OutputFormat::Json => json::render(printable, self.hex),
+            OutputFormat::Protobuf => protobuf::render(printable),
+            OutputFormat::Simple => simple::render(printable, self.hex),
+            OutputFormat::Table => table::render(printable),
+            OutputFormat::Yaml => match printable {
+                Printable::Get(response, _) => Some(Rendered::out(yaml::range(response))),
                 _ => None,
             },
         };
-        page.ok_or_else(|| {
-            Failure::feature(format!("{} not supported as output format", self.format.name()))
+        rendered.ok_or_else(|| {
+            CliFailure::bad_feature(format!(
+                "{} not supported as output format",
+                self.format.name()
+            ))
         })
     }
 }
 
 /// The name of an alarm's type.
-pub(crate) fn alarm_word(alarm: i32) -> &'static str {
+pub(crate) fn alarm_name(alarm: i32) -> &'static str {
     AlarmType::try_from(alarm).map_or("UNKNOWN", |alarm| alarm.as_str_name())
 }
 
 /// The keys of a permission: a single key, or an interval, which may have no end.
-pub(crate) fn interval(key: &[u8], end: &[u8]) -> Vec<u8> {
+pub(crate) fn format_range(key: &[u8], end: &[u8]) -> Vec<u8> {
     match end {
         b"" => key.to_vec(),
         b"\0" => [&b"["[..], key, b", <open ended>"].concat(),

@@ -5,34 +5,37 @@ use std::path::Path;
 use pki::MachineDir;
 use urls::Url;
 
-use crate::failure::Failure;
-use crate::flags::Parsed;
+use crate::failure::CliFailure;
+use crate::flags::ParsedArgs;
 
 /// With one of these flags, the operator may mean another cluster or another user.
-const CHOICES: [&str; 6] = ["auth-jwt-token", "cacert", "cert", "discovery-srv", "key", "user"];
+const OVERRIDING_FLAGS: [&str; 6] =
+    ["auth-jwt-token", "cacert", "cert", "discovery-srv", "key", "user"];
 
-const ENDPOINTS: &str = "ETCDCTL_ENDPOINTS";
+const ENDPOINTS_ENV: &str = "ETCDCTL_ENDPOINTS";
 
 /// Adds the machine's variables, unless a flag or a variable says how to connect.
-pub(crate) fn complete(
-    flags: &Parsed,
-    mut variables: Vec<(String, String)>,
-) -> Result<Vec<(String, String)>, Failure> {
-    let value = |wanted: &str| {
-        variables
+pub(crate) fn add_machine_defaults(
+    flags: &ParsedArgs,
+    mut env_vars: Vec<(String, String)>,
+) -> Result<Vec<(String, String)>, CliFailure> {
+    let value = |key: &str| {
+        env_vars
             .iter()
-            .find(|(name, value)| name == wanted && !value.is_empty())
+            .find(|(name, value)| name == key && !value.is_empty())
             .map(|it| it.1.clone())
     };
-    let is_chosen = |flag: &str| {
-        flags.given(flag)
+    let is_set = |flag: &str| {
+        flags.is_set(flag)
             || value(&format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"))).is_some()
     };
-    let endpoints =
-        flags.given("endpoints").then(|| flags.strings("endpoints").join(",")).or(value(ENDPOINTS));
+    let endpoints = flags
+        .is_set("endpoints")
+        .then(|| flags.strings("endpoints").join(","))
+        .or(value(ENDPOINTS_ENV));
     let mut added = pki::Variables::new();
     if let Some(directory) = MachineDir::default_for_user(rustix::process::geteuid().as_raw())
-        && !CHOICES.into_iter().any(is_chosen)
+        && !OVERRIDING_FLAGS.into_iter().any(is_set)
         && endpoints
             .iter()
             .flat_map(|list| list.split(','))
@@ -40,32 +43,33 @@ pub(crate) fn complete(
         && (directory.file(MachineDir::ETCDCTL).exists() || value("ETCDD_DIR").is_some())
     {
         added = pki::read_variables(&directory.file(MachineDir::ETCDCTL))
-            .map_err(Failure::arguments)?;
-        added.retain(|name, _| name != ENDPOINTS || endpoints.is_none());
+            .map_err(CliFailure::bad_arguments)?;
+        added.retain(|name, _| name != ENDPOINTS_ENV || endpoints.is_none());
     }
-    if let Some(path) = value("ETCDD_PASSWORD_FILE").filter(|_| !is_chosen("password")) {
+    if let Some(path) = value("ETCDD_PASSWORD_FILE").filter(|_| !is_set("password")) {
         added.insert(
             "ETCDCTL_PASSWORD".into(),
-            pki::read_password(Path::new(&path)).map_err(Failure::arguments)?,
+            pki::read_password(Path::new(&path)).map_err(CliFailure::bad_arguments)?,
         );
     }
-    variables.extend(added);
-    Ok(variables)
+    env_vars.extend(added);
+    Ok(env_vars)
 }
 
 /// Whether an endpoint is a member of the machine's cluster, or a load balancer in its SANs.
 fn is_member(directory: &MachineDir, endpoint: &str) -> Option<bool> {
     let address = endpoint.strip_prefix("https://").unwrap_or(endpoint);
     let url: Url = format!("https://{}", address.trim_end_matches('/')).parse().ok()?;
-    let own: Url = directory.credential().ok()?.peer_url.parse().ok()?;
+    let own_url: Url = directory.credential().ok()?.peer_url.parse().ok()?;
     let host = if ["localhost", "127.0.0.1", "::1"].contains(&url.host()) {
-        own.host()
+        own_url.host()
     } else {
         url.host()
     };
-    let is_at = |peer: &Url| {
+    let matches_peer = |peer: &Url| {
         [host, url.host()].contains(&peer.host()) && peer.port().checked_sub(1) == Some(url.port())
     };
-    let is_balancer = address != endpoint && host != own.host() && directory.sans().contains(host);
-    Some(is_balancer || directory.peers().ok()?.iter().any(is_at))
+    let is_load_balancer =
+        address != endpoint && host != own_url.host() && directory.sans().contains(host);
+    Some(is_load_balancer || directory.peers().ok()?.iter().any(matches_peer))
 }

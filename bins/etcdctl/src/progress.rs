@@ -9,35 +9,35 @@ use go::format_size;
 /// The time between updates. Faster changes would be unreadable.
 pub(crate) const INTERVAL: Duration = Duration::from_millis(200);
 /// Moves the cursor to the start of its line, and erases the line.
-const ERASE: &str = "\r\x1b[K";
+const ERASE_LINE: &str = "\r\x1b[K";
 
 /// A line on standard error that is erased when this value is dropped.
-pub(crate) struct Progress {
+pub(crate) struct DownloadProgress {
     is_terminal: bool,
-    shown: Option<Instant>,
+    last_update: Option<Instant>,
 }
 
-impl Progress {
+impl DownloadProgress {
     pub(crate) fn new() -> Self {
-        Self { is_terminal: stderr().is_terminal(), shown: None }
+        Self { is_terminal: stderr().is_terminal(), last_update: None }
     }
 
     pub(crate) fn show(&mut self, download: &Download) {
-        let is_due = self.shown.is_none_or(|shown| shown.elapsed() >= INTERVAL);
+        let is_due = self.last_update.is_none_or(|last_update| last_update.elapsed() >= INTERVAL);
         if self.is_terminal && (is_due || download.remaining_bytes == 0) {
             let total = download.bytes.saturating_add(download.remaining_bytes);
             let percent = download.bytes * 100 / total.max(1);
             let [received, total] = [download.bytes, total].map(format_size);
-            eprint!("{ERASE}received {received} of {total} ({percent}%)");
-            self.shown = Some(Instant::now());
+            eprint!("{ERASE_LINE}received {received} of {total} ({percent}%)");
+            self.last_update = Some(Instant::now());
         }
     }
 }
 
-impl Drop for Progress {
+impl Drop for DownloadProgress {
     fn drop(&mut self) {
-        if self.shown.is_some() {
-            eprint!("{ERASE}");
+        if self.last_update.is_some() {
+            eprint!("{ERASE_LINE}");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::{IsTerminal, stderr, stdin};
 
-use crate::failure::Failure;
+use crate::failure::CliFailure;
 
 /// Whether a person sees a question and can reply. Otherwise a script runs the command.
 pub(crate) fn is_interactive() -> bool {
@@ -10,14 +10,14 @@ pub(crate) fn is_interactive() -> bool {
 }
 
 /// Reads a line; `None` at the end of the input.
-pub(crate) fn reply(question: &str) -> Result<Option<String>, Failure> {
-    eprint!("{question} ");
+pub(crate) fn read_reply(prompt: &str) -> Result<Option<String>, CliFailure> {
+    eprint!("{prompt} ");
     let mut line = String::new();
     Ok((stdin().read_line(&mut line)? > 0).then(|| line.trim().to_owned()))
 }
 
 /// Asks a question whose default is no.
-pub(crate) fn confirm(question: &str) -> Result<bool, Failure> {
-    let reply = reply(&format!("{question} [y/N]"))?.unwrap_or_default();
+pub(crate) fn confirm(prompt: &str) -> Result<bool, CliFailure> {
+    let reply = read_reply(&format!("{prompt} [y/N]"))?.unwrap_or_default();
     Ok(["y", "yes"].contains(&&*reply.to_lowercase()))
 }

@@ -7,18 +7,18 @@ use std::{fs, io, thread};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::failure::{Exit, Failure};
+use crate::failure::{CliFailure, ExitKind};
 
 /// Runs a future, and drops it if a signal arrives.
 pub(crate) async fn until_signal<T>(
-    work: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
-    Signals::new()?.or(work).await.ok_or_else(canceled)?
+    work: impl Future<Output = Result<T, CliFailure>>,
+) -> Result<T, CliFailure> {
+    ShutdownSignals::new()?.run_until_signal(work).await.ok_or_else(canceled)?
 }
 
 /// Calls `exit` on a thread of its own when SIGHUP, SIGINT, SIGQUIT or SIGTERM arrives, with the
 /// code that a shell reports for the signal. This also works while the command blocks.
-pub(crate) fn on_fatal(exit: fn(i32) -> !) -> io::Result<()> {
+pub(crate) fn on_fatal_signal(exit: fn(i32) -> !) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let mut streams = Vec::new();
     for kind in
@@ -29,7 +29,7 @@ pub(crate) fn on_fatal(exit: fn(i32) -> !) -> io::Result<()> {
             streams.push((kind.as_raw_value(), signal(kind)?));
         }
     }
-    let first = poll_fn(move |context| {
+    let first_signal = poll_fn(move |context| {
         for (number, stream) in &mut streams {
             if stream.poll_recv(context).is_ready() {
                 return Poll::Ready(*number);
@@ -37,10 +37,10 @@ pub(crate) fn on_fatal(exit: fn(i32) -> !) -> io::Result<()> {
         }
         Poll::Pending
     });
-    let waiting = thread::Builder::new().spawn(move || {
-        exit(128 + runtime.block_on(first));
+    let thread_handle = thread::Builder::new().spawn(move || {
+        exit(128 + runtime.block_on(first_signal));
     });
-    waiting.map(drop)
+    thread_handle.map(drop)
 }
 
 /// Whether the process ignores a signal, as it does after `nohup`. Only Linux reports this.
@@ -52,20 +52,20 @@ fn is_ignored(kind: SignalKind) -> bool {
 }
 
 /// The failure of a command that a signal has interrupted.
-pub(crate) fn canceled() -> Failure {
-    Failure::new(Exit::Error, "context canceled")
+pub(crate) fn canceled() -> CliFailure {
+    CliFailure::new(ExitKind::Error, "context canceled")
 }
 
 /// The signals that end a command: SIGINT and SIGTERM.
-pub(crate) struct Signals([Signal; 2]);
+pub(crate) struct ShutdownSignals([Signal; 2]);
 
-impl Signals {
+impl ShutdownSignals {
     pub(crate) fn new() -> io::Result<Self> {
         Ok(Self([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]))
     }
 
     /// The output of the future, or `None` if a signal arrives first.
-    pub(crate) async fn or<F: Future>(&mut self, future: F) -> Option<F::Output> {
+    pub(crate) async fn run_until_signal<F: Future>(&mut self, future: F) -> Option<F::Output> {
         let [interrupt, terminate] = &mut self.0;
         tokio::select! {
             _ = interrupt.recv() => None,

@@ -2,19 +2,19 @@
 
 use cmdline::complete;
 
-use crate::call::Call;
+use crate::call::CommandCall;
 use crate::commands::inspect::{diff, export, history, if_inspect, import, rollback, top, usage};
 use crate::commands::{
-    auth, autopilot, backup, ca, check, concurrency, config, console, credentials, doctor,
-    downgrade, endpoint, kv, lease, limits, maintenance, member, migrate, mirror, own, role,
-    snapshot, statefulset, txn, upgrade, user, watch,
+    about, auth, autopilot, backup, ca, check, concurrency, config, console, credentials, doctor,
+    downgrade, endpoint, kv, lease, limits, maintenance, member, migrate, mirror, role, snapshot,
+    statefulset, txn, upgrade, user, watch,
 };
 use crate::features;
 use crate::global::FLAGS;
 use crate::offline;
 
-type Command = crate::command::Command<Call>;
-type Run = crate::command::Run<Call>;
+type Command = crate::command::CliCommand<CommandCall>;
+type Run = crate::command::CommandFn<CommandCall>;
 
 /// The root of the table: the program itself.
 pub(crate) static ROOT: Command = Command::group(
@@ -23,7 +23,7 @@ pub(crate) static ROOT: Command = Command::group(
      Each global flag has an environment variable: --endpoints is ETCDCTL_ENDPOINTS.",
     &GROUPS,
 )
-.shared(&FLAGS);
+.persistent_flags(&FLAGS);
 
 static GROUPS: [(&str, &[Command]); 8] = [
     ("Keys and leases:", &KEYS),
@@ -33,7 +33,7 @@ static GROUPS: [(&str, &[Command]); 8] = [
     ("Locks and elections:", &CONCURRENCY),
     ("Authentication and RBAC:", &AUTH),
     ("Quotas and rate limits:", &TENANTS),
-    ("Other commands:", &OWN),
+    ("Other commands:", &OTHER),
 ];
 
 static KEYS: [Command; 7] = [
@@ -68,7 +68,7 @@ static KEYS: [Command; 7] = [
         "etcdctl get /app/color --snapshot backup.db",
     ])
     .flags(&kv::GET_FLAGS)
-    .shared(&offline::FLAGS),
+    .persistent_flags(&offline::FLAGS),
     Command::group("lease", "Grants, renews, revokes and lists leases.", &[("Commands:", &LEASE)]),
     Command::new(
         "put",
@@ -96,7 +96,7 @@ static KEYS: [Command; 7] = [
         txn::txn,
     )
     .examples(&["etcdctl txn --interactive", "etcdctl txn < transaction.txt"])
-    .short("t")
+    .abbreviation("t")
     .flags(&txn::FLAGS),
     Command::new(
         "watch",
@@ -160,7 +160,7 @@ static INSPECT: [Command; 6] = [
         "etcdctl diff --to-endpoints 10.0.1.1:2379",
     ])
     .flags(&diff::FLAGS)
-    .shared(&offline::FLAGS),
+    .persistent_flags(&offline::FLAGS),
     Command::new(
         "du",
         "[prefix]",
@@ -171,7 +171,7 @@ static INSPECT: [Command; 6] = [
     )
     .examples(&["etcdctl du /registry/ --depth 2"])
     .flags(&usage::DU_FLAGS)
-    .shared(&offline::FLAGS),
+    .persistent_flags(&offline::FLAGS),
     Command::new(
         "export",
         "[prefix]",
@@ -180,7 +180,7 @@ static INSPECT: [Command; 6] = [
     )
     .examples(&["etcdctl export /app/ -o app.jsonl", "etcdctl export /app/ --snapshot backup.db"])
     .flags(&export::FLAGS)
-    .shared(&offline::FLAGS),
+    .persistent_flags(&offline::FLAGS),
     Command::new(
         "import",
         "<filename>",
@@ -199,9 +199,9 @@ static INSPECT: [Command; 6] = [
         if_inspect(top::top),
     )
     .examples(&["etcdctl top --cluster --sort-by bytes"])
-    .short("to")
+    .abbreviation("to")
     .flags(&top::FLAGS)
-    .shared(&endpoint::CLUSTER_FLAG),
+    .persistent_flags(&endpoint::CLUSTER_FLAG),
     Command::new(
         "tree",
         "[prefix]",
@@ -211,7 +211,7 @@ static INSPECT: [Command; 6] = [
     )
     .examples(&["etcdctl tree /app/"])
     .flags(&usage::TREE_FLAGS)
-    .shared(&offline::FLAGS),
+    .persistent_flags(&offline::FLAGS),
 ];
 
 static CLUSTER: [Command; 15] = [
@@ -229,7 +229,7 @@ static CLUSTER: [Command; 15] = [
          The Cargo features gcs and azure add gs://bucket/prefix and az://container/prefix.",
         &[("Commands:", &BACKUP)],
     )
-    .shared(&backup::S3_FLAGS),
+    .persistent_flags(&backup::S3_FLAGS),
     Command::group(
         "ca",
         "Rotates the CAs of a cluster from `etcdd init`.\n\n\
@@ -260,19 +260,19 @@ static CLUSTER: [Command; 15] = [
     )
     .examples(&["etcdctl doctor", "etcdctl doctor --ignore auth-disabled -w json"])
     .flags(&doctor::FLAGS)
-    .shared(&backup::S3_FLAGS),
+    .persistent_flags(&backup::S3_FLAGS),
     Command::group(
         "downgrade",
         "Lowers the etcd version that the cluster reports.",
         &[("Commands:", &DOWNGRADE)],
     )
-    .short("do"),
+    .abbreviation("do"),
     Command::group(
         "endpoint",
         "Shows the status, the health or the data hash of each endpoint.",
         &[("Commands:", &ENDPOINT)],
     )
-    .shared(&endpoint::CLUSTER_FLAG),
+    .persistent_flags(&endpoint::CLUSTER_FLAG),
     Command::group(
         "member",
         "Lists, adds, updates, promotes, drains, repairs and removes members.",
@@ -299,7 +299,7 @@ static CLUSTER: [Command; 15] = [
     Command::group(
         "token",
         "Creates, lists and revokes the tokens for `etcdd join`.",
-        &[("Commands:", &credentials::TOKEN)],
+        &[("Commands:", &credentials::TOKEN_COMMANDS)],
     ),
     Command::group(
         "upgrade",
@@ -424,7 +424,7 @@ static MEMBER: [Command; 7] = [
         .examples(&["etcdctl member promote 8e9e05c52164694d"]),
     Command::new("remove", "<member_id>", "Removes a member.", member::remove)
         .examples(&["etcdctl member remove 8e9e05c52164694d"])
-        .short("re"),
+        .abbreviation("re"),
     Command::new(
         "repair",
         "<member_id>",
@@ -468,16 +468,16 @@ static AUTH: [Command; 4] = [
     Command::group(
         "auth",
         "Enables and disables authentication and RBAC.",
-        &[("Commands:", &AUTHENTICATION)],
+        &[("Commands:", &AUTH_SUBCOMMANDS)],
     )
-    .short("aut"),
+    .abbreviation("aut"),
     Command::group(
         "cert",
         "Issues, lists and revokes mTLS client certificates in a cluster from `etcdd init`.",
-        &[("Commands:", &credentials::CERT)],
+        &[("Commands:", &credentials::CERT_COMMANDS)],
     ),
     Command::group("role", "Manages roles and their permissions.", &[("Commands:", &ROLE)])
-        .short("rol"),
+        .abbreviation("rol"),
     Command::group(
         "user",
         "Manages users, their passwords and their roles.",
@@ -485,7 +485,7 @@ static AUTH: [Command; 4] = [
     ),
 ];
 
-static AUTHENTICATION: [Command; 3] = [
+static AUTH_SUBCOMMANDS: [Command; 3] = [
     Command::new(
         "disable",
         "",
@@ -589,9 +589,9 @@ static TENANTS: [Command; 2] = [
     ),
 ];
 
-static OWN: [Command; 8] = [
+static OTHER: [Command; 8] = [
     Command::group("check", "Benchmarks the cluster with puts.", &[("Commands:", &CHECK)]),
-    complete::command(own::completion)
+    complete::command(about::completion)
         .examples(&["etcdctl completion bash > /etc/bash_completion.d/etcdctl"]),
     Command::new(
         "console",
@@ -604,13 +604,13 @@ static OWN: [Command; 8] = [
     .examples(&["etcdctl console", "etcdctl console --snapshot backup.db"])
     .alias("con")
     .flags(&console::FLAGS)
-    .shared(&offline::FLAGS),
+    .persistent_flags(&offline::FLAGS),
     Command::group(
         "kubernetes",
         "Keeps the quorum during an upgrade of the Helm chart. Its hooks run these commands.",
         &[("Commands:", &statefulset::COMMANDS)],
     ),
-    Command::help().short("h"),
+    Command::help().abbreviation("h"),
     Command::new(
         "make-mirror",
         "<destination>",
@@ -621,9 +621,9 @@ static OWN: [Command; 8] = [
     )
     .examples(&["etcdctl make-mirror --prefix /app/ 10.0.1.1:2379"])
     .flags(&mirror::FLAGS),
-    Command::new("options", "", "Lists the flags that all commands accept.", own::options)
+    Command::new("options", "", "Lists the flags that all commands accept.", about::options)
         .examples(&["etcdctl options"]),
-    Command::new("version", "", "Prints the versions of etcd, its API and etcdd.", own::version)
+    Command::new("version", "", "Prints the versions of etcd, its API and etcdd.", about::version)
         .examples(&["etcdctl version"]),
 ];
 
@@ -654,17 +654,33 @@ static CHECK: [Command; 2] = [
 // builds. These functions replace its function with one that names the feature.
 
 const fn if_backup(run: Run) -> Run {
-    if features::BACKUP.is_on { run } else { |_: &Call| Err(features::BACKUP.missing()) }
+    if features::BACKUP.is_enabled {
+        run
+    } else {
+        |_: &CommandCall| Err(features::BACKUP.missing())
+    }
 }
 
 const fn if_checks(run: Run) -> Run {
-    if features::CHECKS.is_on { run } else { |_: &Call| Err(features::CHECKS.missing()) }
+    if features::CHECKS.is_enabled {
+        run
+    } else {
+        |_: &CommandCall| Err(features::CHECKS.missing())
+    }
 }
 
 const fn if_console(run: Run) -> Run {
-    if features::CONSOLE.is_on { run } else { |_: &Call| Err(features::CONSOLE.missing()) }
+    if features::CONSOLE.is_enabled {
+        run
+    } else {
+        |_: &CommandCall| Err(features::CONSOLE.missing())
+    }
 }
 
 const fn if_mirror(run: Run) -> Run {
-    if features::MIRROR.is_on { run } else { |_: &Call| Err(features::MIRROR.missing()) }
+    if features::MIRROR.is_enabled {
+        run
+    } else {
+        |_: &CommandCall| Err(features::MIRROR.missing())
+    }
 }

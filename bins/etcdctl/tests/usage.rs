@@ -6,7 +6,7 @@ use harness::{PATIENCE, docs, eventually, help, output, succeed};
 
 const ETCDCTL: &str = env!("CARGO_BIN_EXE_etcdctl");
 
-fn out(arguments: &[&str]) -> String {
+fn stdout_of(arguments: &[&str]) -> String {
     succeed(Command::new(ETCDCTL).args(arguments))
 }
 
@@ -21,31 +21,31 @@ fn failed_get(endpoints: &str, code: i32) -> String {
 #[test]
 fn help_is_printed() {
     for arguments in [&[][..], &["help"], &["--help"], &["-h"], &["lease", "bogus"], &["member"]] {
-        assert!(out(arguments).contains("Usage:\n  etcdctl "), "{arguments:?}");
+        assert!(stdout_of(arguments).contains("Usage:\n  etcdctl "), "{arguments:?}");
     }
     for arguments in [&["get", "-h"][..], &["help", "get"], &["get", "k", "--help"]] {
-        let text = out(arguments);
+        let text = stdout_of(arguments);
         assert!(text.contains("Usage:\n  etcdctl get [options] <key> [range_end]\n"), "{text}");
         assert!(text.contains("\n      --limit int            "), "{text}");
     }
-    let text = out(&["options"]);
+    let text = stdout_of(&["options"]);
     assert!(text.contains("  -w, --write-out string             "), "{text}");
-    assert_eq!(out(&["version"]), "etcdctl version: 3.7.5\nAPI version: 3.7\n");
+    assert_eq!(stdout_of(&["version"]), "etcdctl version: 3.7.5\nAPI version: 3.7\n");
 }
 
 #[test]
-fn no_member_listens() {
+fn an_unreachable_endpoint_is_reported_with_the_cause() {
     // On a slow machine, the command can time out before its first attempt has failed.
-    let failed = |endpoints, why| {
-        eventually(PATIENCE, why, || {
+    let failed = |endpoints, expected| {
+        eventually(PATIENCE, expected, || {
             let err = failed_get(endpoints, 1);
-            if err.contains(why) { Ok(err) } else { Err(err) }
+            if err.contains(expected) { Ok(err) } else { Err(err) }
         })
     };
     let err = failed("--endpoints=127.0.0.1:1", "connection refused");
-    let (logged, said) = err.split_once('\n').expect("standard error has two lines");
+    let (logged, message) = err.split_once('\n').expect("standard error has two lines");
     assert!(logged.contains("retrying of unary invoker failed"), "{logged}");
-    assert_eq!(said, "Error: context deadline exceeded\n");
+    assert_eq!(message, "Error: context deadline exceeded\n");
     assert_eq!(failed_get("--endpoints=", 2), "Error: etcdclient: no available endpoints\n");
     failed("--endpoints=unix://a", "dial unix a: no such file");
 }

@@ -46,19 +46,19 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     #[inline]
-    unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
+    unsafe fn dealloc(&self, ptr: *mut u8, layout: Layout) {
         // SAFETY: The caller keeps the same contract, and mimalloc has allocated the memory.
-        unsafe { MiMalloc.dealloc(memory, layout) }
+        unsafe { MiMalloc.dealloc(ptr, layout) }
     }
 
     #[inline]
-    unsafe fn realloc(&self, memory: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+    unsafe fn realloc(&self, ptr: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         if layout.align() <= BLOCK_ALIGN {
             // SAFETY: mimalloc has allocated the memory, and the caller has not freed it.
-            return unsafe { mi_realloc(memory.cast(), bytes) }.cast();
+            return unsafe { mi_realloc(ptr.cast(), bytes) }.cast();
         }
         // SAFETY: The caller keeps the same contract, and mimalloc has allocated the memory.
-        unsafe { MiMalloc.realloc(memory, layout, bytes) }
+        unsafe { MiMalloc.realloc(ptr, layout, bytes) }
     }
 }
 
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_are_aligned_and_keep_their_content_when_they_grow() {
+    fn blocks_are_aligned_and_realloc_preserves_their_contents() {
         for align in [1, 2, 4, 8, 16, 64, 4096] {
             let blocks = (1..300).chain([5_000, 1 << 20]).map(|size| {
                 let layout = |size| Layout::from_size_align(size, align).unwrap();

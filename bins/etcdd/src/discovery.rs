@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cmdline::flags::{Flag, FlagType, Parsed};
+use cmdline::flags::{Flag, FlagType, ParsedArgs};
 use srv::{Domain, Service, WeightedUrl};
 use tls::{Connector, HANDSHAKE_TIMEOUT};
 use tokio::task::spawn_blocking;
@@ -20,19 +20,22 @@ pub(crate) const INSECURE: Flag =
 /// members with a certificate for the domain from an authority in the file of `ca_flag`.
 ///
 /// As in etcd, the caller uses `--endpoints` if the result is empty.
-pub(crate) async fn discover(flags: &Parsed, ca_flag: &str) -> Result<Vec<WeightedUrl>, String> {
+pub(crate) async fn discover(
+    flags: &ParsedArgs,
+    ca_flag: &str,
+) -> Result<Vec<WeightedUrl>, String> {
     let name = flags.string("discovery-srv");
     if name.is_empty() {
         return Ok(Vec::new());
     }
     let domain = Domain { name: name.to_owned(), suffix: flags.string(SRV_NAME.name).to_owned() };
-    let found = spawn_blocking(move || domain.records(Service::Clients)).await;
-    let records: Vec<WeightedUrl> = match found.map_err(|error| error.to_string())? {
+    let lookups = spawn_blocking(move || domain.records(Service::Clients)).await;
+    let records: Vec<WeightedUrl> = match lookups.map_err(|error| error.to_string())? {
         [Err(secure), Err(plain)] => {
             return Err(format!("dns lookup errors: {secure} and {plain}"));
         }
         // Most domains have only one kind of records.
-        found => found.into_iter().flatten().flatten().collect(),
+        lookups => lookups.into_iter().flatten().flatten().collect(),
     };
     info!("srv-server" = name, "endpoints" = ?urls_of(&records), "discovered cluster from SRV");
     if flags.bool(INSECURE.name) {
@@ -43,16 +46,16 @@ pub(crate) async fn discover(flags: &Parsed, ca_flag: &str) -> Result<Vec<Weight
     let settings = tls::Settings { trusted, server_name, ..tls::Settings::default() };
     let connector = Connector::new(&settings, &[]);
     connector.config().map_err(|error| error.to_string())?;
-    Ok(validated(records, name, &connector).await)
+    Ok(retain_valid(records, name, &connector).await)
 }
 
-async fn validated(
+async fn retain_valid(
     records: Vec<WeightedUrl>,
     name: &str,
     connector: &Connector,
 ) -> Vec<WeightedUrl> {
-    let listed = urls_of(&records);
-    info!("srv-server" = name, "endpoints" = ?listed, "validating discovered SRV endpoints");
+    let endpoints = urls_of(&records);
+    info!("srv-server" = name, "endpoints" = ?endpoints, "validating discovered SRV endpoints");
     let (mut valid, mut errors) = (Vec::new(), Vec::new());
     for record in records {
         match validate(&record.url, connector).await {
@@ -60,17 +63,17 @@ async fn validated(
             Err(error) => errors.push(error),
         }
     }
-    let listed = urls_of(&valid);
+    let endpoints = urls_of(&valid);
     if errors.is_empty() {
         info!(
             "srv-server" = name,
-            "endpoints" = ?listed,
+            "endpoints" = ?endpoints,
             "using validated discovered SRV endpoints"
         );
     } else {
         warn!(
             "srv-server" = name,
-            "endpoints" = ?listed,
+            "endpoints" = ?endpoints,
             "error" = errors.join(","),
             "failed to validate discovered endpoints"
         );
@@ -84,7 +87,7 @@ async fn validate(endpoint: &str, connector: &Connector) -> Result<(), String> {
     let url = urls.iter().find(|url| url.is_secure());
     let url = url.ok_or_else(|| format!("{endpoint:?} is insecure"))?;
     let connected = timeout(HANDSHAKE_TIMEOUT, connector.connect(url.host(), url.port())).await;
-    let connected = connected.map_err(|late| failed(late.to_string()))?;
+    let connected = connected.map_err(|elapsed| failed(elapsed.to_string()))?;
     connected.map(drop).map_err(|error| failed(error.to_string()))
 }
 

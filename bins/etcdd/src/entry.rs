@@ -23,7 +23,7 @@ pub fn run() -> ExitCode {
     // All flags and variables of etcd are text, so bytes that are not UTF-8 are replaced.
     let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
     let arguments: Vec<String> = std::env::args_os().skip(1).map(text).collect();
-    let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+    let env_vars = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
     // Only the first argument names a command. A later one can be a value: `--name gateway`.
     #[cfg(feature = "gateway")]
     if let Some(code) = crate::command::run(&crate::gateway::COMMAND, &arguments) {
@@ -38,5 +38,5 @@ pub fn run() -> ExitCode {
         return code;
     }
     let assembly = member::Assembly::usual().listing(COMMANDS).with_release(release::RELEASE);
-    member::run_of(assembly, arguments, variables)
+    member::run_of(assembly, arguments, env_vars)
 }

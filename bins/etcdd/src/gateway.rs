@@ -1,20 +1,20 @@
 //! The command `gateway start`. Its flags and their texts are etcd's.
 
-use cmdline::command::Command;
-use cmdline::failure::Failure;
-use cmdline::flags::{Flag, FlagType, Parsed};
+use cmdline::command::CliCommand;
+use cmdline::failure::CliFailure;
+use cmdline::flags::{Flag, FlagType, ParsedArgs};
 use forwarder::{Config, Endpoint};
 use tracing::{Level, info};
-use urls::{Target, Urls};
+use urls::{EndpointTarget, Urls};
 
-use crate::command::{ENDPOINTS, LISTEN_ADDR, listen_url, refusal};
+use crate::command::{ENDPOINTS, LISTEN_ADDR, listen_url, plain_failure};
 use crate::discovery::{self, discover};
 
-pub(crate) static COMMAND: Command<Parsed> =
-    Command::group("gateway", "Runs the TCP gateway.", &[("Available Commands:", &START)]);
+pub(crate) static COMMAND: CliCommand<ParsedArgs> =
+    CliCommand::group("gateway", "Runs the TCP gateway.", &[("Available Commands:", &START)]);
 
-static START: [Command<Parsed>; 1] =
-    [Command::new("start", "", "Forwards TCP connections to the members of a cluster.", start)
+static START: [CliCommand<ParsedArgs>; 1] =
+    [CliCommand::new("start", "", "Forwards TCP connections to the members of a cluster.", start)
         .examples(&["etcdd gateway start --endpoints 10.0.0.1:2379,10.0.0.2:2379"])
         .flags(&FLAGS)];
 
@@ -33,19 +33,19 @@ static FLAGS: [Flag; 7] = [
     ),
 ];
 
-fn start(flags: &Parsed) -> Result<(), Failure> {
-    let served = member::run_service(Level::INFO, |stop| async move {
-        let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-        let words: Vec<String> = words.collect();
-        info!("args" = ?words, "Running: ");
+fn start(flags: &ParsedArgs) -> Result<(), CliFailure> {
+    let result = member::run_service(Level::INFO, |stop| async move {
+        let args = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned());
+        let args: Vec<String> = args.collect();
+        info!("args" = ?args, "Running: ");
         let listen = listen_url(flags, "http")?;
         let config = Config::new(listen, endpoints(flags).await?, flags.duration("retry-delay"));
         forwarder::start(config, stop).await.map_err(|error| error.to_string())
     });
-    served.map_err(refusal)
+    result.map_err(plain_failure)
 }
 
-async fn endpoints(flags: &Parsed) -> Result<Vec<Endpoint>, String> {
+async fn endpoints(flags: &ParsedArgs) -> Result<Vec<Endpoint>, String> {
     let records = discover(flags, "trusted-ca-file").await?;
     if records.is_empty() {
         return flags.strings(ENDPOINTS.name).iter().map(|text| endpoint(text, 0, 0)).collect();
@@ -55,7 +55,7 @@ async fn endpoints(flags: &Parsed) -> Result<Vec<Endpoint>, String> {
 
 fn endpoint(text: &str, priority: u16, weight: u16) -> Result<Endpoint, String> {
     let invalid = |why: &str| format!("error parsing endpoint {text:?}: {why}");
-    let target = Target::parse(text, false).map_err(invalid)?;
+    let target = EndpointTarget::parse(text, false).map_err(invalid)?;
     let urls = Urls::parse(&[&target.uri]).map_err(|error| invalid(&error.to_string()))?;
     let url = urls.iter().find(|url| target.socket.is_none() && url.port() != 0);
     let url = url.ok_or_else(|| invalid("the gateway needs a host and a TCP port"))?;

@@ -1,33 +1,37 @@
 //! The command `grpc-proxy start`: turns its flags into the settings of a proxy.
 
-mod table;
+mod flags;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cmdline::command::Command;
-use cmdline::failure::Failure;
-use cmdline::flags::Parsed;
+use cmdline::command::CliCommand;
+use cmdline::failure::CliFailure;
+use cmdline::flags::ParsedArgs;
 use member::Keepalive;
 use proxy::{Config, ProxyRegistration};
 use tls::{Pair, Protocol, Settings};
 use tracing::{Level, info, warn};
 use urls::{Url, Urls};
 
-use self::table::FLAGS;
-use crate::command::{ENDPOINTS, listen_url, refusal};
+use self::flags::FLAGS;
+use crate::command::{ENDPOINTS, listen_url, plain_failure};
 use crate::discovery::{discover, urls_of};
 
-pub(crate) static COMMAND: Command<Parsed> =
-    Command::group("grpc-proxy", "Runs the gRPC proxy.", &[("Available Commands:", &START)]);
+pub(crate) static COMMAND: CliCommand<ParsedArgs> =
+    CliCommand::group("grpc-proxy", "Runs the gRPC proxy.", &[("Available Commands:", &START)]);
 
-static START: [Command<Parsed>; 1] =
-    [Command::new("start", "", "Starts a gRPC proxy that merges watches and caches reads.", start)
-        .examples(&["etcdd grpc-proxy start --endpoints 10.0.0.1:2379 --namespace /team-a/"])
-        .flags(&FLAGS)];
+static START: [CliCommand<ParsedArgs>; 1] = [CliCommand::new(
+    "start",
+    "",
+    "Starts a gRPC proxy that merges watches and caches reads.",
+    start,
+)
+.examples(&["etcdd grpc-proxy start --endpoints 10.0.0.1:2379 --namespace /team-a/"])
+.flags(&FLAGS)];
 
 /// Flags that are accepted and change nothing, each with the reason.
-const IDLE: [(&str, &str); 2] = [
+const IGNORED_FLAGS: [(&str, &str); 2] = [
     ("grpc-keepalive-min-time", "clients may send pings at any rate"),
     ("permit-without-stream", "only connections with open calls are tested"),
 ];
@@ -35,31 +39,32 @@ const IDLE: [(&str, &str); 2] = [
 /// Go's gRPC library sends pings at most this often.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-fn start(flags: &Parsed) -> Result<(), Failure> {
+fn start(flags: &ParsedArgs) -> Result<(), CliFailure> {
     let level = if flags.bool("debug") { Level::DEBUG } else { Level::INFO };
-    let served = member::run_service(level, |stop| async move {
+    let result = member::run_service(level, |stop| async move {
         proxy::start(config(flags).await?, stop).await.map_err(|error| error.to_string())
     });
-    served.map_err(refusal)
+    result.map_err(plain_failure)
 }
 
-async fn config(flags: &Parsed) -> Result<Config, String> {
-    for (name, why) in IDLE.into_iter().filter(|(name, _)| flags.given(name)) {
+async fn config(flags: &ParsedArgs) -> Result<Config, String> {
+    for (name, why) in IGNORED_FLAGS.into_iter().filter(|(name, _)| flags.is_set(name)) {
         warn!("setting" = name, "reason" = why, "this setting has no effect");
     }
     let registration = registration(flags)?;
-    let streams_max = unsigned(flags, "max-concurrent-streams")?;
-    let listen_metrics = text(flags, "metrics-addr").map(|url| Urls::parse(&[url])).transpose();
+    let streams_max = u32_flag(flags, "max-concurrent-streams")?;
+    let listen_metrics =
+        non_empty_flag(flags, "metrics-addr").map(|url| Urls::parse(&[url])).transpose();
     let listen_metrics =
         listen_metrics.map_err(|error| format!("invalid metrics-addr: {error}"))?;
     let keepalive = Keepalive {
-        interval: duration(flags, "grpc-keepalive-interval").max(PING_INTERVAL_MIN),
-        timeout: duration(flags, "grpc-keepalive-timeout"),
+        interval: duration_or_default(flags, "grpc-keepalive-interval").max(PING_INTERVAL_MIN),
+        timeout: duration_or_default(flags, "grpc-keepalive-timeout"),
     };
     let listen_tls = listen_tls(flags)?;
     let listen = listen_url(flags, if listen_tls.is_some() { "https" } else { "http" })?;
 
-    let mut config = Config::new(listen, keepalive, cluster(flags).await?);
+    let mut config = Config::new(listen, keepalive, client_options(flags).await?);
     config.listen_metrics = listen_metrics;
     config.listen_tls = listen_tls.unwrap_or_default();
     if streams_max > 0 {
@@ -69,7 +74,7 @@ async fn config(flags: &Parsed) -> Result<Config, String> {
     config.sync_interval = (!interval.is_zero()).then_some(interval);
     flags.string("namespace").clone_into(&mut config.namespace);
     flags.string("experimental-leasing-prefix").clone_into(&mut config.leasing_prefix);
-    config.advertised = text(flags, "advertise-client-url").map(str::to_owned);
+    config.advertised = non_empty_flag(flags, "advertise-client-url").map(str::to_owned);
     config.registration = registration;
     config.orders_reads = flags.bool("experimental-serializable-ordering");
     config.logs_calls = flags.bool("experimental-enable-grpc-logging");
@@ -77,7 +82,7 @@ async fn config(flags: &Parsed) -> Result<Config, String> {
     Ok(config)
 }
 
-fn registration(flags: &Parsed) -> Result<Option<ProxyRegistration>, String> {
+fn registration(flags: &ParsedArgs) -> Result<Option<ProxyRegistration>, String> {
     match (flags.string("resolver-prefix"), flags.int("resolver-ttl")) {
         ("", ..=0) => Ok(None),
         ("", _) => Err("invalid resolver-prefix \"\"".to_owned()),
@@ -90,14 +95,14 @@ fn registration(flags: &Parsed) -> Result<Option<ProxyRegistration>, String> {
 }
 
 /// How the proxy reaches its cluster.
-async fn cluster(flags: &Parsed) -> Result<client::Options, String> {
+async fn client_options(flags: &ParsedArgs) -> Result<client::Options, String> {
     let mut endpoints = urls_of(&discover(flags, "cacert").await?);
     if endpoints.is_empty() {
         endpoints = flags.strings(ENDPOINTS.name).to_vec();
     }
     let mut options = client::Options::new(endpoints);
     options.keep_alive_every = flags.duration("dial-keepalive-time");
-    options.keep_alive_timeout = duration(flags, "dial-keepalive-timeout");
+    options.keep_alive_timeout = duration_or_default(flags, "dial-keepalive-timeout");
     let limit = |name: &str| usize::try_from(flags.int(name)).ok().filter(|bytes| *bytes > 0);
     options.send_bytes_max = limit("max-send-bytes").unwrap_or(options.send_bytes_max);
     options.receive_bytes_max = limit("max-recv-bytes").unwrap_or(options.receive_bytes_max);
@@ -116,7 +121,7 @@ async fn cluster(flags: &Parsed) -> Result<client::Options, String> {
 }
 
 /// The settings for the proxy's clients, if these use TLS.
-fn listen_tls(flags: &Parsed) -> Result<Option<Settings>, String> {
+fn listen_tls(flags: &ParsedArgs) -> Result<Option<Settings>, String> {
     let (min, max) = (flags.string("tls-min-version"), flags.string("tls-max-version"));
     Protocol::of(min, "", &[]).map_err(|error| format!("tls-min-version is invalid: {error}"))?;
     Protocol::of("", max, &[]).map_err(|error| format!("tls-max-version is invalid: {error}"))?;
@@ -125,18 +130,18 @@ fn listen_tls(flags: &Parsed) -> Result<Option<Settings>, String> {
     let files = match tls_files(flags, ["trusted-ca-file", "cert-file", "key-file"])? {
         Some(files) => files,
         None if flags.bool("auto-tls") => {
-            Settings { own: Some(self_made(flags)?), ..Settings::default() }
+            Settings { own: Some(self_signed_certificate(flags)?), ..Settings::default() }
         }
         None => return Ok(None),
     };
-    let revoked = text(flags, "client-crl-file").map(PathBuf::from);
+    let revoked = non_empty_flag(flags, "client-crl-file").map(PathBuf::from);
     let settings = Settings { revoked, protocol, ..files };
     info!("tls-info" = %settings, "gRPC proxy server TLS");
     Ok(Some(settings))
 }
 
-fn self_made(flags: &Parsed) -> Result<Pair, String> {
-    let years = unsigned(flags, "self-signed-cert-validity")?;
+fn self_signed_certificate(flags: &ParsedArgs) -> Result<Pair, String> {
+    let years = u32_flag(flags, "self-signed-cert-validity")?;
     if years == 0 {
         return Err("selfSignedCertValidity is invalid,it should be greater than 0".to_owned());
     }
@@ -147,24 +152,24 @@ fn self_made(flags: &Parsed) -> Result<Pair, String> {
 }
 
 /// The settings with the files of these flags; `None` if all three are empty.
-fn tls_files(flags: &Parsed, [ca, cert, key]: [&str; 3]) -> Result<Option<Settings>, String> {
+fn tls_files(flags: &ParsedArgs, [ca, cert, key]: [&str; 3]) -> Result<Option<Settings>, String> {
     let own = Pair::of(flags.string(cert), flags.string(key)).map_err(|error| error.to_string())?;
-    let trusted = text(flags, ca).map(PathBuf::from);
+    let trusted = non_empty_flag(flags, ca).map(PathBuf::from);
     let is_set = own.is_some() || trusted.is_some();
     Ok(is_set.then(|| Settings { own, trusted, ..Settings::default() }))
 }
 
-fn text<'a>(flags: &'a Parsed, name: &str) -> Option<&'a str> {
-    Some(flags.string(name)).filter(|text| !text.is_empty())
+fn non_empty_flag<'a>(flags: &'a ParsedArgs, name: &str) -> Option<&'a str> {
+    Some(flags.string(name)).filter(|value| !value.is_empty())
 }
 
-fn unsigned(flags: &Parsed, name: &str) -> Result<u32, String> {
+fn u32_flag(flags: &ParsedArgs, name: &str) -> Result<u32, String> {
     let value = flags.int(name);
     u32::try_from(value).map_err(|_| format!("invalid {name} {value}: value out of range"))
 }
 
 /// A duration for pings. As in Go's gRPC library, 0 stands for the default.
-fn duration(flags: &Parsed, name: &str) -> Duration {
+fn duration_or_default(flags: &ParsedArgs, name: &str) -> Duration {
     let value = flags.duration(name);
-    if value.is_zero() { Parsed::new(&FLAGS).duration(name) } else { value }
+    if value.is_zero() { ParsedArgs::new(&FLAGS).duration(name) } else { value }
 }

@@ -4,6 +4,7 @@
 //! Each step can be repeated, and the member's configuration is written last.
 
 mod configuration;
+mod context;
 mod force;
 mod init;
 mod join;
@@ -11,99 +12,99 @@ mod launch;
 mod relocate;
 mod restore;
 mod retry;
-mod site;
 mod unit;
 mod verify;
 
 use std::process::ExitCode;
 
-use cmdline::command::{Command, CommandAction};
-use cmdline::failure::{Exit, Failure, write_out};
-use cmdline::flags::{FlagError, Parsed};
+use cmdline::command::{CliCommand, CommandAction};
+use cmdline::failure::{CliFailure, ExitKind, write_stdout};
+use cmdline::flags::{FlagError, ParsedArgs};
 use cmdline::help::{description, usage};
 
-use self::site::Site;
+use self::context::SetupContext;
 
-static PROGRAM: Command<Parsed> = Command::group("etcdd", "", &[]);
+static ROOT_COMMAND: CliCommand<ParsedArgs> = CliCommand::group("etcdd", "", &[]);
 
-static COMMANDS: [Command<Parsed>; 4] = [
-    Command::new(
+static COMMANDS: [CliCommand<ParsedArgs>; 4] = [
+    CliCommand::new(
         "init",
         "[-- --flag=value...]",
         "Bootstraps a cluster with mTLS and RBAC, and starts its first member.\n\n\
          Flags after `--` are those of a member. Machines that join get those that are not\n\
          specific to one machine. A repeated command only starts the member.",
-        |flags| prepare_and_start(Site::new(flags), init::run),
+        |flags| prepare_and_start(SetupContext::new(flags), init::run),
     )
     .examples(&[
         "etcdd init --tls-san etcd.example.com -- --backup-target=/mnt/backups/etcdd",
         "etcdd init --restore /mnt/backups/etcdd --identity-file etcdd-backups.key",
     ])
     .flags(&init::FLAGS),
-    Command::new(
+    CliCommand::new(
         "join",
         "[token] [-- --flag=value...]",
         "Adds this machine to a cluster, and starts its member.\n\n\
          Flags after `--` are those of this member. On a machine that is set up, this command\n\
          needs no token, and only starts the member. With a token and another --address, it\n\
          also moves that machine.",
-        |flags| prepare_and_start(Site::new(flags), join::run),
+        |flags| prepare_and_start(SetupContext::new(flags), join::run),
     )
     .examples(&["etcdd join --token-file token"])
     .flags(&join::FLAGS),
-    Command::new(
+    CliCommand::new(
         "move",
         "",
         "Changes the address of this machine, and starts its member with the same data.\n\n\
          A running peer must reach the new address. The other voters must have a quorum, except\n\
          with --force. Stop the member first if systemd does not run it. After an interruption,\n\
          repeat the command.",
-        |flags| prepare_and_start(Site::existing(flags), relocate::run),
+        |flags| prepare_and_start(SetupContext::existing(flags), relocate::run),
     )
     .examples(&["etcdd move --address 10.0.0.9"])
     .flags(&relocate::FLAGS),
-    Command::new(
+    CliCommand::new(
         "verify",
         "",
         "Checks this machine's directories and certificates, as the user of its member.",
-        |flags| verify::run(flags).map_err(|why| Failure::new(Exit::Error, why)),
+        |flags| verify::run(flags).map_err(|why| CliFailure::new(ExitKind::Error, why)),
     )
     .examples(&["etcdd verify"])
-    .flags(&[site::DIR]),
+    .flags(&[context::DIR]),
 ];
 
 /// Runs a command. Returns `None` if the first argument names none.
 pub(crate) fn run(arguments: &[String]) -> Option<ExitCode> {
     let (name, rest) = arguments.split_first()?;
     let command = COMMANDS.iter().find(|command| command.name == name)?;
-    let words: Vec<Vec<u8>> = rest.iter().map(|word| word.as_bytes().to_vec()).collect();
-    let path = vec![&PROGRAM, command];
-    let outcome = match (Parsed::new(command.flags).read(&words), &command.does) {
+    let raw_arguments: Vec<Vec<u8>> =
+        rest.iter().map(|argument| argument.as_bytes().to_vec()).collect();
+    let path = vec![&ROOT_COMMAND, command];
+    let outcome = match (ParsedArgs::new(command.flags).parse(&raw_arguments), &command.action) {
         (Ok(flags), CommandAction::Run(run)) => run(&flags),
         (Err(why @ FlagError::Unknown(_)), _) => {
             let hint = format!("flags of the member follow `--`; see `etcdd {name} --help`");
-            Err(Failure::new(Exit::Error, format!("{why}; {hint}")))
+            Err(CliFailure::new(ExitKind::Error, format!("{why}; {hint}")))
         }
-        (Err(why @ FlagError::Wrong(_)), _) => Err(Failure::flags(why, usage(&path))),
-        _ => write_out(description(&path).as_bytes()),
+        (Err(why @ FlagError::Invalid(_)), _) => Err(CliFailure::bad_flags(why, usage(&path))),
+        _ => write_stdout(description(&path).as_bytes()),
     };
-    Some(outcome.map_or_else(Failure::report, |()| ExitCode::SUCCESS))
+    Some(outcome.map_or_else(CliFailure::report, |()| ExitCode::SUCCESS))
 }
 
 fn prepare_and_start(
-    site: Result<Site<'_>, String>,
-    prepare: impl AsyncFnOnce(&Site<'_>) -> Result<(), String>,
-) -> Result<(), Failure> {
+    ctx: Result<SetupContext<'_>, String>,
+    prepare: impl AsyncFnOnce(&SetupContext<'_>) -> Result<(), String>,
+) -> Result<(), CliFailure> {
     let run = || {
-        let site = site?;
-        site.loader.adopt_bucket_variables()?;
+        let ctx = ctx?;
+        ctx.loader.reexec_with_cloud_credentials()?;
         let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
-        match force::is_requested(&site) {
-            true => runtime.block_on(force::run(&site))?,
-            false => runtime.block_on(prepare(&site)).and_then(|()| force::reset(&site))?,
+        match force::is_requested(&ctx) {
+            true => runtime.block_on(force::run(&ctx))?,
+            false => runtime.block_on(prepare(&ctx)).and_then(|()| force::clear_marker(&ctx))?,
         }
         drop(runtime);
-        launch::start(&site)
+        launch::start(&ctx)
     };
-    run().map_err(|why: String| Failure::new(Exit::Error, why))
+    run().map_err(|why: String| CliFailure::new(ExitKind::Error, why))
 }

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cmdline::failure::{Exit, Failure};
-use cmdline::flags::Parsed;
+use cmdline::failure::{CliFailure, ExitKind};
+use cmdline::flags::ParsedArgs;
 use datadir::{Error, Progress, restore_ownership, throttled};
 use serde_json::Value;
 
@@ -15,65 +15,68 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The format in which a result is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
+pub(crate) enum ResultFormat {
     Fields,
     Json,
     Simple,
     Table,
 }
 
-impl Format {
-    pub(crate) fn of(call: &Parsed) -> Result<Self, Failure> {
+impl ResultFormat {
+    pub(crate) fn from_flags(call: &ParsedArgs) -> Result<Self, CliFailure> {
         match call.string("write-out") {
             "fields" => Ok(Self::Fields),
             "json" => Ok(Self::Json),
             "simple" => Ok(Self::Simple),
             "table" => Ok(Self::Table),
-            "protobuf" => Err(Failure::feature("protobuf not supported as output format")),
-            _ => Err(Failure::feature("unsupported output format")),
+            "protobuf" => Err(CliFailure::bad_feature("protobuf not supported as output format")),
+            _ => Err(CliFailure::bad_feature("unsupported output format")),
         }
     }
 }
 
 /// The value of a flag, unless it is empty.
-pub(crate) fn given<'a>(call: &'a Parsed, name: &str) -> Option<&'a str> {
+pub(crate) fn non_empty<'a>(call: &'a ParsedArgs, name: &str) -> Option<&'a str> {
     Some(call.string(name)).filter(|text| !text.is_empty())
 }
 
 /// Fails unless all these flags have a value.
-pub(crate) fn require(call: &Parsed, names: &[&str]) -> Result<(), Failure> {
-    let missing = names.iter().filter(|name| given(call, name).is_none());
+pub(crate) fn require(call: &ParsedArgs, names: &[&str]) -> Result<(), CliFailure> {
+    let missing = names.iter().filter(|name| non_empty(call, name).is_none());
     let missing: Vec<String> = missing.map(|name| format!("{name:?}")).collect();
     if missing.is_empty() {
         return Ok(());
     }
-    Err(Failure::new(Exit::Error, format!("required flag(s) {} not set", missing.join(", "))))
+    Err(CliFailure::new(
+        ExitKind::Error,
+        format!("required flag(s) {} not set", missing.join(", ")),
+    ))
 }
 
 /// Repeats an attempt while its directory is in use, until `--timeout`. Its files keep their owner.
-pub(crate) fn when_unused<T>(
-    call: &Parsed,
+pub(crate) fn retry_while_locked<T>(
+    call: &ParsedArgs,
     mut attempt: impl FnMut() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let (timeout, begin) = (call.duration("timeout"), Instant::now());
+    let (timeout, started) = (call.duration("timeout"), Instant::now());
     loop {
         match attempt() {
-            Err(Error::InUse(_)) if timeout.is_zero() || begin.elapsed() < timeout => {
+            Err(Error::InUse(_)) if timeout.is_zero() || started.elapsed() < timeout => {
                 thread::sleep(RETRY_INTERVAL);
             }
             Err(error @ Error::InUse(_)) => return Err(error),
             result => {
-                let path = |flag| call.has(flag).then(|| given(call, flag))?.map(Path::new);
-                let returned = path("data-dir")
+                let path = |flag| call.has(flag).then(|| non_empty(call, flag))?.map(Path::new);
+                let chowned = path("data-dir")
                     .map_or(Ok(()), |root| restore_ownership(root, path("wal-dir")));
-                return result.and_then(|value| returned.map(|()| value));
+                return result.and_then(|value| chowned.map(|()| value));
             }
         }
     }
 }
 
 /// Prints reports of progress to standard error.
-pub(crate) fn progress() -> impl FnMut(Progress) {
+pub(crate) fn progress_printer() -> impl FnMut(Progress) {
     throttled(|progress| eprintln!("{progress}"))
 }
 

@@ -3,12 +3,12 @@
 
 use std::path::PathBuf;
 
-use cmdline::failure::{Failure, write_out};
-use cmdline::flags::{Flag, FlagType, Parsed};
+use cmdline::failure::{CliFailure, write_stdout};
+use cmdline::flags::{Flag, FlagType, ParsedArgs};
 use datadir::{Conversion, Converted, Parts, etcd};
 use serde_json::json;
 
-use crate::call::{Format, given, progress, require, when_unused};
+use crate::call::{ResultFormat, non_empty, progress_printer, require, retry_while_locked};
 
 /// The flags, sorted by name.
 pub(crate) static FLAGS: [Flag; 6] = [
@@ -37,29 +37,30 @@ pub(crate) static FLAGS: [Flag; 6] = [
     ),
 ];
 
-pub(crate) fn convert(call: &Parsed) -> Result<(), Failure> {
+pub(crate) fn convert(call: &ParsedArgs) -> Result<(), CliFailure> {
     if !call.arguments.is_empty() {
-        return Err(Failure::arguments("convert command takes no arguments, only flags"));
+        return Err(CliFailure::bad_arguments("convert command takes no arguments, only flags"));
     }
-    let format = Format::of(call)?;
-    if format == Format::Table {
-        return Err(Failure::feature("table not supported as output format"));
+    let format = ResultFormat::from_flags(call)?;
+    if format == ResultFormat::Table {
+        return Err(CliFailure::bad_feature("table not supported as output format"));
     }
     let required: &[&str] =
         if call.string("to") == "etcd" { &["data-dir"] } else { &["data-dir", "output-dir"] };
     require(call, required)?;
-    let given = |name| given(call, name);
+    let flag = |name| non_empty(call, name);
     let conversion = Conversion {
         data_dir: PathBuf::from(call.string("data-dir")),
-        wal_dir: given("wal-dir").map(PathBuf::from),
+        wal_dir: flag("wal-dir").map(PathBuf::from),
         output_dir: PathBuf::from(call.string("output-dir")),
-        backend: given("backend").map(str::to_owned),
-        raft_log: given("raft-log").map(str::to_owned),
+        backend: flag("backend").map(str::to_owned),
+        raft_log: flag("raft-log").map(str::to_owned),
     };
-    let (parts, tell) = (Parts::compiled_in(), &mut progress());
+    let (components, on_progress) = (Parts::compiled_in(), &mut progress_printer());
     let converted = match call.string("to") {
         "etcdd" => {
-            let converted = when_unused(call, || conversion.run(parts.clone(), tell))?;
+            let converted =
+                retry_while_locked(call, || conversion.run(components.clone(), on_progress))?;
             let Converted { from, to, .. } = &converted;
             eprintln!(
                 "converted from --raft-log={} --backend={} to --raft-log={} --backend={}; both \
@@ -68,35 +69,45 @@ pub(crate) fn convert(call: &Parsed) -> Result<(), Failure> {
             );
             converted
         }
-        "etcd" if given("backend").or(given("raft-log")).is_some() => {
-            return Err(Failure::arguments("--to=etcd does not go with --backend or --raft-log"));
+        "etcd" if flag("backend").or(flag("raft-log")).is_some() => {
+            return Err(CliFailure::bad_arguments(
+                "--to=etcd does not go with --backend or --raft-log",
+            ));
         }
-        "etcd" if given("output-dir").is_none() => {
-            let converted = when_unused(call, || conversion.to_etcd_in_place(&parts, tell))?;
+        "etcd" if flag("output-dir").is_none() => {
+            let converted =
+                retry_while_locked(call, || conversion.to_etcd_in_place(&components, on_progress))?;
             eprintln!("{} is ready for etcd", conversion.data_dir.display());
             let Some(converted) = converted else { return Ok(()) };
             converted
         }
         "etcd" => {
-            let converted = when_unused(call, || conversion.to_etcd(&parts, tell))?;
+            let converted =
+                retry_while_locked(call, || conversion.to_etcd(&components, on_progress))?;
             let versions = etcd::cluster_version(&conversion.output_dir)?
-                .map_or("3.4 to 3.7".to_owned(), |one| format!("{}.{}", one.major, one.minor));
+                .map_or("3.4 to 3.7".to_owned(), |version| {
+                    format!("{}.{}", version.major, version.minor)
+                });
             eprintln!("converted for etcd {versions}; both directories have the same records");
             converted
         }
-        other => return Err(Failure::arguments(format!("--to={other:?}: expected etcdd or etcd"))),
+        other => {
+            return Err(CliFailure::bad_arguments(format!(
+                "--to={other:?}: expected etcdd or etcd"
+            )));
+        }
     };
     show(format, &converted)
 }
 
-fn show(format: Format, converted: &Converted) -> Result<(), Failure> {
+fn show(format: ResultFormat, converted: &Converted) -> Result<(), CliFailure> {
     let Converted { from, to, revision, compacted, hash, records, entries, repaired } = converted;
     let text = match format {
-        Format::Fields => format!(
+        ResultFormat::Fields => format!(
             "\"Hash\" : {hash}\n\"Hash revision\" : {revision}\n\"Compact revision\" : \
                  {compacted}\n\"Records\" : {records}\n\"Entries\" : {entries}\n"
         ),
-        Format::Json => {
+        ResultFormat::Json => {
             json!({
                 "hash": hash,
                 "hashRevision": revision,
@@ -109,7 +120,7 @@ fn show(format: Format, converted: &Converted) -> Result<(), Failure> {
             .to_string()
                 + "\n"
         }
-        Format::Simple | Format::Table => {
+        ResultFormat::Simple | ResultFormat::Table => {
             format!(
                 "hash: {hash}\nrevision: {revision}\ncompact revision: {compacted}\n\
                  records: {records}\nraft log entries: {entries}\n"
@@ -119,5 +130,5 @@ fn show(format: Format, converted: &Converted) -> Result<(), Failure> {
     if let Some(repaired) = repaired {
         eprintln!("the copy leaves out the damaged end of the raft log: {repaired}");
     }
-    write_out(text.as_bytes())
+    write_stdout(text.as_bytes())
 }

@@ -19,8 +19,8 @@
 mod call;
 mod convert;
 mod entry;
+mod maintenance;
 mod snapshot;
 mod tree;
-mod upkeep;
 
 pub use entry::run;

@@ -4,8 +4,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use cmdline::failure::{Exit, Failure, write_out};
-use cmdline::flags::{Flag, FlagType, Parsed};
+use cmdline::failure::{CliFailure, ExitKind, write_stdout};
+use cmdline::flags::{Flag, FlagType, ParsedArgs};
 use cmdline::table;
 use datadir::etcd::{
     self, FileHashKv, JournalRestore, Restore, SalvageReport, Save, SavedSnapshot, SnapshotStatus,
@@ -13,7 +13,9 @@ use datadir::etcd::{
 use datadir::{JournalLocation, Journals, Parts, salvage_hint};
 use serde_json::json;
 
-use crate::call::{Format, given, log, log_values, progress, require, when_unused};
+use crate::call::{
+    ResultFormat, log, log_values, non_empty, progress_printer, require, retry_while_locked,
+};
 
 /// The flags of `snapshot restore`, sorted by name.
 pub(crate) static RESTORE_FLAGS: [Flag; 15] = [
@@ -84,16 +86,19 @@ pub(crate) static SAVE_FLAGS: [Flag; 2] = [
 pub(crate) static HASH_FLAGS: [Flag; 1] =
     [Flag::new("rev", FlagType::Int, "newest revision to hash; 0 means all")];
 
-pub(crate) fn save(call: &Parsed) -> Result<(), Failure> {
+pub(crate) fn save(call: &ParsedArgs) -> Result<(), CliFailure> {
     let save = save_arguments(call, "save")?;
-    let (parts, tell) = (Parts::compiled_in(), &mut progress());
-    let saved = when_unused(call, || save.run(&parts, tell)).map_err(|error| match error {
-        datadir::Error::Engine(_) | datadir::Error::Raftlog(_) => {
-            let hint = salvage_hint(&save.data_dir, save.wal_dir.as_deref());
-            Failure::new(Exit::Error, format!("{error}; {hint}"))
-        }
-        error => save_failure(error),
-    });
+    let (compiled_in, on_progress) = (Parts::compiled_in(), &mut progress_printer());
+    let saved =
+        retry_while_locked(call, || save.run(&compiled_in, on_progress)).map_err(
+            |error| match error {
+                datadir::Error::Engine(_) | datadir::Error::Raftlog(_) => {
+                    let hint = salvage_hint(&save.data_dir, save.wal_dir.as_deref());
+                    CliFailure::new(ExitKind::Error, format!("{error}; {hint}"))
+                }
+                error => save_failure(error),
+            },
+        );
     let SavedSnapshot { revision, index, outdated_log } = saved?;
     log("saved", &[("revision", &revision.to_string()), ("index", &index.to_string())]);
     if let Some(directory) = outdated_log {
@@ -104,13 +109,14 @@ pub(crate) fn save(call: &Parsed) -> Result<(), Failure> {
             directory.display()
         );
     }
-    write_out(format!("Snapshot saved at {}\n", save.file.display()).as_bytes())
+    write_stdout(format!("Snapshot saved at {}\n", save.file.display()).as_bytes())
 }
 
-pub(crate) fn salvage(call: &Parsed) -> Result<(), Failure> {
+pub(crate) fn salvage(call: &ParsedArgs) -> Result<(), CliFailure> {
     let save = save_arguments(call, "salvage")?;
-    let (parts, tell) = (Parts::compiled_in(), &mut progress());
-    let salvaged = when_unused(call, || save.salvage(&parts, tell)).map_err(save_failure)?;
+    let (compiled_in, on_progress) = (Parts::compiled_in(), &mut progress_printer());
+    let salvaged = retry_while_locked(call, || save.salvage(&compiled_in, on_progress))
+        .map_err(save_failure)?;
     let SalvageReport { revision, index, replayed, committed, engine_damage, log_damage, .. } =
         salvaged;
     let mut lines = vec![
@@ -125,97 +131,105 @@ pub(crate) fn salvage(call: &Parsed) -> Result<(), Failure> {
             format!("Missing: at least {lost} committed entries after revision {revision}")
         }
     });
-    write_out((lines.join("\n") + "\n").as_bytes())
+    write_stdout((lines.join("\n") + "\n").as_bytes())
 }
 
-fn save_arguments(call: &Parsed, command: &str) -> Result<Save, Failure> {
-    let usage = || Failure::arguments(format!("snapshot {command} requires exactly one argument"));
-    let file = file(call).ok_or_else(usage)?.to_owned();
+fn save_arguments(call: &ParsedArgs, command: &str) -> Result<Save, CliFailure> {
+    let usage =
+        || CliFailure::bad_arguments(format!("snapshot {command} requires exactly one argument"));
+    let file = file_argument(call).ok_or_else(usage)?.to_owned();
     require(call, &["data-dir"])?;
-    let wal_dir = given(call, "wal-dir").map(PathBuf::from);
+    let wal_dir = non_empty(call, "wal-dir").map(PathBuf::from);
     Ok(Save { data_dir: call.string("data-dir").into(), wal_dir, file })
 }
 
-fn save_failure(error: datadir::Error) -> Failure {
+fn save_failure(error: datadir::Error) -> CliFailure {
     match error {
-        datadir::Error::InUse(_) => Failure::new(
-            Exit::Error,
+        datadir::Error::InUse(_) => CliFailure::new(
+            ExitKind::Error,
             format!("{error}: stop the member, or use etcdctl snapshot save"),
         ),
         error => error.into(),
     }
 }
 
-pub(crate) fn status(call: &Parsed) -> Result<(), Failure> {
-    let path = file(call)
-        .ok_or_else(|| Failure::arguments("snapshot status requires exactly one argument"))?;
-    let format = Format::of(call)?;
+pub(crate) fn status(call: &ParsedArgs) -> Result<(), CliFailure> {
+    let path = file_argument(call).ok_or_else(|| {
+        CliFailure::bad_arguments("snapshot status requires exactly one argument")
+    })?;
+    let format = ResultFormat::from_flags(call)?;
     let SnapshotStatus { hash, revision, keys, bytes, version } = etcd::status(path)?;
     let version = version.map(|version| version.to_string()).unwrap_or_default();
     let size = go::format_size(bytes);
     let row = [format!("{hash:x}"), revision.to_string(), keys.to_string(), size, version.clone()];
     let text = match format {
-        Format::Fields => format!(
+        ResultFormat::Fields => format!(
             "\"Hash\" : {hash}\n\"Revision\" : {revision}\n\"Keys\" : {keys}\n\"Size\" : {bytes}\n\
              \"Version\" : {version}\n"
         ),
-        Format::Json => format!(
+        ResultFormat::Json => format!(
             "{{\"hash\":{hash},\"revision\":{revision},\"totalKey\":{keys},\"totalSize\":{bytes},\
              \"version\":\"{version}\"}}\n"
         ),
-        Format::Simple => row.join(", ") + "\n",
-        Format::Table => {
+        ResultFormat::Simple => row.join(", ") + "\n",
+        ResultFormat::Table => {
             table::draw(["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"], [row])
         }
     };
-    write_out(text.as_bytes())
+    write_stdout(text.as_bytes())
 }
 
-pub(crate) fn hash_kv(call: &Parsed) -> Result<(), Failure> {
-    let path = file(call).ok_or_else(|| {
-        Failure::new(Exit::Error, format!("accepts 1 arg(s), received {}", call.arguments.len()))
+pub(crate) fn hash_kv(call: &ParsedArgs) -> Result<(), CliFailure> {
+    let path = file_argument(call).ok_or_else(|| {
+        CliFailure::new(
+            ExitKind::Error,
+            format!("accepts 1 arg(s), received {}", call.arguments.len()),
+        )
     })?;
-    let format = Format::of(call)?;
+    let format = ResultFormat::from_flags(call)?;
     let FileHashKv { hash, revision, compacted } = etcd::hash_kv(path, call.int("rev"))?;
     let row = [hash.to_string(), revision.to_string(), compacted.to_string()];
     let text = match format {
-        Format::Fields => format!(
+        ResultFormat::Fields => format!(
             "\"Hash\" : {hash}\n\"Hash revision\" : {revision}\n\
              \"Compact revision\" : {compacted}\n"
         ),
-        Format::Json => format!(
+        ResultFormat::Json => format!(
             "{{\"hash\":{hash},\"hashRevision\":{revision},\"compactRevision\":{compacted}}}\n"
         ),
-        Format::Simple => row.join(", ") + "\n",
-        Format::Table => table::draw(["HASH", "HASH REVISION", "COMPACT REVISION"], [row]),
+        ResultFormat::Simple => row.join(", ") + "\n",
+        ResultFormat::Table => table::draw(["HASH", "HASH REVISION", "COMPACT REVISION"], [row]),
     };
-    write_out(text.as_bytes())
+    write_stdout(text.as_bytes())
 }
 
-pub(crate) fn restore(call: &Parsed) -> Result<(), Failure> {
-    let path = file(call)
-        .ok_or_else(|| Failure::arguments("snapshot restore requires exactly one argument"))?;
+pub(crate) fn restore(call: &ParsedArgs) -> Result<(), CliFailure> {
+    let path = file_argument(call).ok_or_else(|| {
+        CliFailure::bad_arguments("snapshot restore requires exactly one argument")
+    })?;
     let bump = call.int("bump-revision");
     let bump = u64::try_from(bump).map_err(|_| {
         let text =
             format!("invalid argument \"{bump}\" for \"--bump-revision\" flag: it is negative");
-        Failure::new(Exit::Error, text)
+        CliFailure::new(ExitKind::Error, text)
     })?;
     if (bump > 0) != call.bool("mark-compacted") {
         // The wrong name of the flag is etcd's.
-        return Err(Failure::arguments("--mark-compacted required if --revision-bump > 0"));
+        return Err(CliFailure::bad_arguments("--mark-compacted required if --revision-bump > 0"));
     }
-    if JOURNAL_FLAGS.iter().any(|flag| call.given(flag)) {
+    if JOURNAL_FLAGS.iter().any(|flag| call.is_set(flag)) {
         return restore_into_journal(call, path, bump);
     }
-    let chosen = Parts::compiled_in().choose(given(call, "raft-log"), given(call, "backend"));
-    let chosen = chosen.map_err(datadir::Error::from)?;
+    let components =
+        Parts::compiled_in().choose(non_empty(call, "raft-log"), non_empty(call, "backend"));
+    let components = components.map_err(datadir::Error::from)?;
     let name = call.string("name");
-    let data_dir = given(call, "data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
+    let data_dir =
+        non_empty(call, "data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
     let restore = Restore {
         snapshot: path.to_owned(),
         data_dir: PathBuf::from(&data_dir),
-        wal_dir: given(call, "wal-dir").map(PathBuf::from),
+        wal_dir: non_empty(call, "wal-dir").map(PathBuf::from),
         name: name.to_owned(),
         peer_urls: call.string("initial-advertise-peer-urls").to_owned(),
         cluster: call.string("initial-cluster").to_owned(),
@@ -224,7 +238,7 @@ pub(crate) fn restore(call: &Parsed) -> Result<(), Failure> {
         bump,
     };
     let wal_dir =
-        given(call, "wal-dir").map_or_else(|| format!("{data_dir}/member/wal"), str::to_owned);
+        non_empty(call, "wal-dir").map_or_else(|| format!("{data_dir}/member/wal"), str::to_owned);
     let fields = [
         ("path", json!(path.to_string_lossy())),
         ("wal-dir", json!(wal_dir)),
@@ -233,16 +247,16 @@ pub(crate) fn restore(call: &Parsed) -> Result<(), Failure> {
         ("initial-memory-map-size", json!(call.int("initial-memory-map-size"))),
     ];
     log_values("restoring snapshot", &fields);
-    restore.run(&chosen, &mut progress())?;
+    restore.run(&components, &mut progress_printer())?;
     log_members(&restore)?;
     log_values("restored snapshot", &fields);
     Ok(())
 }
 
-fn restore_into_journal(call: &Parsed, path: &Path, bump: u64) -> Result<(), Failure> {
+fn restore_into_journal(call: &ParsedArgs, path: &Path, bump: u64) -> Result<(), CliFailure> {
     require(call, &["journal", "journal-cluster"])?;
-    if let Some(flag) = MEMBER_FLAGS.iter().find(|flag| call.given(flag)) {
-        return Err(Failure::arguments(format!(
+    if let Some(flag) = MEMBER_FLAGS.iter().find(|flag| call.is_set(flag)) {
+        return Err(CliFailure::bad_arguments(format!(
             "--{flag} cannot be used with --journal: the members start with empty data \
              directories, and register themselves"
         )));
@@ -250,8 +264,8 @@ fn restore_into_journal(call: &Parsed, path: &Path, bump: u64) -> Result<(), Fai
     let [url, cluster, password_file] = JOURNAL_FLAGS.map(|flag| call.string(flag));
     let location = JournalLocation::new(url, cluster, password_file);
     let connector = Journals::compiled_in().connector(&location).map_err(datadir::Error::from)?;
-    let chosen = Parts::compiled_in().choose_for_journal(given(call, "backend"));
-    let chosen = chosen.map_err(datadir::Error::from)?;
+    let components = Parts::compiled_in().choose_for_journal(non_empty(call, "backend"));
+    let components = components.map_err(datadir::Error::from)?;
     let restore = JournalRestore {
         snapshot: path.to_owned(),
         scratch: std::env::temp_dir(),
@@ -264,7 +278,7 @@ fn restore_into_journal(call: &Parsed, path: &Path, bump: u64) -> Result<(), Fai
         ("journal-cluster", json!(cluster)),
     ];
     log_values("restoring snapshot", &fields);
-    let restored = restore.run(&chosen, &mut *connector.open(), &mut progress())?;
+    let restored = restore.run(&components, &mut *connector.open(), &mut progress_printer())?;
     fields.push(("cluster-id", json!(restored.cluster.to_string())));
     fields.push(("revision", json!(restored.revision)));
     log_values("restored snapshot", &fields);
@@ -272,7 +286,7 @@ fn restore_into_journal(call: &Parsed, path: &Path, bump: u64) -> Result<(), Fai
 }
 
 /// Logs the members of the new cluster. Scripts read the new ids from these lines.
-fn log_members(restore: &Restore) -> Result<(), Failure> {
+fn log_members(restore: &Restore) -> Result<(), CliFailure> {
     let (identity, members) = restore.members()?;
     for (id, member) in members.current {
         let fields = [
@@ -289,7 +303,7 @@ fn log_members(restore: &Restore) -> Result<(), Failure> {
 }
 
 /// The only argument, as a path.
-fn file(call: &Parsed) -> Option<&Path> {
+fn file_argument(call: &ParsedArgs) -> Option<&Path> {
     let [name] = &call.arguments[..] else { return None };
     Some(Path::new(OsStr::from_bytes(name)))
 }

@@ -1,18 +1,18 @@
 //! The table of all commands, with their help texts.
 
-use cmdline::failure::{Failure, write_out};
-use cmdline::flags::{Flag, FlagType, Parsed};
+use cmdline::failure::{CliFailure, write_stdout};
+use cmdline::flags::{Flag, FlagType, ParsedArgs};
 use cmdline::{complete, help};
 use proto::ETCD_VERSION;
 
-use crate::{convert, snapshot, upkeep};
+use crate::{convert, maintenance, snapshot};
 
-type Command = cmdline::command::Command<Parsed>;
+type Command = cmdline::command::CliCommand<ParsedArgs>;
 
 /// The root of the table: the program itself.
 pub(crate) static ROOT: Command =
     Command::group("etcdutl", "Manages the data directories of stopped members.", &GROUPS)
-        .shared(&FLAGS);
+        .persistent_flags(&FLAGS);
 
 static FLAGS: [Flag; 2] = [
     Flag::new(
@@ -26,7 +26,8 @@ static FLAGS: [Flag; 2] = [
         .default("simple"),
 ];
 
-static GROUPS: [(&str, &[Command]); 2] = [("Data directories:", &DATA), ("Other commands:", &OWN)];
+static GROUPS: [(&str, &[Command]); 2] =
+    [("Data directories:", &DATA), ("Other commands:", &OTHER)];
 
 static DATA: [Command; 7] = [
     Command::new(
@@ -34,10 +35,10 @@ static DATA: [Command; 7] = [
         "",
         "Removes the files that etcd left in a converted data directory.\n\n\
          The member may run meanwhile.",
-        upkeep::cleanup,
+        maintenance::cleanup,
     )
     .examples(&["etcdutl cleanup --data-dir /var/lib/etcd"])
-    .flags(&upkeep::CLEANUP_FLAGS),
+    .flags(&maintenance::CLEANUP_FLAGS),
     Command::new(
         "convert",
         "",
@@ -53,15 +54,20 @@ static DATA: [Command; 7] = [
         "etcdutl convert --data-dir old.etcd --output-dir new.etcd --backend redb",
     ])
     .flags(&convert::FLAGS),
-    Command::new("defrag", "", "Returns unused space to the file system.", upkeep::defrag)
+    Command::new("defrag", "", "Returns unused space to the file system.", maintenance::defrag)
         .examples(&["etcdutl defrag --data-dir /var/lib/etcdd"])
-        .flags(&upkeep::DEFRAG_FLAGS),
+        .flags(&maintenance::DEFRAG_FLAGS),
     Command::new("hashkv", "<filename>", "Hashes the keys in a snapshot file.", snapshot::hash_kv)
         .examples(&["etcdutl hashkv backup.db"])
         .flags(&snapshot::HASH_FLAGS),
-    Command::new("migrate", "", "Changes the storage version of etcd's data.", upkeep::migrate)
-        .examples(&["etcdutl migrate --data-dir /var/lib/etcd --target-version 3.5"])
-        .flags(&upkeep::MIGRATE_FLAGS),
+    Command::new(
+        "migrate",
+        "",
+        "Changes the storage version of etcd's data.",
+        maintenance::migrate,
+    )
+    .examples(&["etcdutl migrate --data-dir /var/lib/etcd --target-version 3.5"])
+    .flags(&maintenance::MIGRATE_FLAGS),
     Command::group(
         "snapshot",
         "Saves, checks and restores snapshots.",
@@ -72,10 +78,10 @@ static DATA: [Command; 7] = [
         "",
         "Lets a member start although its cluster was restored or forced elsewhere.\n\n\
          Stop the members of the newer timeline first, or both will accept writes.",
-        upkeep::unfence,
+        maintenance::unfence,
     )
     .examples(&["etcdutl unfence --data-dir /var/lib/etcdd"])
-    .flags(&upkeep::DEFRAG_FLAGS),
+    .flags(&maintenance::DEFRAG_FLAGS),
 ];
 
 static SNAPSHOT: [Command; 4] = [
@@ -121,7 +127,7 @@ static SNAPSHOT: [Command; 4] = [
     .examples(&["etcdutl snapshot status backup.db -w table"]),
 ];
 
-static OWN: [Command; 4] = [
+static OTHER: [Command; 4] = [
     complete::command(completion)
         .examples(&["etcdutl completion bash > /etc/bash_completion.d/etcdutl"]),
     Command::help(),
@@ -131,14 +137,14 @@ static OWN: [Command; 4] = [
         .examples(&["etcdutl version"]),
 ];
 
-pub(crate) fn completion(call: &Parsed) -> Result<(), Failure> {
-    write_out(complete::script(ROOT.name, &call.arguments)?.as_bytes())
+pub(crate) fn completion(call: &ParsedArgs) -> Result<(), CliFailure> {
+    write_stdout(complete::script(ROOT.name, &call.arguments)?.as_bytes())
 }
 
-pub(crate) fn options(_: &Parsed) -> Result<(), Failure> {
-    write_out(help::options(&ROOT).as_bytes())
+pub(crate) fn options(_: &ParsedArgs) -> Result<(), CliFailure> {
+    write_stdout(help::options(&ROOT).as_bytes())
 }
 
-pub(crate) fn version(_: &Parsed) -> Result<(), Failure> {
+pub(crate) fn version(_: &ParsedArgs) -> Result<(), CliFailure> {
     help::print_version(ROOT.name, ETCD_VERSION, release::RELEASE)
 }

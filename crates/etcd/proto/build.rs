@@ -36,7 +36,7 @@ const FILES: [&str; 21] = [
 
 /// The packages whose methods are variants of `OwnMethod`, because `Method` is released and cannot
 /// grow. Their messages can grow, too.
-const GROWING: [&str; 5] = [
+const EXTENSIBLE_PACKAGES: [&str; 5] = [
     "etcdd.autopilot.v1",
     "etcdd.history.v1",
     "etcdd.limits.v1",
@@ -45,7 +45,7 @@ const GROWING: [&str; 5] = [
 ];
 
 /// The files whose messages are also sent as JSON.
-const IN_JSON: [&str; 5] = [
+const JSON_FILES: [&str; 5] = [
     "authpb/auth.proto",
     "etcdserverpb/rpc.proto",
     "mvccpb/kv.proto",
@@ -54,7 +54,7 @@ const IN_JSON: [&str; 5] = [
 ];
 
 /// The methods for which generated servers answer with types of `crate::spliced`.
-const SPLICED: [(&str, &str); 6] = [
+const SPLICED_METHODS: [(&str, &str); 6] = [
     ("KV", "DeleteRange"),
     ("KV", "Put"),
     ("KV", "Range"),
@@ -65,7 +65,7 @@ const SPLICED: [(&str, &str); 6] = [
 
 /// The messages that contain passwords, their hashes or tokens. `src/secrets.rs` implements `Debug`
 /// for them.
-const SECRET: [&str; 9] = [
+const SECRET_MESSAGES: [&str; 9] = [
     ".authpb.User",
     ".etcdd.autopilot.v1.BackupFactsResponse",
     ".etcdd.autopilot.v1.CaRotateRequest",
@@ -93,17 +93,17 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     write_methods(&descriptors)?;
     let mut config = Config::new();
-    for package in GROWING {
+    for package in EXTENSIBLE_PACKAGES {
         config.type_attribute(format!(".{package}"), "#[non_exhaustive]");
     }
     config
         .btree_map(["."])
         .bytes(["."])
-        .skip_debug(SECRET)
+        .skip_debug(SECRET_MESSAGES)
         .type_attribute(".etcdd.autopilot.v1.BackupFactsResponse", "#[derive(Eq, Hash)]")
         .type_attribute(".etcdd.limits.v1.LimitList", "#[derive(Eq)]")
         .extern_path(".etcdserverpb.TxnRequest", "crate::nesting::TxnRequest")
-        .service_generator(Box::new(Services))
+        .service_generator(Box::new(ServiceCodegen))
         .compile_fds(descriptors)?;
     Ok(())
 }
@@ -111,18 +111,18 @@ fn main() -> Result<(), Box<dyn Error>> {
 /// Writes enums of all methods, so that the compiler can check that a server handles each.
 fn write_methods(descriptors: &FileDescriptorSet) -> Result<(), Box<dyn Error>> {
     let (own, released): (Vec<_>, Vec<_>) =
-        descriptors.file.iter().partition(|file| GROWING.contains(&file.package()));
+        descriptors.file.iter().partition(|file| EXTENSIBLE_PACKAGES.contains(&file.package()));
     let text = format!(
         "/// A method of one of etcd's services, or of `Inspect` or `Repair`.\n{}\n\
          /// A method of one of etcdd's later services.\n#[non_exhaustive]\n{}",
-        methods("Method", "PATHS", &released)?,
-        methods("OwnMethod", "OWN_PATHS", &own)?
+        method_enum_source("Method", "PATHS", &released)?,
+        method_enum_source("OwnMethod", "OWN_PATHS", &own)?
     );
     Ok(fs::write(Path::new(&env::var("OUT_DIR")?).join("methods.rs"), text)?)
 }
 
 /// The code of an enum with the methods of these files, and of a table with their paths.
-fn methods(
+fn method_enum_source(
     enumeration: &str,
     table: &str,
     files: &[&FileDescriptorProto],
@@ -132,8 +132,8 @@ fn methods(
         for service in &file.service {
             // `KV` becomes `Kv` in the names of variants.
             let (first, rest) = service.name().split_at(1);
-            let is_short = service.name().chars().all(char::is_uppercase);
-            let rest = if is_short { rest.to_lowercase() } else { rest.to_owned() };
+            let is_acronym = service.name().chars().all(char::is_uppercase);
+            let rest = if is_acronym { rest.to_lowercase() } else { rest.to_owned() };
             for method in &service.method {
                 let name = format!("{first}{rest}{}", method.name());
                 let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
@@ -152,40 +152,40 @@ fn methods(
 /// Writes the descriptors that a conversion to JSON needs, with the names of the `.proto` files.
 fn write_descriptors(descriptors: &FileDescriptorSet) -> Result<(), Box<dyn Error>> {
     let mut file = descriptors.file.clone();
-    file.retain(|file| IN_JSON.contains(&file.name()));
+    file.retain(|file| JSON_FILES.contains(&file.name()));
     for file in &mut file {
         file.source_code_info = None;
         // The other files only declare options.
-        file.dependency.retain(|name| IN_JSON.contains(&name.as_str()));
+        file.dependency.retain(|name| JSON_FILES.contains(&name.as_str()));
     }
     let path = Path::new(&env::var("OUT_DIR")?).join("descriptors.bin");
     Ok(fs::write(path, FileDescriptorSet { file }.encode_to_vec())?)
 }
 
 /// Generates clients and servers, each if its feature is enabled.
-struct Services;
+struct ServiceCodegen;
 
-impl ServiceGenerator for Services {
+impl ServiceGenerator for ServiceCodegen {
     fn generate(&mut self, mut service: Service, buffer: &mut String) {
         if env::var_os("CARGO_FEATURE_CLIENT").is_some() {
             let service = Service { methods: service.methods.clone(), ..service.clone() };
-            services().build_server(false).service_generator().generate(service, buffer);
+            tonic_builder().build_server(false).service_generator().generate(service, buffer);
         }
         if env::var_os("CARGO_FEATURE_SERVER").is_some() {
             for method in &mut service.methods {
                 let named = (service.proto_name.as_str(), method.proto_name.as_str());
-                if SPLICED.contains(&named) {
+                if SPLICED_METHODS.contains(&named) {
                     let plain = mem::take(&mut method.output_type);
                     method.output_type = format!("crate::spliced::{plain}");
                 }
             }
-            services().build_client(false).service_generator().generate(service, buffer);
+            tonic_builder().build_client(false).service_generator().generate(service, buffer);
         }
     }
 }
 
 /// Does not generate functions that connect, because the caller chooses the transport and passes a
 /// channel.
-fn services() -> tonic_prost_build::Builder {
+fn tonic_builder() -> tonic_prost_build::Builder {
     tonic_prost_build::configure().build_transport(false)
 }

@@ -2,27 +2,27 @@
 
 use client::{Client, Error, Reason};
 
-use crate::call::Call;
-use crate::failure::{Failure, write_out};
-use crate::print::Answer;
+use crate::call::CommandCall;
+use crate::failure::{CliFailure, write_stdout};
+use crate::print::Printable;
 
-pub(crate) fn enable(call: &Call) -> Result<(), Failure> {
-    let [] = call.exactly("auth enable command does not accept any arguments")?;
+pub(crate) fn enable(call: &CommandCall) -> Result<(), CliFailure> {
+    let [] = call.exact_arguments("auth enable command does not accept any arguments")?;
     let client = call.client()?;
-    call.answer(enable_with_root_role(&client))?;
-    write_out(b"Authentication Enabled\n")
+    call.request(enable_with_root_role(&client))?;
+    write_stdout(b"Authentication Enabled\n")
 }
 
-pub(crate) fn disable(call: &Call) -> Result<(), Failure> {
-    let [] = call.exactly("auth disable command does not accept any arguments")?;
-    call.answer(call.client()?.auth_disable())?;
-    write_out(b"Authentication Disabled\n")
+pub(crate) fn disable(call: &CommandCall) -> Result<(), CliFailure> {
+    let [] = call.exact_arguments("auth disable command does not accept any arguments")?;
+    call.request(call.client()?.auth_disable())?;
+    write_stdout(b"Authentication Disabled\n")
 }
 
-pub(crate) fn status(call: &Call) -> Result<(), Failure> {
-    let [] = call.exactly("auth status command does not accept any arguments")?;
-    let response = call.answer(call.client()?.auth_status())?;
-    call.show(Answer::AuthStatus(&response))
+pub(crate) fn status(call: &CommandCall) -> Result<(), CliFailure> {
+    let [] = call.exact_arguments("auth status command does not accept any arguments")?;
+    let response = call.request(call.client()?.auth_status())?;
+    call.show(Printable::AuthStatus(&response))
 }
 
 /// Turns authentication on. If the user `root` does not have the role `root`, creates the role and

@@ -9,13 +9,13 @@ use proto::autopilotpb::{ConfigureRequest, DrainRequest, MemberStatus, Registry}
 use proto::message;
 use serde_json::{Value, json};
 
-use crate::call::{Call, no_answer};
+use crate::call::{CommandCall, request_failure};
 use crate::commands::text;
-use crate::failure::{Exit, Failure, write_out};
+use crate::failure::{CliFailure, ExitKind, write_stdout};
 use crate::flags::{Flag, FlagType};
-use crate::print::Format;
+use crate::print::OutputFormat;
 
-type Command = crate::command::Command<Call>;
+type Command = crate::command::CliCommand<CommandCall>;
 
 pub(crate) static COMMANDS: [Command; 3] = [
     Command::new(
@@ -61,61 +61,65 @@ pub(crate) const DRAIN: Command = Command::new(
 .flags(&[Flag::new("undo", FlagType::Bool, "end the drain without a restart")]);
 
 /// The pause between two looks at the members. The leader takes a step about once a second.
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Makes a call of the service. It may wait for other members, so it gets more time by default.
-pub(super) fn ask<T>(
-    call: &Call,
-    work: impl AsyncFnOnce(Client) -> Result<T, Error>,
-) -> Result<T, Failure> {
+pub(super) fn call_rpc<T>(
+    call: &CommandCall,
+    rpc: impl AsyncFnOnce(Client) -> Result<T, Error>,
+) -> Result<T, CliFailure> {
     let settings = call.settings()?;
-    if !matches!(settings.format, Format::Json | Format::Simple | Format::Table) {
-        return Err(Failure::feature("this command prints only simple, table or json"));
+    if !matches!(settings.format, OutputFormat::Json | OutputFormat::Simple | OutputFormat::Table) {
+        return Err(CliFailure::bad_feature("this command prints only simple, table or json"));
     }
-    attempt(call, work)?.map_err(|error| match error {
+    try_call_rpc(call, rpc)?.map_err(|error| match error {
         Error::Refused { code: Code::Unimplemented, message, .. }
             if message.starts_with("unknown") =>
         {
             let is_newer = message.ends_with(".Ca") || message.ends_with(".Config");
             let release = if is_newer { "0.1.4" } else { "0.1.3" };
-            Failure::feature(format!("this command needs etcdd {release} or later at the endpoint"))
+            CliFailure::bad_feature(format!(
+                "this command needs etcdd {release} or later at the endpoint"
+            ))
         }
-        Error::Refused { message, .. } => Failure::new(Exit::Error, message),
-        error => no_answer(error),
+        Error::Refused { message, .. } => CliFailure::new(ExitKind::Error, message),
+        error => request_failure(error),
     })
 }
 
-/// Like [`ask`], but `None` if the endpoint lacks the call.
-pub(super) fn ask_if_known<T>(
-    call: &Call,
-    work: impl AsyncFnOnce(Client) -> Result<T, Error>,
-) -> Result<Option<T>, Failure> {
-    ask(call, async |client| match work(client).await {
+/// Like [`call_rpc`], but `None` if the endpoint lacks the call.
+pub(super) fn call_if_supported<T>(
+    call: &CommandCall,
+    rpc: impl AsyncFnOnce(Client) -> Result<T, Error>,
+) -> Result<Option<T>, CliFailure> {
+    call_rpc(call, async |client| match rpc(client).await {
         Err(Error::Refused { code: Code::Unimplemented, .. }) => Ok(None),
         outcome => outcome.map(Some),
     })
 }
 
-/// Like [`ask`], in any output format, and with the error as it is.
-pub(super) fn attempt<T>(
-    call: &Call,
-    work: impl AsyncFnOnce(Client) -> Result<T, Error>,
-) -> Result<Result<T, Error>, Failure> {
+/// Like [`call_rpc`], in any output format, and with the error as it is.
+pub(super) fn try_call_rpc<T>(
+    call: &CommandCall,
+    rpc: impl AsyncFnOnce(Client) -> Result<T, Error>,
+) -> Result<Result<T, Error>, CliFailure> {
     let settings = call.settings()?;
     let timeout = settings.command_timeout * if settings.is_command_timeout_set { 1 } else { 4 };
-    call.wait(work(call.client()?.with_timeout(Some(timeout))))
+    call.wait(rpc(call.client()?.with_timeout(Some(timeout))))
 }
 
 /// The registry and the members.
-pub(super) fn cluster(call: &Call) -> Result<(Registry, Vec<MemberStatus>), Failure> {
-    let status = ask(call, async |client| client.autopilot_status(Default::default()).await)?;
+pub(super) fn fetch_cluster(
+    call: &CommandCall,
+) -> Result<(Registry, Vec<MemberStatus>), CliFailure> {
+    let status = call_rpc(call, async |client| client.autopilot_status(Default::default()).await)?;
     Ok((status.registry.unwrap_or_default(), status.members))
 }
 
-pub(super) fn show(call: &Call, simple: &str, json: &Value) -> Result<(), Failure> {
-    let is_json = call.settings()?.format == Format::Json;
+pub(super) fn show(call: &CommandCall, simple: &str, json: &Value) -> Result<(), CliFailure> {
+    let is_json = call.settings()?.format == OutputFormat::Json;
     let text = if is_json { json.to_string() } else { simple.trim_end().to_owned() };
-    write_out((text + "\n").as_bytes())
+    write_stdout((text + "\n").as_bytes())
 }
 
 /// Rows as a table, and as JSON objects whose keys are the headings in lower case.
@@ -130,13 +134,13 @@ pub(super) fn tabulate<const N: usize>(
     (table::draw(headings, rows.iter().map(cells)), rows.iter().map(object).collect())
 }
 
-pub(super) fn time(seconds: i64) -> String {
+pub(super) fn format_time(seconds: i64) -> String {
     Timestamp::from_second(seconds).map_or_else(|_| "never".to_owned(), |time| time.to_string())
 }
 
-fn status(call: &Call) -> Result<(), Failure> {
-    call.exactly::<0>("autopilot status accepts no arguments")?;
-    let (registry, mut members) = cluster(call)?;
+fn status(call: &CommandCall) -> Result<(), CliFailure> {
+    call.exact_arguments::<0>("autopilot status accepts no arguments")?;
+    let (registry, mut members) = fetch_cluster(call)?;
     members.sort_by(|one, other| one.name.cmp(&other.name));
     let row = |member: &MemberStatus| {
         let role = match member {
@@ -161,21 +165,27 @@ fn status(call: &Call) -> Result<(), Failure> {
         };
         rows.push([id, machine.name.clone(), "none".into(), state.into()]);
     }
-    let (table, listed) = tabulate(["ID", "NAME", "ROLE", "STATE"], &rows);
-    let (voters, next) = (voters(&members), next(&registry, &members));
-    let Registry { voters: wanted, names, .. } = &registry;
-    let only = if names.is_empty() { String::new() } else { format!(", among {names:?}") };
+    let (table, json_rows) = tabulate(["ID", "NAME", "ROLE", "STATE"], &rows);
+    let (voter_count, next_step) = (voters(&members), next_step(&registry, &members));
+    let Registry { voters: target_voters, names, .. } = &registry;
+    let names_note = if names.is_empty() { String::new() } else { format!(", among {names:?}") };
     let json = json!({
-        "members": listed, "voters": voters, "wanted_voters": wanted, "wanted_members": names,
-        "next": next,
+        "members": json_rows, "voters": voter_count, "wanted_voters": target_voters, "wanted_members": names,
+        "next": next_step,
     });
-    show(call, &format!("{table}voters: {voters}, wanted: {wanted}{only}\nnext: {next}"), &json)
+    show(
+        call,
+        &format!(
+            "{table}voters: {voter_count}, wanted: {target_voters}{names_note}\nnext: {next_step}"
+        ),
+        &json,
+    )
 }
 
-fn next(registry: &Registry, members: &[MemberStatus]) -> &'static str {
-    let has = |meets: fn(&MemberStatus) -> bool| members.iter().any(meets);
+fn next_step(registry: &Registry, members: &[MemberStatus]) -> &'static str {
+    let has = |predicate: fn(&MemberStatus) -> bool| members.iter().any(predicate);
     let has_replica = has(|member| !member.is_voter && member.answers);
-    let wanted = members.iter().filter(|member| registry.wants(&member.name)).count();
+    let allowed_members = members.iter().filter(|member| registry.wants(&member.name)).count();
     if !has(|member| member.is_leader) {
         "start a majority of the voters; the autopilot does nothing without a quorum"
     } else if has(|member| member.answers && !member.has_autopilot) {
@@ -185,9 +195,9 @@ fn next(registry: &Registry, members: &[MemberStatus]) -> &'static str {
          --autopilot-replace-after, if `etcdctl upgrade status` is done"
     } else if registry.voters == 0 {
         "the autopilot begins after `etcdctl migrate finish` or `etcdctl upgrade finish`"
-    } else if !registry.names.is_empty() && wanted < registry.voters as usize {
+    } else if !registry.names.is_empty() && allowed_members < registry.voters as usize {
         "too few members have the wanted names; start them, or correct `autopilot set --members`"
-    } else if has_surplus(registry, members) {
+    } else if has_surplus_members(registry, members) {
         "surplus members leave, as far as the quorum allows"
     } else if has(|member| member.is_voter && !member.answers) {
         match has_replica {
@@ -205,65 +215,73 @@ fn next(registry: &Registry, members: &[MemberStatus]) -> &'static str {
     }
 }
 
-pub(super) fn set(call: &Call) -> Result<(), Failure> {
-    call.exactly::<0>("autopilot set accepts no arguments")?;
+pub(super) fn set(call: &CommandCall) -> Result<(), CliFailure> {
+    call.exact_arguments::<0>("autopilot set accepts no arguments")?;
     let (flags, voters) = (&call.flags, u32::try_from(call.flags.int("voters")).unwrap_or(0));
-    if voters == 0 && (flags.given("voters") || !flags.given("members")) {
-        return Err(Failure::arguments("autopilot set needs a positive --voters, or --members"));
+    if voters == 0 && (flags.is_set("voters") || !flags.is_set("members")) {
+        return Err(CliFailure::bad_arguments(
+            "autopilot set needs a positive --voters, or --members",
+        ));
     }
     let names = flags.strings("members").iter().map(|name| name.trim().to_owned());
     let names = names.filter(|name| !name.is_empty()).collect();
     let request = message!(ConfigureRequest {
         voters: voters,
-        sets_names: flags.given("members"),
+        sets_names: flags.is_set("members"),
         names: names
     });
-    ask(call, async |client| client.autopilot_configure(request).await)?;
-    let (began, patience) = (Instant::now(), flags.duration("wait"));
-    while !patience.is_zero() {
+    call_rpc(call, async |client| client.autopilot_configure(request).await)?;
+    let (started, timeout) = (Instant::now(), flags.duration("wait"));
+    while !timeout.is_zero() {
         // The member that answers may be one that leaves.
-        let failure = match cluster(call) {
+        let failure = match fetch_cluster(call) {
             Ok((registry, members))
-                if has_surplus(&registry, &members)
+                if has_surplus_members(&registry, &members)
                     || has_pending_promotion(&registry, &members)
                     || !members.iter().any(|it| it.is_leader) =>
             {
-                Failure::new(Exit::Error, format!("not done yet: {}", next(&registry, &members)))
+                CliFailure::new(
+                    ExitKind::Error,
+                    format!("not done yet: {}", next_step(&registry, &members)),
+                )
             }
             Ok(_) => break,
             Err(failure) => failure,
         };
-        if began.elapsed() >= patience {
+        if started.elapsed() >= timeout {
             return Err(failure);
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     status(call)
 }
 
-fn events(call: &Call) -> Result<(), Failure> {
-    call.exactly::<0>("autopilot events accepts no arguments")?;
-    let events = ask(call, async |client| client.events(Default::default()).await)?.events;
-    let rows =
-        events.into_iter().rev().map(|it| [time(it.time_ms / 1_000), it.kind, it.text, it.reason]);
+fn events(call: &CommandCall) -> Result<(), CliFailure> {
+    call.exact_arguments::<0>("autopilot events accepts no arguments")?;
+    let events = call_rpc(call, async |client| client.events(Default::default()).await)?.events;
+    let rows = events
+        .into_iter()
+        .rev()
+        .map(|it| [format_time(it.time_ms / 1_000), it.kind, it.text, it.reason]);
     let (table, json) = tabulate(["TIME", "KIND", "EVENT", "REASON"], &Vec::from_iter(rows));
     show(call, &table, &json)
 }
 
-fn drain(call: &Call) -> Result<(), Failure> {
-    let [named] = call.exactly("member drain expects one argument <member_id | name>")?;
-    let (named, undo) = (text(named), call.flags.bool("undo"));
+fn drain(call: &CommandCall) -> Result<(), CliFailure> {
+    let [id_or_name] =
+        call.exact_arguments("member drain expects one argument <member_id | name>")?;
+    let (id_or_name, undo) = (text(id_or_name), call.flags.bool("undo"));
     let mut members =
-        ask(call, async |client| client.members(Consistency::Serializable).await)?.members;
-    members.retain(|it| it.name == named || u64::from_str_radix(&named, 16) == Ok(it.id));
+        call_rpc(call, async |client| client.members(Consistency::Serializable).await)?.members;
+    members.retain(|it| it.name == id_or_name || u64::from_str_radix(&id_or_name, 16) == Ok(it.id));
     let [member] = &members[..] else {
-        return Err(Failure::arguments(format!(
-            "{} members have the ID or name {named:?}",
+        return Err(CliFailure::bad_arguments(format!(
+            "{} members have the ID or name {id_or_name:?}",
             members.len()
         )));
     };
     let request = message!(DrainRequest { member: member.id, undo: undo });
-    ask(call, async |client| client.member_drain(request).await)?;
+    call_rpc(call, async |client| client.member_drain(request).await)?;
     let (id, what) = (
         format!("{:x}", member.id),
         if undo { "serves again" } else { "is drained, and can be stopped" },
@@ -286,7 +304,7 @@ fn has_pending_promotion(registry: &Registry, members: &[MemberStatus]) -> bool 
     voters(members) < registry.voters as usize && members.iter().any(is_candidate)
 }
 
-fn has_surplus(registry: &Registry, members: &[MemberStatus]) -> bool {
+fn has_surplus_members(registry: &Registry, members: &[MemberStatus]) -> bool {
     voters(members) > registry.voters as usize
         || members.iter().any(|member| !member.name.is_empty() && !registry.wants(&member.name))
 }

@@ -13,14 +13,14 @@ use recovery::succession::BackupProblemKind;
 use serde_json::json;
 use tools::inspect::LEASE_TTL_MAX_S;
 
-use crate::call::Call;
+use crate::call::CommandCall;
 use crate::commands::{path, text};
-use crate::failure::{Exit, Failure, write_out};
+use crate::failure::{CliFailure, ExitKind, write_stdout};
 use crate::features::FILES;
 use crate::flags::{Flag, FlagType};
 use crate::offline::{IDENTITY, has_hash};
-use crate::print::Format;
-use crate::progress::Progress;
+use crate::print::OutputFormat;
+use crate::progress::DownloadProgress;
 use crate::signals::until_signal;
 
 pub(crate) static S3_FLAGS: [Flag; 4] = [
@@ -75,19 +75,19 @@ const TIME: Flag = Flag::new(
     "use the state at this time: 10m (ago), 15:04 or a timestamp",
 );
 
-pub(crate) fn save(call: &Call) -> Result<(), Failure> {
-    let (store, retention) = (only_store(call, "save")?, retention(call)?);
+pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
+    let (store, retention) = (store_from_argument(call, "save")?, retention(call)?);
     let flags = &call.flags;
     let full_every = if flags.bool("full") { Duration::ZERO } else { flags.duration("full-every") };
     let options =
         SaveOptions { full_every, allow_new_cluster: flags.bool("new-cluster"), scheduled: None };
-    if flags.given("encrypt-to") && flags.strings("encrypt-to").is_empty() {
-        return Err(Failure::arguments("--encrypt-to must name a recipient"));
+    if flags.is_set("encrypt-to") && flags.strings("encrypt-to").is_empty() {
+        return Err(CliFailure::bad_arguments("--encrypt-to must name a recipient"));
     }
     let store = store.with_recipients(
-        Recipients::parse(flags.strings("encrypt-to")).map_err(Failure::arguments)?,
+        Recipients::parse(flags.strings("encrypt-to")).map_err(CliFailure::bad_arguments)?,
     );
-    let (client, mut progress) = (call.client()?, Progress::new());
+    let (client, mut progress) = (call.client()?, DownloadProgress::new());
     let saving = backup::save(&client, &store, options, move |at| progress.show(at));
     let saved = run(call, async { Ok(saving.await) })?;
     if let Err(error) = &saved
@@ -114,21 +114,21 @@ pub(crate) fn save(call: &Call) -> Result<(), Failure> {
     retention.map_or(Ok(()), |retention| apply_retention(call, &store, retention))
 }
 
-pub(crate) fn list(call: &Call) -> Result<(), Failure> {
-    let store = only_store(call, "list")?;
+pub(crate) fn list(call: &CommandCall) -> Result<(), CliFailure> {
+    let store = store_from_argument(call, "list")?;
     let (mut outcome, backups) = (Ok(()), run(call, backup::list(&store))?);
     let overview = call.wait(backup::overview(&store))?.unwrap_or_else(|error| {
         eprintln!("Warning: holds are not shown: {error}");
         StoreOverview::default()
     });
-    let mut witnesses = Vec::from_iter(backups.iter().flatten());
-    witnesses.dedup_by_key(|it| (it.timeline().id, it.provenance().corruptions.clone()));
+    let mut corruption_reporters = Vec::from_iter(backups.iter().flatten());
+    corruption_reporters.dedup_by_key(|it| (it.timeline().id, it.provenance().corruptions.clone()));
     for backup in &backups {
         match backup {
-            Ok(backup) => show_listed(call, backup, &overview, &witnesses)?,
+            Ok(backup) => show_listed(call, backup, &overview, &corruption_reporters)?,
             Err(error) => {
                 eprintln!("Error: {error}");
-                outcome = Err(Failure::silent(Exit::Error));
+                outcome = Err(CliFailure::silent(ExitKind::Error));
             }
         }
     }
@@ -136,15 +136,15 @@ pub(crate) fn list(call: &Call) -> Result<(), Failure> {
     outcome
 }
 
-pub(crate) fn prune(call: &Call) -> Result<(), Failure> {
-    let store = only_store(call, "prune")?;
-    let (retention, releases) = (retention(call)?, call.flags.bool("new-cluster"));
-    if !releases && retention.is_none() {
-        return Err(Failure::arguments(
+pub(crate) fn prune(call: &CommandCall) -> Result<(), CliFailure> {
+    let store = store_from_argument(call, "prune")?;
+    let (retention, releases_holds) = (retention(call)?, call.flags.bool("new-cluster"));
+    if !releases_holds && retention.is_none() {
+        return Err(CliFailure::bad_arguments(
             "backup prune needs --keep or --keep-for, or --new-cluster",
         ));
     }
-    let released = if releases { run(call, backup::release_holds(&store))? } else { 0 };
+    let released = if releases_holds { run(call, backup::release_holds(&store))? } else { 0 };
     let Some(retention) = retention else {
         let json = json!({"released": released}).to_string();
         return show(call, format!("Released backups: {released}"), json);
@@ -152,16 +152,18 @@ pub(crate) fn prune(call: &Call) -> Result<(), Failure> {
     apply_retention(call, &store, retention)
 }
 
-pub(crate) fn restore(call: &Call) -> Result<(), Failure> {
+pub(crate) fn restore(call: &CommandCall) -> Result<(), CliFailure> {
     let [target, file] =
-        call.exactly("backup restore expects two arguments <target> <filename>")?;
+        call.exact_arguments("backup restore expects two arguments <target> <filename>")?;
     let ttl_s = call.flags.int("lease-ttl");
     if !(1..=LEASE_TTL_MAX_S).contains(&ttl_s) {
-        return Err(Failure::arguments(format!("--lease-ttl must be 1 to {LEASE_TTL_MAX_S}")));
+        return Err(CliFailure::bad_arguments(format!(
+            "--lease-ttl must be 1 to {LEASE_TTL_MAX_S}"
+        )));
     }
     let store = with_identities(call, store(call, target)?)?;
-    let mut options = RestoreOptions::new(moment(call)?, ttl_s);
-    if !FILES.is_on {
+    let mut options = RestoreOptions::new(restore_point(call)?, ttl_s);
+    if !FILES.is_enabled {
         eprintln!("Warning: the hash is not verified, because this build lacks the files feature");
     } else if !call.flags.bool("skip-hash-check") {
         options.hash_check = Some((&has_hash, "--skip-hash-check"));
@@ -180,10 +182,13 @@ pub(crate) fn restore(call: &Call) -> Result<(), Failure> {
     )
 }
 
-pub(crate) fn verify(call: &Call) -> Result<(), Failure> {
+pub(crate) fn verify(call: &CommandCall) -> Result<(), CliFailure> {
     let backup::VerifyOutcome { restored, keys, hash, hash_compared } = run(
         call,
-        backup::verify(&with_identities(call, only_store(call, "verify")?)?, moment(call)?),
+        backup::verify(
+            &with_identities(call, store_from_argument(call, "verify")?)?,
+            restore_point(call)?,
+        ),
     )?;
     let (number, revision) = (restored.backup.number, restored.revision);
     restored.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
@@ -197,31 +202,33 @@ pub(crate) fn verify(call: &Call) -> Result<(), Failure> {
 }
 
 /// What blocks the retention of a target. Its command has the flags that reach the target.
-pub(super) fn problem(
-    call: &Call,
+pub(super) fn retention_problem(
+    call: &CommandCall,
     target: &str,
     overview: &StoreOverview,
 ) -> Option<BackupProblem> {
     let mut problem = overview.problem(target, overview.newest()?.recipients())?;
-    problem.arguments.extend(given_s3_flags(call));
+    problem.arguments.extend(explicit_s3_flags(call));
     Some(problem)
 }
 
-pub(super) fn given_s3_flags(call: &Call) -> impl Iterator<Item = String> {
-    S3_FLAGS.iter().filter(|flag| call.flags.given(flag.name)).map(|flag| match flag.name {
+pub(super) fn explicit_s3_flags(call: &CommandCall) -> impl Iterator<Item = String> {
+    S3_FLAGS.iter().filter(|flag| call.flags.is_set(flag.name)).map(|flag| match flag.name {
         name @ "s3-virtual-host" => format!("--{name}={}", call.flags.bool(name)),
         name => format!("--{name}={}", call.flags.string(name)),
     })
 }
 
-fn warn_about_holds(call: &Call, overview: &StoreOverview) -> Result<(), Failure> {
-    let Some(problem) = problem(call, &text(&call.arguments()[0]), overview) else { return Ok(()) };
+fn warn_about_holds(call: &CommandCall, overview: &StoreOverview) -> Result<(), CliFailure> {
+    let Some(problem) = retention_problem(call, &text(&call.arguments()[0]), overview) else {
+        return Ok(());
+    };
     let (what, condition) = match problem.reason == BackupProblemKind::SecondWriter.name() {
         true => ("two clusters save to this target", "Stop one of them. Then, against the other"),
         false => ("some backups are held", "To let them expire"),
     };
     let arguments = Vec::from_iter(problem.arguments.iter().map(String::as_bytes));
-    let command = tools::command_line(&call.settings()?.shown_flags(), &arguments);
+    let command = tools::command_line(&call.settings()?.connection_flags(), &arguments);
     eprintln!(
         "Warning: {what}:\n  {}\n{condition}, run `{command}`",
         problem.evidence.join("\n  ")
@@ -229,21 +236,21 @@ fn warn_about_holds(call: &Call, overview: &StoreOverview) -> Result<(), Failure
     Ok(())
 }
 
-/// `witnesses` has a backup for each list of corruptions.
+/// `corruption_reporters` has a backup for each list of corruptions.
 fn show_listed(
-    call: &Call,
+    call: &CommandCall,
     backup: &Manifest,
     overview: &StoreOverview,
-    witnesses: &[&Manifest],
-) -> Result<(), Failure> {
-    let is_suspect = witnesses.iter().any(|later| backup.is_distrusted_by(later));
+    corruption_reporters: &[&Manifest],
+) -> Result<(), CliFailure> {
+    let is_suspect = corruption_reporters.iter().any(|later| backup.is_distrusted_by(later));
     let (mut simple, mut json) = (describe(backup), backup.to_json());
-    for (applies, words, field) in [
+    for (applies, label, field) in [
         (overview.is_held(backup), "held", "held"),
         (is_suspect, "from a corrupt or repaired member", "suspect"),
     ] {
         if applies {
-            simple += &format!(", {words}");
+            simple += &format!(", {label}");
             json.insert_str(json.len() - 1, &format!(",\"{field}\":true"));
         }
     }
@@ -251,10 +258,10 @@ fn show_listed(
 }
 
 fn apply_retention(
-    call: &Call,
+    call: &CommandCall,
     store: &BackupStore,
     retention: RetentionPolicy,
-) -> Result<(), Failure> {
+) -> Result<(), CliFailure> {
     let backup::PruneOutcome { deleted, held, .. } = run(call, backup::prune(store, retention))?;
     if held > 0 {
         eprintln!(
@@ -265,16 +272,19 @@ fn apply_retention(
     show(call, format!("Deleted backups: {deleted}"), json!({"deleted": deleted}).to_string())
 }
 
-fn run<T>(call: &Call, work: impl Future<Output = Result<T, backup::Error>>) -> Result<T, Failure> {
-    if !matches!(call.settings()?.format, Format::Simple | Format::Json) {
-        return Err(Failure::feature("backup supports the output formats simple and json"));
+fn run<T>(
+    call: &CommandCall,
+    work: impl Future<Output = Result<T, backup::Error>>,
+) -> Result<T, CliFailure> {
+    if !matches!(call.settings()?.format, OutputFormat::Simple | OutputFormat::Json) {
+        return Err(CliFailure::bad_feature("backup supports the output formats simple and json"));
     }
     call.wait(until_signal(async { Ok(work.await?) }))?
 }
 
-fn show(call: &Call, simple: String, json: String) -> Result<(), Failure> {
-    let line = if call.settings()?.format == Format::Json { json } else { simple };
-    write_out((line + "\n").as_bytes())
+fn show(call: &CommandCall, simple: String, json: String) -> Result<(), CliFailure> {
+    let line = if call.settings()?.format == OutputFormat::Json { json } else { simple };
+    write_stdout((line + "\n").as_bytes())
 }
 
 fn describe(backup: &Manifest) -> String {
@@ -284,49 +294,56 @@ fn describe(backup: &Manifest) -> String {
     format!("backup {number}: {time:.3}, revisions {oldest_revision} to {revision}, {size}, {kind}")
 }
 
-pub(super) fn with_identities(call: &Call, store: BackupStore) -> Result<BackupStore, Failure> {
+pub(super) fn with_identities(
+    call: &CommandCall,
+    store: BackupStore,
+) -> Result<BackupStore, CliFailure> {
     Ok(match call.flags.string(IDENTITY.name) {
         "" => store,
-        file => store.with_identities(Identities::read(file.as_ref()).map_err(Failure::arguments)?),
+        file => store
+            .with_identities(Identities::read(file.as_ref()).map_err(CliFailure::bad_arguments)?),
     })
 }
 
 /// The store of a command that has no other argument.
-fn only_store(call: &Call, command: &str) -> Result<BackupStore, Failure> {
-    let [target] = call.exactly(&format!("backup {command} expects one argument <target>"))?;
+fn store_from_argument(call: &CommandCall, command: &str) -> Result<BackupStore, CliFailure> {
+    let [target] =
+        call.exact_arguments(&format!("backup {command} expects one argument <target>"))?;
     store(call, target)
 }
 
-pub(super) fn store(call: &Call, target: &[u8]) -> Result<BackupStore, Failure> {
+pub(super) fn store(call: &CommandCall, target: &[u8]) -> Result<BackupStore, CliFailure> {
     match text(target).split_once("://") {
         Some((scheme, location)) => BackupStore::in_bucket(scheme, location, &bucket_options(call))
-            .map_err(|error| Failure::arguments(error.to_string())),
+            .map_err(|error| CliFailure::bad_arguments(error.to_string())),
         None if !target.is_empty() => Ok(BackupStore::directory(path(target).to_owned())),
-        None => Err(Failure::arguments("the target must be a directory or s3://bucket/prefix")),
+        None => {
+            Err(CliFailure::bad_arguments("the target must be a directory or s3://bucket/prefix"))
+        }
     }
 }
 
 /// Credentials have no flags, because other users can read the arguments of a process.
-fn bucket_options(call: &Call) -> BucketOptions {
+fn bucket_options(call: &CommandCall) -> BucketOptions {
     let mut options = BucketOptions::from_env();
     options.set("AWS_CA_BUNDLE", call.flags.string("s3-cacert"));
     options.set("AWS_ENDPOINT_URL_S3", call.flags.string("s3-endpoint"));
     options.set("AWS_REGION", call.flags.string("s3-region"));
-    if call.flags.given("s3-virtual-host") {
+    if call.flags.is_set("s3-virtual-host") {
         let is_virtual = call.flags.bool("s3-virtual-host");
         options.set("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", &is_virtual.to_string());
     }
     options
 }
 
-fn retention(call: &Call) -> Result<Option<RetentionPolicy>, Failure> {
-    let chains = positive(call, "keep")?.map(i64::unsigned_abs);
+fn retention(call: &CommandCall) -> Result<Option<RetentionPolicy>, CliFailure> {
+    let chains = positive_flag(call, "keep")?.map(i64::unsigned_abs);
     let period = call.flags.duration("keep-for");
-    if call.flags.given("keep-for") && period.is_zero() {
-        return Err(Failure::arguments("--keep-for must be positive"));
+    if call.flags.is_set("keep-for") && period.is_zero() {
+        return Err(CliFailure::bad_arguments("--keep-for must be positive"));
     }
-    let is_wanted = chains.is_some() || !period.is_zero();
-    Ok(is_wanted.then_some(RetentionPolicy {
+    let is_enabled = chains.is_some() || !period.is_zero();
+    Ok(is_enabled.then_some(RetentionPolicy {
         chains: chains.unwrap_or(1),
         period,
         own_newest: None,
@@ -334,27 +351,27 @@ fn retention(call: &Call) -> Result<Option<RetentionPolicy>, Failure> {
     }))
 }
 
-fn moment(call: &Call) -> Result<RestorePoint, Failure> {
-    let time = call.flags.given("time").then(|| call.flags.string("time"));
-    match (positive(call, "number")?, positive(call, "rev")?, time) {
+fn restore_point(call: &CommandCall) -> Result<RestorePoint, CliFailure> {
+    let time = call.flags.is_set("time").then(|| call.flags.string("time"));
+    match (positive_flag(call, "number")?, positive_flag(call, "rev")?, time) {
         (None, None, None) => Ok(RestorePoint::Newest),
         (Some(number), None, None) => Ok(RestorePoint::Number(number.unsigned_abs())),
         (number, Some(revision), None) => {
             Ok(RestorePoint::Revision(revision, number.map(i64::unsigned_abs)))
         }
         (number, None, Some(text)) => {
-            let invalid = |why| Failure::arguments(format!("--time {text:?} {why}"));
+            let invalid = |why| CliFailure::bad_arguments(format!("--time {text:?} {why}"));
             let time = PastTime::parse_past(text, &Zoned::now()).map_err(invalid)?;
             Ok(RestorePoint::Time(time, number.map(i64::unsigned_abs)))
         }
-        _ => Err(Failure::arguments("--time does not go with --rev")),
+        _ => Err(CliFailure::bad_arguments("--time does not go with --rev")),
     }
 }
 
 /// The value of a flag, if it is set.
-fn positive(call: &Call, flag: &str) -> Result<Option<i64>, Failure> {
-    match call.flags.given(flag).then(|| call.flags.int(flag)) {
-        Some(..=0) => Err(Failure::arguments(format!("--{flag} must be positive"))),
+fn positive_flag(call: &CommandCall, flag: &str) -> Result<Option<i64>, CliFailure> {
+    match call.flags.is_set(flag).then(|| call.flags.int(flag)) {
+        Some(..=0) => Err(CliFailure::bad_arguments(format!("--{flag} must be positive"))),
         value => Ok(value),
     }
 }

@@ -10,14 +10,14 @@ use proto::autopilotpb::{CaRotateRequest, CaStatusResponse};
 use proto::message;
 use serde_json::json;
 
-use super::autopilot::{ask, show, tabulate};
-use super::credentials::at_voter;
-use crate::call::Call;
-use crate::failure::{Exit, Failure};
+use super::autopilot::{call_rpc, show, tabulate};
+use super::credentials::retry_at_voter;
+use crate::call::CommandCall;
+use crate::failure::{CliFailure, ExitKind};
 use crate::flags::{Flag, FlagType};
 use crate::prompt;
 
-type Command = crate::command::Command<Call>;
+type Command = crate::command::CliCommand<CommandCall>;
 
 pub(crate) static COMMANDS: [Command; 6] = [
     Command::new("abort", "", "Undoes reissue, or else drops the new CAs.", |call| {
@@ -84,7 +84,7 @@ pub(crate) static COMMANDS: [Command; 6] = [
         "status",
         "",
         "Lists what still depends on the old CAs, and the next step.",
-        |call| print(call, &fetch(call)?),
+        |call| print_status(call, &fetch_status(call)?),
     )
     .examples(&["etcdctl ca status"]),
 ];
@@ -111,22 +111,22 @@ const AFTER_FINISH: &str = "The old keys grant nothing. Next:
   2. Wait for the next backup, or save one. Older backups contain the old keys.
   3. If an old key was stolen, review `etcdctl user list`, `cert list` and `autopilot status`.";
 
-fn fetch(call: &Call) -> Result<CaStatusResponse, Failure> {
-    call.exactly::<0>("the commands of ca accept no arguments")?;
-    ask(call, async |client| client.ca_status(Default::default()).await)
+fn fetch_status(call: &CommandCall) -> Result<CaStatusResponse, CliFailure> {
+    call.exact_arguments::<0>("the commands of ca accept no arguments")?;
+    call_rpc(call, async |client| client.ca_status(Default::default()).await)
 }
 
-fn bundle(call: &Call) -> Result<(), Failure> {
-    let bundle = fetch(call)?.authority_pem;
+fn bundle(call: &CommandCall) -> Result<(), CliFailure> {
+    let bundle = fetch_status(call)?.authority_pem;
     show(call, &bundle, &json!({ "bundle": bundle }))
 }
 
-fn rotate(call: &Call, step: Step) -> Result<(), Failure> {
-    call.exactly::<0>("the commands of ca accept no arguments")?;
+fn rotate(call: &CommandCall, step: Step) -> Result<(), CliFailure> {
+    call.exact_arguments::<0>("the commands of ca accept no arguments")?;
     let flags = &call.flags;
     let mut request = message!(CaRotateRequest { step: step.into(), force: flags.bool("force") });
     match ["authority-cert", "authority-key"]
-        .map(|name| (step == Step::Start && flags.given(name)).then(|| flags.string(name)))
+        .map(|name| (step == Step::Start && flags.is_set(name)).then(|| flags.string(name)))
     {
         [None, None] => {}
         [Some(certificate), Some(key)] => {
@@ -135,53 +135,61 @@ fn rotate(call: &Call, step: Step) -> Result<(), Failure> {
             pki::CertificateAuthority::import(&request.certificate_pem, &request.key_pem)?;
         }
         _ => {
-            return Err(Failure::arguments("--authority-cert and --authority-key need each other"));
+            return Err(CliFailure::bad_arguments(
+                "--authority-cert and --authority-key need each other",
+            ));
         }
     }
-    let before = fetch(call)?;
+    let before = fetch_status(call)?;
     match (step, &*before.phase) {
-        (Step::Start, _) => name_leaks(call, &before, &mut request)?,
-        (Step::Finish, "reissuing") => confirm_unverified(call, &before)?,
+        (Step::Start, _) => collect_leaks(call, &before, &mut request)?,
+        (Step::Finish, "reissuing") => confirm_unverified_clients(call, &before)?,
         _ => {}
     }
     let rotate = async |client: &Client| {
         // An older release would ignore these fields. A replica passes the call on to a voter.
-        match request.names_leaks() && !client.ca_status(Default::default()).await?.handles_leaks {
+        match request.has_compromised_keys()
+            && !client.ca_status(Default::default()).await?.handles_leaks
+        {
             true => Ok(None),
             false => client.ca_rotate(request.clone()).await.map(Some),
         }
     };
-    let status = ask(call, async |client| at_voter(&client, rotate).await)?.ok_or_else(|| {
-        let how = "run `member remove` and `config set` yourself, and then pass --nothing-leaked";
-        Failure::feature(format!("the member runs an older release; {how}"))
-    })?;
+    let status =
+        call_rpc(call, async |client| retry_at_voter(&client, rotate).await)?.ok_or_else(|| {
+            let advice =
+                "run `member remove` and `config set` yourself, and then pass --nothing-leaked";
+            CliFailure::bad_feature(format!("the member runs an older release; {advice}"))
+        })?;
     status.notes.iter().for_each(|note| eprintln!("{note}"));
     status.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     match step == Step::Finish && before.phase != "idle" {
-        true => print_with(call, &status, AFTER_FINISH),
-        false => print(call, &status),
+        true => print_with_next_step(call, &status, AFTER_FINISH),
+        false => print_status(call, &status),
     }
 }
 
 /// Takes what has leaked from the flags, or asks for it.
-fn name_leaks(
-    call: &Call,
+fn collect_leaks(
+    call: &CommandCall,
     status: &CaStatusResponse,
     request: &mut CaRotateRequest,
-) -> Result<(), Failure> {
-    let (flags, is_harmless) = (&call.flags, call.flags.bool("nothing-leaked"));
+) -> Result<(), CliFailure> {
+    let (flags, nothing_leaked) = (&call.flags, call.flags.bool("nothing-leaked"));
     [request.lost_machines, request.leaked_recipients, request.new_recipients] =
         LEAK_FLAGS.map(|name| flags.strings(name).to_vec());
-    let given = Vec::from_iter(LEAK_FLAGS.into_iter().filter(|name| flags.given(name)));
-    if let Some(name) = given.iter().find(|name| flags.strings(name).is_empty()) {
-        return Err(Failure::arguments(format!("--{name} is empty")));
+    let set_flags = Vec::from_iter(LEAK_FLAGS.into_iter().filter(|name| flags.is_set(name)));
+    if let Some(name) = set_flags.iter().find(|name| flags.strings(name).is_empty()) {
+        return Err(CliFailure::bad_arguments(format!("--{name} is empty")));
     }
-    match (&given[..], is_harmless) {
+    match (&set_flags[..], nothing_leaked) {
         ([name, ..], true) => {
-            return Err(Failure::arguments(format!("--nothing-leaked contradicts --{name}")));
+            return Err(CliFailure::bad_arguments(format!(
+                "--nothing-leaked contradicts --{name}"
+            )));
         }
         ([], false) if status.phase == "idle" && prompt::is_interactive() => {
-            ask_for_leaks(status, request)?;
+            prompt_for_leaks(status, request)?;
         }
         ([], false) if status.phase == "idle" => eprintln!(
             "Warning: a lost machine or a leaked backup key can get the new keys too; name them \
@@ -192,33 +200,39 @@ fn name_leaks(
     for list in [&request.leaked_recipients, &request.new_recipients] {
         list.chunks(1)
             .try_for_each(|key| Recipients::parse(key).map(drop))
-            .map_err(Failure::arguments)?;
+            .map_err(CliFailure::bad_arguments)?;
     }
     Ok(())
 }
 
-fn ask_for_leaks(status: &CaStatusResponse, request: &mut CaRotateRequest) -> Result<(), Failure> {
-    let words = |question: &str| -> Result<Vec<String>, Failure> {
-        let ended = || Failure::new(Exit::Error, "no reply, so nothing was changed");
-        let reply = prompt::reply(question)?.ok_or_else(ended)?;
+fn prompt_for_leaks(
+    status: &CaStatusResponse,
+    request: &mut CaRotateRequest,
+) -> Result<(), CliFailure> {
+    let read_list = |message: &str| -> Result<Vec<String>, CliFailure> {
+        let no_reply = || CliFailure::new(ExitKind::Error, "no reply, so nothing was changed");
+        let reply = prompt::read_reply(message)?.ok_or_else(no_reply)?;
         Ok(reply.split([',', ' ']).filter(|it| !it.is_empty()).map(str::to_owned).collect())
     };
-    request.lost_machines = words(
+    request.lost_machines = read_list(
         "Which machines are lost or stolen? They are removed. Enter their names, or nothing:",
     )?;
     if !status.recipients.is_empty() {
         eprintln!("Scheduled backups are encrypted to {}.", status.recipients.join(", "));
     }
     request.leaked_recipients =
-        words("Which backup keys have leaked? Enter their public keys (age1…), or nothing:")?;
+        read_list("Which backup keys have leaked? Enter their public keys (age1…), or nothing:")?;
     if request.leaked_recipients.iter().any(|it| status.recipients.contains(it)) {
-        request.new_recipients = words("Enter the public key that replaces them:")?;
+        request.new_recipients = read_list("Enter the public key that replaces them:")?;
     }
     Ok(())
 }
 
 /// The last step cannot be undone, and would lock such a client out at its next connection.
-fn confirm_unverified(call: &Call, status: &CaStatusResponse) -> Result<(), Failure> {
+fn confirm_unverified_clients(
+    call: &CommandCall,
+    status: &CaStatusResponse,
+) -> Result<(), CliFailure> {
     let unverified = status.dependents.iter().filter(|it| it.kind == "unverified");
     let users = BTreeSet::from_iter(unverified.map(|it| &it.name));
     if users.is_empty() {
@@ -231,22 +245,26 @@ fn confirm_unverified(call: &Call, status: &CaStatusResponse) -> Result<(), Fail
     let is_accepted = call.flags.bool(FORCE.name)
         || !prompt::is_interactive()
         || prompt::confirm("Drop the old CAs anyway?")?;
-    is_accepted.then_some(()).ok_or_else(|| Failure::new(Exit::Error, "nothing was changed"))
+    is_accepted.then_some(()).ok_or_else(|| CliFailure::new(ExitKind::Error, "nothing was changed"))
 }
 
-fn print(call: &Call, status: &CaStatusResponse) -> Result<(), Failure> {
+fn print_status(call: &CommandCall, status: &CaStatusResponse) -> Result<(), CliFailure> {
     let next = match &*status.phase {
         "trusting" => AFTER_START,
         "reissuing" => AFTER_REISSUE,
         _ => "No rotation is in progress. `etcdctl ca start` begins one.",
     };
-    print_with(call, status, next)
+    print_with_next_step(call, status, next)
 }
 
-fn print_with(call: &Call, status: &CaStatusResponse, next: &str) -> Result<(), Failure> {
+fn print_with_next_step(
+    call: &CommandCall,
+    status: &CaStatusResponse,
+    next: &str,
+) -> Result<(), CliFailure> {
     let rows =
         status.dependents.iter().map(|it| [&it.kind, &it.name, &it.reason].map(String::clone));
-    let (table, listed) = tabulate(["KIND", "NAME", "STATE"], &Vec::from_iter(rows));
+    let (table, json_rows) = tabulate(["KIND", "NAME", "STATE"], &Vec::from_iter(rows));
     let text = match &*status.phase {
         _ if status.dependents.is_empty() => next.to_owned(),
         "idle" => format!(
@@ -256,5 +274,5 @@ fn print_with(call: &Call, status: &CaStatusResponse, next: &str) -> Result<(), 
         _ => format!("These depend on the old CAs:\n{table}{next}"),
     };
     let is_ready = status.dependents.iter().all(|it| !it.blocks);
-    show(call, &text, &json!({ "phase": status.phase, "ready": is_ready, "dependents": listed }))
+    show(call, &text, &json!({ "phase": status.phase, "ready": is_ready, "dependents": json_rows }))
 }

@@ -4,21 +4,21 @@ use go::quote;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 use tokio::time::interval;
-use tools::checks::{self, Check, CheckError, Load, LoadSize, MEMORY_METRIC, Results};
+use tools::checks::{self, CheckError, Load, LoadResults, LoadSize, LoadTest, MEMORY_METRIC};
 
-use crate::bar::Bar;
-use crate::call::{Call, no_answer};
-use crate::failure::{Exit, Failure, write_out};
+use crate::bar::ProgressBar;
+use crate::call::{CommandCall, request_failure};
+use crate::failure::{CliFailure, ExitKind, write_stdout};
 use crate::flags::{Flag, FlagType};
-use crate::global::Settings;
+use crate::global::GlobalSettings;
 use crate::progress;
-use crate::signals::{Signals, canceled, until_signal};
+use crate::signals::{ShutdownSignals, canceled, until_signal};
 
 pub(crate) static PERF_FLAGS: [Flag; 4] = flags("/etcdctl-check-perf/");
 pub(crate) static DATASCALE_FLAGS: [Flag; 4] = flags("/etcdctl-check-datascale/");
 
-pub(crate) fn perf(call: &Call) -> Result<(), Failure> {
-    let size = size(call)?;
+pub(crate) fn perf(call: &CommandCall) -> Result<(), CliFailure> {
+    let size = load_size(call)?;
     let check = prepare(call, "'")?;
     let results = Runtime::new()?.block_on(run(&check, size.perf()))?;
     call.wait(until_signal(async {
@@ -28,13 +28,13 @@ pub(crate) fn perf(call: &Call) -> Result<(), Failure> {
         }
         defragment(call, &check).await
     }))??;
-    let verdict = results.verdict(size.rate());
+    let verdict = results.evaluate(size.rate());
     let report = verdict.to_string();
     if verdict.has_passed() { print(&report) } else { Err(fail(&report)) }
 }
 
-pub(crate) fn datascale(call: &Call) -> Result<(), Failure> {
-    let size = size(call)?;
+pub(crate) fn datascale(call: &CommandCall) -> Result<(), CliFailure> {
+    let size = load_size(call)?;
     let check = prepare(call, "")?;
     let before = resident_bytes(call, "before")?;
     let load = size.datascale();
@@ -72,45 +72,46 @@ const fn flags(prefix: &'static str) -> [Flag; 4] {
     ]
 }
 
-fn size(call: &Call) -> Result<LoadSize, Failure> {
+fn load_size(call: &CommandCall) -> Result<LoadSize, CliFailure> {
     let name = call.flags.string("load");
-    let unknown = || Failure::feature(format!("unknown load option {}", name.escape_debug()));
-    LoadSize::named(name).ok_or_else(unknown)
+    let unknown =
+        || CliFailure::bad_feature(format!("unknown load option {}", name.escape_debug()));
+    LoadSize::from_name(name).ok_or_else(unknown)
 }
 
-/// Refuses a prefix with keys. `mark` surrounds the command that the message suggests.
-fn prepare(call: &Call, mark: &str) -> Result<Check, Failure> {
+/// Refuses a prefix with keys. `quote_mark` surrounds the command that the message suggests.
+fn prepare(call: &CommandCall, quote_mark: &str) -> Result<LoadTest, CliFailure> {
     let (client, prefix) = (call.client()?, call.flags.string("prefix"));
     let timeout = call.settings()?.command_timeout;
-    call.wait(Check::prepare(&client, prefix, timeout))?.map_err(|error| match error {
-        CheckError::PrefixInUse(_) => Failure::input(format!(
-            "{error}. Delete with {mark}etcdctl del --prefix {}{mark} first",
+    call.wait(LoadTest::prepare(&client, prefix, timeout))?.map_err(|error| match error {
+        CheckError::PrefixInUse(_) => CliFailure::invalid_input(format!(
+            "{error}. Delete with {quote_mark}etcdctl del --prefix {}{quote_mark} first",
             prefix.escape_debug()
         )),
-        CheckError::Request(error) => no_answer(error),
+        CheckError::Request(error) => request_failure(error),
         error => error.into(),
     })
 }
 
 /// Runs a load and shows its progress. After a signal, this function still waits for the puts in
 /// flight. It fails at a second signal.
-async fn run(check: &Check, load: Load) -> Result<Results, Failure> {
+async fn run(check: &LoadTest, load: Load) -> Result<LoadResults, CliFailure> {
     // Large loads need more than the usual soft limit of 1,024 open files.
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
         eprintln!("Warning: cannot raise the limit of open files: {error}");
     }
     let mut running = check.start(load).await?;
-    let mut signals = Signals::new()?;
-    let (mut bar, mut redraw) = (Bar::new(running.total()), interval(progress::INTERVAL));
+    let mut signals = ShutdownSignals::new()?;
+    let (mut bar, mut redraw) = (ProgressBar::new(running.total()), interval(progress::INTERVAL));
     loop {
         let tick = tokio::select! {
-            ended = running.finish() => {
+            result = running.finish() => {
                 bar.set(running.done());
-                ended?;
+                result?;
                 return Ok(running.results().clone());
             }
-            tick = signals.or(redraw.tick()) => tick,
+            tick = signals.run_until_signal(redraw.tick()) => tick,
         };
         bar.set(running.done());
         match tick {
@@ -121,7 +122,7 @@ async fn run(check: &Check, load: Load) -> Result<Results, Failure> {
     }
 }
 
-async fn compact(call: &Call, check: &Check, revision: i64) -> Result<(), Failure> {
+async fn compact(call: &CommandCall, check: &LoadTest, revision: i64) -> Result<(), CliFailure> {
     if call.flags.bool("auto-compact") {
         print(&format!("Compacting with revision {revision}"))?;
         check.compact(revision).await?;
@@ -130,7 +131,7 @@ async fn compact(call: &Call, check: &Check, revision: i64) -> Result<(), Failur
     Ok(())
 }
 
-async fn defragment(call: &Call, check: &Check) -> Result<(), Failure> {
+async fn defragment(call: &CommandCall, check: &LoadTest) -> Result<(), CliFailure> {
     if call.flags.bool("auto-defrag") {
         for endpoint in &call.settings()?.endpoints {
             let name = quote(endpoint.as_bytes());
@@ -143,19 +144,19 @@ async fn defragment(call: &Call, check: &Check) -> Result<(), Failure> {
 }
 
 /// The resident memory of the first endpoint.
-fn resident_bytes(call: &Call, moment: &str) -> Result<f64, Failure> {
-    let Settings { endpoints, tls, command_timeout, .. } = call.settings()?;
+fn resident_bytes(call: &CommandCall, stage: &str) -> Result<f64, CliFailure> {
+    let GlobalSettings { endpoints, tls, command_timeout, .. } = call.settings()?;
     let bytes = checks::resident_bytes(&endpoints[0], tls.as_ref(), *command_timeout);
     call.wait(bytes)?.map_err(|why| {
-        fail(&format!("{why}\nFAIL: Could not read {MEMORY_METRIC} {moment} the put operations."))
+        fail(&format!("{why}\nFAIL: Could not read {MEMORY_METRIC} {stage} the put operations."))
     })
 }
 
-fn print(lines: &str) -> Result<(), Failure> {
-    write_out(format!("{lines}\n").as_bytes())
+fn print(lines: &str) -> Result<(), CliFailure> {
+    write_stdout(format!("{lines}\n").as_bytes())
 }
 
 /// Prints the report of a failed check. etcd prints it to standard output, too.
-fn fail(report: &str) -> Failure {
-    print(report).err().unwrap_or(Failure::silent(Exit::Error))
+fn fail(report: &str) -> CliFailure {
+    print(report).err().unwrap_or(CliFailure::silent(ExitKind::Error))
 }

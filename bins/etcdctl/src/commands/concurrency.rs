@@ -7,12 +7,12 @@ use std::process::exit;
 use client::{Client, Error, Get, Session};
 use proto::etcdserverpb::RangeResponse;
 
-use crate::call::Call;
-use crate::child::{self, Unsuccessful};
-use crate::failure::{Exit, Failure};
+use crate::call::CommandCall;
+use crate::child::{self, ChildFailure};
+use crate::failure::{CliFailure, ExitKind};
 use crate::flags::{Flag, FlagType};
-use crate::print::{Answer, Printer, Show};
-use crate::signals::{Signals, canceled};
+use crate::print::{Printable, Printer, RangeOutput};
+use crate::signals::{ShutdownSignals, canceled};
 
 pub(crate) static ELECT_FLAGS: [Flag; 1] =
     [Flag::new("listen", FlagType::Bool, "print every leader instead of taking part").short('l')];
@@ -22,10 +22,10 @@ pub(crate) static LOCK_FLAGS: [Flag; 1] =
         .default("10")];
 
 /// The TTL of a session for which the user gives none, in seconds.
-const TTL_S: i64 = 60;
+const DEFAULT_TTL_S: i64 = 60;
 
-pub(crate) fn elect(call: &Call) -> Result<(), Failure> {
-    let refuse = |message| Err(Failure::arguments(message));
+pub(crate) fn elect(call: &CommandCall) -> Result<(), CliFailure> {
+    let reject = |message| Err(CliFailure::bad_arguments(message));
     match (call.arguments(), call.flags.bool("listen")) {
         ([name], true) => {
             let (client, printer) = (call.client()?, call.printer()?);
@@ -35,25 +35,25 @@ pub(crate) fn elect(call: &Call) -> Result<(), Failure> {
             let (client, printer) = (call.client()?, call.printer()?);
             call.wait(campaign(&client, name, value, printer))?
         }
-        ([_], false) => refuse("no proposal argument but -l not set"),
-        ([_, _], true) => refuse("proposal given but -l is set"),
-        _ => refuse("elect takes one election name argument and an optional proposal argument"),
+        ([_], false) => reject("no proposal argument but -l not set"),
+        ([_, _], true) => reject("proposal given but -l is set"),
+        _ => reject("elect takes one election name argument and an optional proposal argument"),
     }
 }
 
-pub(crate) fn lock(call: &Call) -> Result<(), Failure> {
+pub(crate) fn lock(call: &CommandCall) -> Result<(), CliFailure> {
     let [name, command @ ..] = call.arguments() else {
         let message = "lock takes a lock name argument and an optional command to execute";
-        return Err(Failure::arguments(message));
+        return Err(CliFailure::bad_arguments(message));
     };
-    let ttl_s = Some(call.flags.int("ttl")).filter(|ttl| *ttl > 0).unwrap_or(TTL_S);
+    let ttl_s = Some(call.flags.int("ttl")).filter(|ttl| *ttl > 0).unwrap_or(DEFAULT_TTL_S);
     let (client, printer) = (call.client()?, call.printer()?);
     if command.is_empty() {
-        return call.wait(hold(&client, name, ttl_s, printer))?;
+        return call.wait(hold_lock(&client, name, ttl_s, printer))?;
     }
-    match call.wait(run(&client, name, ttl_s, command))?? {
+    match call.wait(run_with_lock(&client, name, ttl_s, command))?? {
         Ok(()) => Ok(()),
-        Err(Unsuccessful { code, why, .. }) => {
+        Err(ChildFailure { code, reason: why, .. }) => {
             eprintln!("Error: {why}");
             // This is the command's exit code. `Failure` has only etcd's own ones.
             exit(code)
@@ -62,17 +62,20 @@ pub(crate) fn lock(call: &Call) -> Result<(), Failure> {
 }
 
 /// Prints every leader until a signal arrives.
-async fn observe(client: &Client, name: &[u8], printer: Printer) -> Result<(), Failure> {
-    let mut signals = Signals::new()?;
+async fn observe(client: &Client, name: &[u8], printer: Printer) -> Result<(), CliFailure> {
+    let mut signals = ShutdownSignals::new()?;
     let mut leaders = client.observe(name);
-    while let Some(leader) = signals.or(leaders.next()).await {
+    while let Some(leader) = signals.run_until_signal(leaders.next()).await {
         let leader = leader.map_err(|error| {
             let logged = Some(error.to_string());
-            Failure { logged, ..Failure::new(Exit::Error, "elect: observer lost") }
+            CliFailure {
+                log_lines: logged,
+                ..CliFailure::new(ExitKind::Error, "elect: observer lost")
+            }
         })?;
         let kvs = leader.kv.into_iter().collect();
         let response = RangeResponse { header: leader.header, kvs, ..RangeResponse::default() };
-        printer.show(Answer::Get(&response, Show::Pairs))?;
+        printer.show(Printable::Get(&response, RangeOutput::Pairs))?;
     }
     Ok(())
 }
@@ -83,57 +86,62 @@ async fn campaign(
     name: &[u8],
     value: &[u8],
     printer: Printer,
-) -> Result<(), Failure> {
-    let mut signals = Signals::new()?;
-    let session = client.session(TTL_S).await?;
-    let leadership = signals.or(session.campaign(name, value.to_vec())).await;
+) -> Result<(), CliFailure> {
+    let mut signals = ShutdownSignals::new()?;
+    let session = client.session(DEFAULT_TTL_S).await?;
+    let leadership = signals.run_until_signal(session.campaign(name, value.to_vec())).await;
     let outcome = async {
         let leadership = leadership.ok_or_else(canceled)??;
         let response = client.get(Get::new(leadership.key().clone())).await?;
-        printer.show(Answer::Get(&response, Show::Pairs))?;
-        match signals.or(session.lost()).await {
+        printer.show(Printable::Get(&response, RangeOutput::Pairs))?;
+        match signals.run_until_signal(session.lost()).await {
             None => Ok(leadership.resign().await?),
-            Some(_) => Err(Failure::new(Exit::Error, "elect: session expired")),
+            Some(_) => Err(CliFailure::new(ExitKind::Error, "elect: session expired")),
         }
     };
     let outcome = outcome.await;
-    end(session).await;
+    close_session(session).await;
     outcome
 }
 
 /// Holds a lock until a signal arrives.
-async fn hold(client: &Client, name: &[u8], ttl_s: i64, printer: Printer) -> Result<(), Failure> {
-    let mut signals = Signals::new()?;
+async fn hold_lock(
+    client: &Client,
+    name: &[u8],
+    ttl_s: i64,
+    printer: Printer,
+) -> Result<(), CliFailure> {
+    let mut signals = ShutdownSignals::new()?;
     let session = client.session(ttl_s).await?;
-    let lock = signals.or(session.lock(name)).await;
+    let lock = signals.run_until_signal(session.lock(name)).await;
     let outcome = async {
         let lock = lock.ok_or_else(canceled)??;
         let response = client.get(Get::new(lock.key().clone())).await?;
         if response.kvs.is_empty() {
-            return Err(Failure::new(Exit::Error, "lock lost on init"));
+            return Err(CliFailure::new(ExitKind::Error, "lock lost on init"));
         }
-        printer.show(Answer::Get(&response, Show::Pairs))?;
-        match signals.or(session.lost()).await {
+        printer.show(Printable::Get(&response, RangeOutput::Pairs))?;
+        match signals.run_until_signal(session.lost()).await {
             None => Ok(lock.release().await?),
-            Some(_) => Err(Failure::new(Exit::Error, "session expired")),
+            Some(_) => Err(CliFailure::new(ExitKind::Error, "session expired")),
         }
     };
     let outcome = outcome.await;
-    end(session).await;
+    close_session(session).await;
     outcome
 }
 
 /// Runs a command while this process holds a lock. A signal stops the waiting for the lock. Later,
 /// it does not end this process, which has to release the lock when the command has exited.
-async fn run(
+async fn run_with_lock(
     client: &Client,
     name: &[u8],
     ttl_s: i64,
     command: &[Vec<u8>],
-) -> Result<Result<(), Unsuccessful>, Failure> {
-    let mut signals = Signals::new()?;
+) -> Result<Result<(), ChildFailure>, CliFailure> {
+    let mut signals = ShutdownSignals::new()?;
     let session = client.session(ttl_s).await?;
-    let lock = signals.or(session.lock(name)).await;
+    let lock = signals.run_until_signal(session.lock(name)).await;
     let outcome = async {
         let lock = lock.ok_or_else(canceled)??;
         let variables = [
@@ -151,12 +159,12 @@ async fn run(
         Ok(outcome)
     };
     let outcome = outcome.await;
-    end(session).await;
+    close_session(session).await;
     outcome
 }
 
 /// Ends a session, so that its lease and its keys do not remain until the lease expires. If this
 /// fails, they do.
-async fn end(session: Session) {
+async fn close_session(session: Session) {
     drop(session.close().await);
 }

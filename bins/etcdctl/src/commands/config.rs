@@ -6,14 +6,14 @@ use go::parse_duration;
 use proto::autopilotpb::{ConfigConsequence, ConfigResponse, ConfigSetRequest};
 use proto::message;
 
-use super::autopilot::{ask, ask_if_known, show, tabulate};
-use crate::call::Call;
+use super::autopilot::{call_if_supported, call_rpc, show, tabulate};
+use crate::call::CommandCall;
 use crate::commands::exact_name;
-use crate::failure::{Exit, Failure};
+use crate::failure::{CliFailure, ExitKind};
 use crate::flags::{Flag, FlagType};
 use crate::prompt;
 
-type Command = crate::command::Command<Call>;
+type Command = crate::command::CliCommand<CommandCall>;
 
 pub(crate) static COMMANDS: [Command; 3] = [
     Command::new("get", "[name...]", "Shows the value that each member uses.", get)
@@ -40,13 +40,13 @@ const YES: Flag = Flag::new(
     "do not ask; a script needs this to delete backups or to end their encryption",
 );
 
-fn get(call: &Call) -> Result<(), Failure> {
-    let response = ask(call, async |client| client.config_get(Default::default()).await)?;
-    print(call, &response, &words(call)?)
+fn get(call: &CommandCall) -> Result<(), CliFailure> {
+    let response = call_rpc(call, async |client| client.config_get(Default::default()).await)?;
+    print(call, &response, &text_arguments(call)?)
 }
 
-fn set(call: &Call) -> Result<(), Failure> {
-    let values: Option<BTreeMap<String, String>> = match &words(call)?[..] {
+fn set(call: &CommandCall) -> Result<(), CliFailure> {
+    let values: Option<BTreeMap<String, String>> = match &text_arguments(call)?[..] {
         [] => None,
         [name, value] if !name.contains('=') => Some([(name.clone(), value.clone())].into()),
         pairs => pairs
@@ -55,26 +55,28 @@ fn set(call: &Call) -> Result<(), Failure> {
             .collect(),
     };
     let values =
-        values.ok_or_else(|| Failure::arguments("config set expects <name>=<value>..."))?;
+        values.ok_or_else(|| CliFailure::bad_arguments("config set expects <name>=<value>..."))?;
     if call.arguments()[0].contains(&b'=') && values.len() < call.arguments().len() {
-        return Err(Failure::arguments("a name is repeated; separate a list's values by commas"));
+        return Err(CliFailure::bad_arguments(
+            "a name is repeated; separate a list's values by commas",
+        ));
     }
-    change(call, message!(ConfigSetRequest { set: values }))
+    apply_change(call, message!(ConfigSetRequest { set: values }))
 }
 
-fn unset(call: &Call) -> Result<(), Failure> {
+fn unset(call: &CommandCall) -> Result<(), CliFailure> {
     if call.arguments().is_empty() {
-        return Err(Failure::arguments("config unset expects <name>..."));
+        return Err(CliFailure::bad_arguments("config unset expects <name>..."));
     }
-    change(call, message!(ConfigSetRequest { unset: words(call)? }))
+    apply_change(call, message!(ConfigSetRequest { unset: text_arguments(call)? }))
 }
 
-fn change(call: &Call, request: ConfigSetRequest) -> Result<(), Failure> {
+fn apply_change(call: &CommandCall, request: ConfigSetRequest) -> Result<(), CliFailure> {
     let names = Vec::from_iter(request.set.keys().chain(&request.unset).cloned());
     confirm(call, &request)?;
-    print(call, &ask(call, async |client| client.config_set(request).await)?, &names)?;
+    print(call, &call_rpc(call, async |client| client.config_set(request).await)?, &names)?;
     if names.iter().any(|name| name == "quota-backend-bytes")
-        && !ask(call, async |client| client.alarms().await)?.alarms.is_empty()
+        && !call_rpc(call, async |client| client.alarms().await)?.alarms.is_empty()
     {
         eprintln!("An alarm is active. If it is NOSPACE, `etcdctl alarm disarm` resumes writes.");
     }
@@ -82,12 +84,16 @@ fn change(call: &Call, request: ConfigSetRequest) -> Result<(), Failure> {
 }
 
 /// Says what a change destroys or exposes, and fails unless the operator accepts that.
-fn confirm(call: &Call, request: &ConfigSetRequest) -> Result<(), Failure> {
-    let preview = ask_if_known(call, async |client| client.config_preview(request.clone()).await)?;
+fn confirm(call: &CommandCall, request: &ConfigSetRequest) -> Result<(), CliFailure> {
+    let preview =
+        call_if_supported(call, async |client| client.config_preview(request.clone()).await)?;
     let consequences = match preview {
         Some(preview) => preview.consequences,
         None => {
-            vec![guess(request, &ask(call, async |it| it.config_get(Default::default()).await)?)]
+            vec![guess_consequence(
+                request,
+                &call_rpc(call, async |it| it.config_get(Default::default()).await)?,
+            )]
         }
     };
     consequences.iter().for_each(|it| eprintln!("Warning: {}", it.text));
@@ -99,13 +105,13 @@ fn confirm(call: &Call, request: &ConfigSetRequest) -> Result<(), Failure> {
         consequences.iter().all(|it| !it.is_severe)
     };
     let why = "not confirmed, so nothing was changed; in a script, pass --yes";
-    is_accepted.then_some(()).ok_or_else(|| Failure::new(Exit::Error, why))
+    is_accepted.then_some(()).ok_or_else(|| CliFailure::new(ExitKind::Error, why))
 }
 
 /// Release 0.1.4 has no preview, so any change that may be severe counts as that.
-fn guess(request: &ConfigSetRequest, present: &ConfigResponse) -> ConfigConsequence {
+fn guess_consequence(request: &ConfigSetRequest, current: &ConfigResponse) -> ConfigConsequence {
     let may_lose = |name: &str, is_less: fn(&str, &str) -> bool| {
-        let values = present.members.iter().filter_map(|member| member.settings.get(name));
+        let values = current.members.iter().filter_map(|member| member.settings.get(name));
         values.filter(|old| !old.is_empty()).any(|old| match request.set.get(name) {
             Some(new) => is_less(new, old),
             None => request.unset.iter().any(|it| it == name),
@@ -119,27 +125,34 @@ fn guess(request: &ConfigSetRequest, present: &ConfigResponse) -> ConfigConseque
     message!(ConfigConsequence { text: text.to_owned(), is_severe: is_severe })
 }
 
-fn words(call: &Call) -> Result<Vec<String>, Failure> {
+fn text_arguments(call: &CommandCall) -> Result<Vec<String>, CliFailure> {
     call.arguments().iter().map(|word| exact_name(word).map(str::to_owned)).collect()
 }
 
 /// Prints a row for each value of these settings, or of all.
-fn print(call: &Call, response: &ConfigResponse, names: &[String]) -> Result<(), Failure> {
-    let mut users = BTreeMap::<(&String, &String), Vec<&str>>::new();
+fn print(
+    call: &CommandCall,
+    response: &ConfigResponse,
+    names: &[String],
+) -> Result<(), CliFailure> {
+    let mut members_by_value = BTreeMap::<(&String, &String), Vec<&str>>::new();
     for member in &response.members {
         if !member.error.is_empty() {
             eprintln!("Warning: member {}: {}", member.name, member.error);
         }
-        member.settings.iter().for_each(|it| users.entry(it).or_default().push(&member.name));
+        member
+            .settings
+            .iter()
+            .for_each(|it| members_by_value.entry(it).or_default().push(&member.name));
     }
-    let known = BTreeSet::from_iter(users.keys().map(|(name, _)| *name));
+    let known = BTreeSet::from_iter(members_by_value.keys().map(|(name, _)| *name));
     if let Some(name) = names.iter().find(|name| !known.contains(name)) {
-        return Err(Failure::arguments(format!(
+        return Err(CliFailure::bad_arguments(format!(
             "{name:?} is not a shared setting; see `etcdctl config get`"
         )));
     }
-    users.retain(|(name, _), _| names.is_empty() || names.contains(name));
-    let rows = users.into_iter().map(|((name, value), members)| {
+    members_by_value.retain(|(name, _), _| names.is_empty() || names.contains(name));
+    let rows = members_by_value.into_iter().map(|((name, value), members)| {
         let source = if response.settings.get(name) == Some(value) { "cluster" } else { "member" };
         [name.clone(), value.clone(), source.to_owned(), members.join(", ")]
     });

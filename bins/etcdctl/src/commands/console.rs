@@ -8,21 +8,21 @@ use client::Credentials;
 use console::{ConsoleSource, LocalConsole};
 use tls::Expiry;
 
-use crate::call::Call;
-use crate::failure::{Failure, write_out};
+use crate::call::CommandCall;
+use crate::failure::{CliFailure, write_stdout};
 use crate::flags::{Flag, FlagType};
-use crate::global::Settings;
-use crate::signals::Signals;
+use crate::global::GlobalSettings;
+use crate::signals::ShutdownSignals;
 
 pub(crate) static FLAGS: [Flag; 1] =
     [Flag::new("listen", FlagType::String, "loopback address and port; with port 0, any free one")
         .default("127.0.0.1:0")];
 
-pub(crate) fn console(call: &Call) -> Result<(), Failure> {
-    call.exactly::<0>("console command does not accept arguments")?;
+pub(crate) fn console(call: &CommandCall) -> Result<(), CliFailure> {
+    call.exact_arguments::<0>("console command does not accept arguments")?;
     let address = call.flags.string("listen");
     let address: SocketAddr = address.parse().map_err(|_| {
-        Failure::arguments(format!("--listen={address} is not an IP address with a port"))
+        CliFailure::bad_arguments(format!("--listen={address} is not an IP address with a port"))
     })?;
     let local = call.wait(LocalConsole::listen(address))??;
     let (client, settings) = (call.client()?, call.settings()?);
@@ -32,28 +32,28 @@ pub(crate) fn console(call: &Call) -> Result<(), Failure> {
             Some(offline) => ConsoleSource::file(&offline.name(), client),
             None => ConsoleSource::cluster(client, settings.tls.clone(), user),
         };
-        let mut signals = Signals::new()?;
+        let mut signals = ShutdownSignals::new()?;
         eprintln!("Open this URL in a browser. It grants your rights until this command ends.");
-        write_out(format!("{}\n", local.url()).as_bytes())?;
-        let serving = local.serve(source.with_etcdctl_flags(settings.shown_flags()));
+        write_stdout(format!("{}\n", local.url()).as_bytes())?;
+        let serving = local.serve(source.with_etcdctl_flags(settings.connection_flags()));
         if settings.offline.is_some() {
             // The signal ends the process on another thread, which first removes the copy.
             serving.await;
         } else {
-            signals.or(serving).await;
+            signals.run_until_signal(serving).await;
         }
         Ok(())
     })?
 }
 
 /// The user that the members see, if the flags tell its name.
-fn user(settings: &Settings) -> Result<Option<String>, Failure> {
+fn user(settings: &GlobalSettings) -> Result<Option<String>, CliFailure> {
     let pair = settings.tls.as_ref().and_then(|tls| tls.own.as_ref());
     Ok(match (&settings.credentials, pair) {
         (Some(Credentials::User { name, .. }), _) => Some(name.clone()),
         (None, Some(pair)) => {
-            let own = Expiry::of_file(&pair.certificate)?.into_iter().next();
-            own.map(|own| own.common_name).filter(|name| !name.is_empty())
+            let certificate = Expiry::of_file(&pair.certificate)?.into_iter().next();
+            certificate.map(|certificate| certificate.common_name).filter(|name| !name.is_empty())
         }
         (Some(Credentials::Token(token)), _) => user_of_jwt(token),
         (None, None) => None,
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_signed_token_tells_its_user() {
+    fn the_user_name_is_read_from_a_jwt_but_not_from_a_simple_token() {
         let claims = URL_SAFE_NO_PAD.encode(r#"{"revision":3,"username":"ann"}"#);
         assert_eq!(user_of_jwt(&format!("a.{claims}.b")).as_deref(), Some("ann"));
         assert_eq!(user_of_jwt("abcdefgh.12"), None);

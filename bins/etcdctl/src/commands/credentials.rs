@@ -12,16 +12,16 @@ use proto::message;
 use serde_json::json;
 use tls::ParsedCertificate;
 
-use super::autopilot::{ask, cluster, show, tabulate, time};
+use super::autopilot::{call_rpc, fetch_cluster, format_time, show, tabulate};
 use super::revocation;
-use crate::call::Call;
+use crate::call::CommandCall;
 use crate::commands::{exact_name, text};
-use crate::failure::Failure;
+use crate::failure::CliFailure;
 use crate::flags::{Flag, FlagType};
 
-type Command = crate::command::Command<Call>;
+type Command = crate::command::CliCommand<CommandCall>;
 
-pub(crate) static TOKEN: [Command; 3] = [
+pub(crate) static TOKEN_COMMANDS: [Command; 3] = [
     Command::new(
         "create",
         "",
@@ -29,7 +29,7 @@ pub(crate) static TOKEN: [Command; 3] = [
         create_token,
     )
     .examples(&["etcdctl token create --life 1h"])
-    .flags(&[LIFE.default("24h")]),
+    .flags(&[LIFETIME.default("24h")]),
     Command::new("list", "", "Lists the IDs of the valid tokens.", list_tokens)
         .examples(&["etcdctl token list"]),
     Command::new(
@@ -41,7 +41,7 @@ pub(crate) static TOKEN: [Command; 3] = [
     .examples(&["etcdctl token revoke b86af2e28821"]),
 ];
 
-pub(crate) static CERT: [Command; 3] = [
+pub(crate) static CERT_COMMANDS: [Command; 3] = [
     Command::new(
         "issue",
         "<user>",
@@ -55,7 +55,7 @@ pub(crate) static CERT: [Command; 3] = [
     .flags(&[
         Flag::new("dir", FlagType::String, "directory for the files").default("."),
         Flag::new("kubeadm", FlagType::Bool, "use kubeadm's file names, and grant the root role"),
-        LIFE.default("365d"),
+        LIFETIME.default("365d"),
         Flag::new("no-common-name", FlagType::Bool, "log in as no user, as grpc-proxy needs"),
         Flag::new("prefix", FlagType::Strings, "let the user read and write below these prefixes"),
         Flag::new("renew", FlagType::Bool, "renew in place after half of the lifetime"),
@@ -77,41 +77,42 @@ pub(crate) static CERT: [Command; 3] = [
     .examples(&["etcdctl cert revoke shop"]),
 ];
 
-const LIFE: Flag = Flag::new("life", FlagType::Period, "lifetime");
+const LIFETIME: Flag = Flag::new("life", FlagType::Period, "lifetime");
 
-fn create_token(call: &Call) -> Result<(), Failure> {
-    call.exactly::<0>("token create accepts no arguments")?;
-    let request = message!(pb::TokenCreateRequest { life_seconds: life_seconds(call) });
-    let token = ask(call, async |client| client.token_create(request).await)?.token;
+fn create_token(call: &CommandCall) -> Result<(), CliFailure> {
+    call.exact_arguments::<0>("token create accepts no arguments")?;
+    let request = message!(pb::TokenCreateRequest { life_seconds: lifetime_seconds(call) });
+    let token = call_rpc(call, async |client| client.token_create(request).await)?.token;
     show(call, &token, &json!({ "token": token }))
 }
 
-fn list_tokens(call: &Call) -> Result<(), Failure> {
-    call.exactly::<0>("token list accepts no arguments")?;
-    let tokens = cluster(call)?.0.tokens.into_iter().filter(|token| is_future(token.expires));
-    let rows = Vec::from_iter(tokens.map(|token| [token.id().to_owned(), time(token.expires)]));
+fn list_tokens(call: &CommandCall) -> Result<(), CliFailure> {
+    call.exact_arguments::<0>("token list accepts no arguments")?;
+    let tokens = fetch_cluster(call)?.0.tokens.into_iter().filter(|token| is_future(token.expires));
+    let rows =
+        Vec::from_iter(tokens.map(|token| [token.id().to_owned(), format_time(token.expires)]));
     let (table, json) = tabulate(["ID", "EXPIRES"], &rows);
     show(call, &table, &json)
 }
 
-fn revoke_token(call: &Call) -> Result<(), Failure> {
-    let [named] = call.exactly("token revoke expects one argument <id | token>")?;
-    let hash = text(named)
+fn revoke_token(call: &CommandCall) -> Result<(), CliFailure> {
+    let [id_or_token] = call.exact_arguments("token revoke expects one argument <id | token>")?;
+    let hash = text(id_or_token)
         .parse::<pki::JoinToken>()
-        .map_or_else(|_| text(named).into(), |it| pki::hash(it.secret));
+        .map_or_else(|_| text(id_or_token).into(), |it| pki::hash(it.secret));
     let id = message!(pb::Token { hash: hash }).id().to_owned();
-    ask(call, async |client| {
+    call_rpc(call, async |client| {
         client.token_revoke(message!(RevokeRequest { name: id.clone() })).await
     })?;
     show(call, &format!("Token {id} revoked"), &json!({ "revoked": 1 }))
 }
 
-fn issue(call: &Call) -> Result<(), Failure> {
-    let [user] = call.exactly("cert issue expects one argument <user>")?;
+fn issue(call: &CommandCall) -> Result<(), CliFailure> {
+    let [user] = call.exact_arguments("cert issue expects one argument <user>")?;
     let (user, flags) = (exact_name(user)?, &call.flags);
     let paths = paths(call, user);
-    let (request, key) = prepare(call, user, &paths)?;
-    let issued = ask(call, async |client| {
+    let (request, key) = build_request(call, user, &paths)?;
+    let issued = call_rpc(call, async |client| {
         for role in flags.strings("role").iter().filter(|role| *role != "root") {
             client.role(role).await?;
         }
@@ -119,92 +120,96 @@ fn issue(call: &Call) -> Result<(), Failure> {
         if request.is_renewal || request.is_anonymous {
             client.ca_status(Default::default()).await?;
         }
-        at_voter(&client, async |voter| voter.cert_issue(request.clone()).await).await
+        retry_at_voter(&client, async |voter| voter.cert_issue(request.clone()).await).await
     })?;
-    let (listed, is_new) =
+    let (record, is_new) =
         (issued.certificate.clone().unwrap_or_default(), !issued.certificate_pem.is_empty());
-    let written = write(&paths, &issued, Some(&key).filter(|_| !request.is_renewal));
+    let written = write_files(&paths, &issued, Some(&key).filter(|_| !request.is_renewal));
     if written.is_err() && is_new {
-        let request = message!(RevokeRequest { name: listed.serial.clone() });
-        ask(call, async |client| client.cert_revoke(request).await)?;
+        let request = message!(RevokeRequest { name: record.serial.clone() });
+        call_rpc(call, async |client| client.cert_revoke(request).await)?;
     }
     let has_changed = written?;
-    if listed.is_unconfirmed {
-        let request = message!(pb::CertIssueRequest { confirms: listed.serial.clone() });
-        ask(call, async |client| client.cert_issue(request).await)?;
+    if record.is_unconfirmed {
+        let request = message!(pb::CertIssueRequest { confirms: record.serial.clone() });
+        call_rpc(call, async |client| client.cert_issue(request).await)?;
     }
     // A timer must not grant again what an operator has taken away.
-    if request.is_renewal && (flags.given("prefix") || flags.given("role")) {
+    if request.is_renewal && (flags.is_set("prefix") || flags.is_set("role")) {
         eprintln!("Warning: --renew ignores --prefix and --role; see `etcdctl user grant-role`");
     }
     if !request.is_renewal
         && !request.is_anonymous
-        && ask(call, async |client| grant(call, &client, user).await)?.is_empty()
+        && call_rpc(call, async |client| grant_roles(call, &client, user).await)?.is_empty()
     {
         eprintln!("Warning: the user has no role yet; see `etcdctl user grant-role`");
     }
-    let [authority, key, certificate] = paths.map(|path| path.display().to_string());
+    let [ca_file, key, certificate] = paths.map(|path| path.display().to_string());
     if issued.ca_expires > 0 {
         eprintln!("Warning: its CA expires first; replace that with `etcdctl ca start`");
     }
-    let expires = if issued.ca_expires > 0 { issued.ca_expires } else { listed.expires };
-    let (serial, expires) = (listed.serial, time(expires));
+    let expires = if issued.ca_expires > 0 { issued.ca_expires } else { record.expires };
+    let (serial, expires) = (record.serial, format_time(expires));
     let note = if is_new { "" } else { ", and needs no renewal yet" };
     let simple = format!(
-        "Certificate {serial} is valid until {expires}{note}\nauthority:   {authority}\n\
+        "Certificate {serial} is valid until {expires}{note}\nauthority:   {ca_file}\n\
          certificate: {certificate}\nkey:         {key}"
     );
     let json = json!({
-        "serial": serial, "expires": expires, "cacert": authority, "cert": certificate, "key": key,
+        "serial": serial, "expires": expires, "cacert": ca_file, "cert": certificate, "key": key,
         "changed": has_changed,
     });
     show(call, &simple, &json)
 }
 
 /// The request and its key. A renewal keeps the key, so that no reader finds half a pair.
-fn prepare(
-    call: &Call,
+fn build_request(
+    call: &CommandCall,
     user: &str,
     [_, key, certificate]: &[PathBuf; 3],
-) -> Result<(pb::CertIssueRequest, pki::PrivateKey), Failure> {
+) -> Result<(pb::CertIssueRequest, pki::PrivateKey), CliFailure> {
     let flags = &call.flags;
     if flags.strings("prefix").iter().any(String::is_empty) {
-        return Err(Failure::arguments("an empty --prefix would allow all keys; use --role root"));
+        return Err(CliFailure::bad_arguments(
+            "an empty --prefix would allow all keys; use --role root",
+        ));
     }
     let mut request = message!(pb::CertIssueRequest {
         user: user.to_owned(),
-        life_seconds: life_seconds(call),
+        life_seconds: lifetime_seconds(call),
         is_anonymous: flags.bool("no-common-name"),
         is_renewal: flags.bool("renew")
     });
-    if request.is_anonymous && ["kubeadm", "prefix", "role"].iter().any(|it| flags.given(it)) {
-        return Err(Failure::arguments("a certificate with --no-common-name has no permissions"));
+    if request.is_anonymous && ["kubeadm", "prefix", "role"].iter().any(|it| flags.is_set(it)) {
+        return Err(CliFailure::bad_arguments(
+            "a certificate with --no-common-name has no permissions",
+        ));
     }
     let chain = ParsedCertificate::from_file(certificate);
     request.former_pem = bundle::encode(chain.iter().flatten());
-    let former = chain.map(|mut chain| chain.swap_remove(0));
+    let old_cert = chain.map(|mut chain| chain.swap_remove(0));
     // Different users can have the same file name.
-    let owner = former.as_ref().map(|it| it.names().common_name).unwrap_or_default();
+    let owner = old_cert.as_ref().map(|it| it.names().common_name).unwrap_or_default();
     if !["", user].contains(&&*owner) && !flags.bool("kubeadm") {
         let why = format!("{} belongs to the user {owner:?}", certificate.display());
-        return Err(Failure::arguments(format!("{why}; choose another --dir")));
+        return Err(CliFailure::bad_arguments(format!("{why}; choose another --dir")));
     }
 
     let key = if request.is_renewal {
-        let former = former.map_err(|why| {
-            Failure::arguments(format!("there is nothing to renew: {why}; check --dir"))
+        let old_cert = old_cert.map_err(|why| {
+            CliFailure::bad_arguments(format!("there is nothing to renew: {why}; check --dir"))
         })?;
-        request.is_anonymous = former.names().common_name.is_empty();
-        if !flags.given(LIFE.name) {
-            request.life_seconds = seconds(pki::lifetime_of(&former));
+        request.is_anonymous = old_cert.names().common_name.is_empty();
+        if !flags.is_set(LIFETIME.name) {
+            request.life_seconds = seconds(pki::lifetime_of(&old_cert));
         }
         let mismatch = || {
-            Failure::arguments(format!(
+            CliFailure::bad_arguments(format!(
                 "{} does not match its certificate; omit --renew",
                 key.display()
             ))
         };
-        pki::PrivateKey::for_certificate(&former, &pki::read(key)?).ok_or_else(mismatch)?
+        pki::PrivateKey::for_certificate(&old_cert, &pki::read(key)?).ok_or_else(mismatch)?
     } else {
         pki::PrivateKey::generate()?
     };
@@ -213,8 +218,8 @@ fn prepare(
 }
 
 /// The files for the authority, the key and the certificate.
-fn paths(call: &Call, user: &str) -> [PathBuf; 3] {
-    let (authority, stem) = match call.flags.bool("kubeadm") {
+fn paths(call: &CommandCall, user: &str) -> [PathBuf; 3] {
+    let (ca_file, stem) = match call.flags.bool("kubeadm") {
         true => ("etcd/ca.crt", "apiserver-etcd-client".to_owned()),
         // A prefix keeps a user named `ca` from replacing the files of an authority.
         false => {
@@ -222,49 +227,48 @@ fn paths(call: &Call, user: &str) -> [PathBuf; 3] {
         }
     };
     let directory = Path::new(call.flags.string("dir"));
-    [authority.to_owned(), format!("{stem}.key"), format!("{stem}.crt")]
-        .map(|it| directory.join(it))
+    [ca_file.to_owned(), format!("{stem}.key"), format!("{stem}.crt")].map(|it| directory.join(it))
 }
 
 /// Replaces the files of an earlier certificate, but not those of another cluster. Returns whether
 /// a file has changed.
-fn write(
-    [authority, key_file, certificate]: &[PathBuf; 3],
+fn write_files(
+    [ca_file, key_file, certificate]: &[PathBuf; 3],
     issued: &pb::CertIssueResponse,
     key: Option<&pki::PrivateKey>,
-) -> Result<bool, Failure> {
+) -> Result<bool, CliFailure> {
     let chain = bundle::parse(&issued.certificate_pem);
     if key.is_none() && chain.iter().any(|it| it.validity()[0] > SystemTime::now()) {
-        return Err(Failure::arguments(
+        return Err(CliFailure::bad_arguments(
             "the renewed certificate is not valid yet; check the clocks",
         ));
     }
-    let present = if authority.exists() { pki::read(authority)? } else { String::new() };
+    let existing = if ca_file.exists() { pki::read(ca_file)? } else { String::new() };
     let known = bundle::parse(&[&*issued.authority_pem, &issued.retired_pem].concat());
-    let (shared, foreign): (Vec<_>, Vec<_>) = bundle::parse(&present)
+    let (known_cas, foreign_cas): (Vec<_>, Vec<_>) = bundle::parse(&existing)
         .into_iter()
         .partition(|ca| known.iter().any(|it| it.public_key() == ca.public_key()));
     // Two clusters can have the same root.
     let is_issuer = |ca: &ParsedCertificate| {
         known.iter().any(|it| it.public_key() != ca.public_key() && it.is_signed_by(ca))
     };
-    if !present.is_empty()
-        && (shared.is_empty() || !foreign.is_empty() && shared.iter().all(is_issuer))
+    if !existing.is_empty()
+        && (known_cas.is_empty() || !foreign_cas.is_empty() && known_cas.iter().all(is_issuer))
     {
-        let why = format!("{} has another authority; choose another --dir", authority.display());
-        return Err(Failure::arguments(why));
+        let why = format!("{} has another authority; choose another --dir", ca_file.display());
+        return Err(CliFailure::bad_arguments(why));
     }
-    authority.parent().map_or(Ok(()), pki::make_directory)?;
+    ca_file.parent().map_or(Ok(()), pki::make_directory)?;
     let trusted = bundle::update(
-        &bundle::without_chains(&present, &issued.retired_pem),
+        &bundle::without_chains(&existing, &issued.retired_pem),
         &issued.authority_pem,
         "",
     );
     // In a machine's directory, this file decides who can log in, and the member maintains it.
-    let is_machines =
-        authority.with_file_name(pki::MachineDir::CONFIGURATION).exists() && !present.is_empty();
+    let is_machine_dir =
+        ca_file.with_file_name(pki::MachineDir::CONFIGURATION).exists() && !existing.is_empty();
     let files = [
-        (authority, Some(trusted).filter(|text| *text != present && !is_machines)),
+        (ca_file, Some(trusted).filter(|text| *text != existing && !is_machine_dir)),
         (key_file, key.map(pki::PrivateKey::to_pem)),
         (certificate, Some(issued.certificate_pem.clone()).filter(|text| !text.is_empty())),
     ];
@@ -275,22 +279,26 @@ fn write(
 }
 
 /// A replica cannot sign, so the voters are tried next.
-pub(super) async fn at_voter<T>(
+pub(super) async fn retry_at_voter<T>(
     client: &Client,
-    call: impl AsyncFn(&Client) -> Result<T, Error>,
+    rpc: impl AsyncFn(&Client) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    match call(client).await {
+    match rpc(client).await {
         Err(Error::Refused { code: Code::FailedPrecondition, .. }) => {
             let members = client.members(Consistency::Linearizable).await?.members.into_iter();
             let urls = members.filter(|it| !it.is_learner).flat_map(|voter| voter.client_urls);
-            call(&client.separate(urls.collect())?).await
+            rpc(&client.separate(urls.collect())?).await
         }
         outcome => outcome,
     }
 }
 
 /// Adds the user and its permissions. Returns all its roles.
-async fn grant(call: &Call, client: &Client, user: &str) -> Result<Vec<String>, Error> {
+async fn grant_roles(
+    call: &CommandCall,
+    client: &Client,
+    user: &str,
+) -> Result<Vec<String>, Error> {
     match client.user_add(user, None).await {
         Err(error) if error.reason() != Reason::UserAlreadyExists => return Err(error),
         _ => {}
@@ -303,7 +311,7 @@ async fn grant(call: &Call, client: &Client, user: &str) -> Result<Vec<String>, 
         eprintln!("Granting each of these prefixes: {prefixes:?}");
     }
     for prefix in prefixes {
-        roles.push(prefix_role(client, user, prefix).await?);
+        roles.push(ensure_prefix_role(client, user, prefix).await?);
     }
     for role in roles {
         client.user_grant_role(user, &role).await?;
@@ -313,8 +321,8 @@ async fn grant(call: &Call, client: &Client, user: &str) -> Result<Vec<String>, 
 
 /// A role that allows exactly this prefix, and that is this user's own. An existing role is never
 /// changed, because an operator may have edited it, or granted it to others.
-async fn prefix_role(client: &Client, user: &str, prefix: &str) -> Result<String, Error> {
-    let (held, end) = (client.user(user).await?.roles, client::prefix_end(prefix.as_bytes()));
+async fn ensure_prefix_role(client: &Client, user: &str, prefix: &str) -> Result<String, Error> {
+    let (granted, end) = (client.user(user).await?.roles, client::prefix_end(prefix.as_bytes()));
     let mut role = format!("prefix:{prefix}");
     for attempt in 1_u64.. {
         match client.role_add(&role).await {
@@ -325,7 +333,7 @@ async fn prefix_role(client: &Client, user: &str, prefix: &str) -> Result<String
             }
             Err(error) if error.reason() != Reason::RoleAlreadyExists => return Err(error),
             // The first name belongs to the first user of the prefix.
-            Err(_) if attempt == 1 && !held.contains(&role) => {}
+            Err(_) if attempt == 1 && !granted.contains(&role) => {}
             Err(_) => match &client.role(&role).await?.perm[..] {
                 [it] if it.perm_type() == Access::Readwrite
                     && it.key == prefix
@@ -342,9 +350,9 @@ async fn prefix_role(client: &Client, user: &str, prefix: &str) -> Result<String
     Ok(role)
 }
 
-fn list_certificates(call: &Call) -> Result<(), Failure> {
-    call.exactly::<0>("cert list accepts no arguments")?;
-    let status = ask(call, async |client| client.autopilot_status(Default::default()).await)?;
+fn list_certificates(call: &CommandCall) -> Result<(), CliFailure> {
+    call.exact_arguments::<0>("cert list accepts no arguments")?;
+    let status = call_rpc(call, async |client| client.autopilot_status(Default::default()).await)?;
     let registry = status.registry.unwrap_or_default();
     let in_use = BTreeSet::from_iter(registry.certificates_in_use().map(|it| &it.serial));
     let row = |it: &pb::Certificate| {
@@ -356,19 +364,19 @@ fn list_certificates(call: &Call) -> Result<(), Failure> {
             (false, _) => "expired",
             (true, _) => "valid",
         };
-        Some([it.serial.clone(), it.user.clone(), time(expires), state.to_owned()])
+        Some([it.serial.clone(), it.user.clone(), format_time(expires), state.to_owned()])
     };
     let rows = Vec::from_iter(registry.certificates.iter().filter_map(row));
     let (table, json) = tabulate(["SERIAL", "USER", "EXPIRES", "STATE"], &rows);
     show(call, &table, &json)
 }
 
-fn life_seconds(call: &Call) -> i64 {
-    seconds(call.flags.duration(LIFE.name))
+fn lifetime_seconds(call: &CommandCall) -> i64 {
+    seconds(call.flags.duration(LIFETIME.name))
 }
 
-fn seconds(span: Duration) -> i64 {
-    span.as_secs().try_into().unwrap_or(i64::MAX)
+fn seconds(duration: Duration) -> i64 {
+    duration.as_secs().try_into().unwrap_or(i64::MAX)
 }
 
 fn is_future(seconds: i64) -> bool {

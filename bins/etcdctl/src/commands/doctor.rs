@@ -1,16 +1,18 @@
 //! The command `doctor`. etcd's `etcdctl` does not have it.
 
 use client::{Error, Reason};
-use tools::doctor::{self, Access, Backups, Check, DoctorOptions, Report, Severity};
+use tools::doctor::{
+    self, BackupTargetInfo, Check, ClusterAccess, DoctorOptions, DoctorReport, Severity,
+};
 
-use crate::call::Call;
-use crate::commands::backup::{given_s3_flags, problem, store};
-use crate::failure::{Exit, Failure, write_out};
+use crate::call::CommandCall;
+use crate::commands::backup::{explicit_s3_flags, retention_problem, store};
+use crate::failure::{CliFailure, ExitKind, write_stdout};
 use crate::features::{BACKUP, DOCTOR};
 use crate::flags::{Flag, FlagType};
-use crate::print::Format;
+use crate::print::OutputFormat;
 
-type Run = crate::command::Run<Call>;
+type Run = crate::command::CommandFn<CommandCall>;
 
 pub(crate) static FLAGS: [Flag; 4] = [
     Flag::new("backup", FlagType::String, "directory or bucket whose newest backup is checked"),
@@ -21,105 +23,114 @@ pub(crate) static FLAGS: [Flag; 4] = [
 ];
 
 /// The function of the command, or its replacement in a build that leaves it out.
-pub(crate) const RUN: Run = if DOCTOR.is_on { run } else { |_: &Call| Err(DOCTOR.missing()) };
+pub(crate) const RUN: Run =
+    if DOCTOR.is_enabled { run } else { |_: &CommandCall| Err(DOCTOR.missing()) };
 
-fn run(call: &Call) -> Result<(), Failure> {
-    call.exactly::<0>("doctor accepts no arguments")?;
-    let (mut options, ignored) = (options(call)?, ignored(call)?);
+fn run(call: &CommandCall) -> Result<(), CliFailure> {
+    call.exact_arguments::<0>("doctor accepts no arguments")?;
+    let (mut options, ignored) = (options(call)?, ignored_checks(call)?);
     let settings = call.settings()?;
-    if !matches!(settings.format, Format::Json | Format::Simple) {
-        return Err(Failure::feature("doctor supports the output formats simple and json"));
+    if !matches!(settings.format, OutputFormat::Json | OutputFormat::Simple) {
+        return Err(CliFailure::bad_feature("doctor supports the output formats simple and json"));
     }
-    if call.flags.given("backup") {
-        options.backups = Some(backups(call)?);
+    if call.flags.is_set("backup") {
+        options.backups = Some(inspect_backups(call)?);
     }
-    options.etcdctl_flags = settings.shown_flags();
+    options.etcdctl_flags = settings.connection_flags();
     // The client has not logged in, because a login fails without a quorum, and that is a finding.
-    let mut access = Access::new(call.idle_client()?, settings.tls.clone());
+    let mut access = ClusterAccess::new(call.lazy_client()?, settings.tls.clone());
     if settings.is_command_timeout_set {
         access = access.with_timeout(settings.command_timeout);
     }
     let report = call.wait(doctor::examine(&access, &options))?;
-    let mut report = report.map_err(|error| unlisted(&error))?;
+    let mut report = report.map_err(|error| member_list_failure(&error))?;
     report.findings.retain(|finding| !ignored.contains(&finding.id));
-    let text = if settings.format == Format::Json { as_json(&report) } else { as_text(&report) };
-    write_out((text + "\n").as_bytes())?;
+    let text =
+        if settings.format == OutputFormat::Json { as_json(&report) } else { as_text(&report) };
+    write_stdout((text + "\n").as_bytes())?;
     if report.needs_action() {
-        return Err(Failure::silent(Exit::Error));
+        return Err(CliFailure::silent(ExitKind::Error));
     }
     // Without the status of any member, the absence of findings means nothing.
     let mut members = report.survey.iter().flat_map(|survey| &survey.members);
     match members.any(|member| member.status.is_some()) {
         true => Ok(()),
-        false => Err(Failure::new(Exit::BadConnection, "no member could be examined")),
+        false => Err(CliFailure::new(ExitKind::BadConnection, "no member could be examined")),
     }
 }
 
-fn unlisted(error: &Error) -> Failure {
+fn member_list_failure(error: &Error) -> CliFailure {
     let why = match error.reason() {
         Reason::NotSupportedForLearner => {
             "a learner does not list them; add a voter to --endpoints".to_owned()
         }
-        _ => doctor::in_words(error),
+        _ => doctor::describe_error(error),
     };
-    Failure::new(Exit::BadConnection, format!("the members cannot be listed: {why}"))
+    CliFailure::new(ExitKind::BadConnection, format!("the members cannot be listed: {why}"))
 }
 
-fn options(call: &Call) -> Result<DoctorOptions, Failure> {
+fn options(call: &CommandCall) -> Result<DoctorOptions, CliFailure> {
     let mut options = DoctorOptions::default();
     options.interval = call.flags.duration("interval");
     if options.interval.is_zero() {
-        return Err(Failure::arguments("--interval must be positive"));
+        return Err(CliFailure::bad_arguments("--interval must be positive"));
     }
     for threshold in call.flags.strings("threshold") {
         let Some((name, value)) = threshold.split_once('=') else {
-            return Err(Failure::arguments(format!("--threshold {threshold:?} is not NAME=VALUE")));
+            return Err(CliFailure::bad_arguments(format!(
+                "--threshold {threshold:?} is not NAME=VALUE"
+            )));
         };
         options
             .thresholds
             .set(name, value)
-            .map_err(|error| Failure::arguments(error.to_string()))?;
+            .map_err(|error| CliFailure::bad_arguments(error.to_string()))?;
     }
     Ok(options)
 }
 
-fn ignored(call: &Call) -> Result<Vec<Check>, Failure> {
+fn ignored_checks(call: &CommandCall) -> Result<Vec<Check>, CliFailure> {
     let check = |id: &String| {
         let known = Check::ALL.iter().copied().find(|check| check.id() == id.as_str());
-        known.ok_or_else(|| Failure::arguments(format!("--ignore: no finding has the ID {id:?}")))
+        known.ok_or_else(|| {
+            CliFailure::bad_arguments(format!("--ignore: no finding has the ID {id:?}"))
+        })
     };
     call.flags.strings("ignore").iter().map(check).collect()
 }
 
-fn backups(call: &Call) -> Result<Backups, Failure> {
-    if !BACKUP.is_on {
+fn inspect_backups(call: &CommandCall) -> Result<BackupTargetInfo, CliFailure> {
+    if !BACKUP.is_enabled {
         return Err(BACKUP.missing());
     }
     let target = call.flags.string("backup");
     let store = store(call, target.as_bytes())?;
     let mut backups = match call.wait(backup::newest_complete(&store))? {
-        Ok(newest) => Backups::new(target.to_owned(), Ok(newest.time.into()))
-            .of_cluster(newest.cluster_id())
-            .of_timeline(newest.timeline()),
-        Err(error) => Backups::new(target.to_owned(), Err(tools::QueryError::other(error))),
+        Ok(newest) => BackupTargetInfo::new(target.to_owned(), Ok(newest.time.into()))
+            .with_cluster_id(newest.cluster_id())
+            .with_timeline(newest.timeline()),
+        Err(error) => {
+            BackupTargetInfo::new(target.to_owned(), Err(tools::QueryError::other(error)))
+        }
     };
     let overview = call.wait(backup::overview(&store))?.map_err(|error| error.to_string());
     let newest = overview.iter().flat_map(backup::StoreOverview::newest);
     backups.revision = newest.clone().map(|newest| newest.revision).fold(0, i64::max);
     let encryption = newest.flat_map(|newest| backup::encryption_flags(newest.recipients()));
-    backups.save_flags = encryption.chain(given_s3_flags(call)).collect();
-    backups.problem =
-        overview.map(|overview| problem(call, target, &overview)).map_err(tools::QueryError::other);
+    backups.save_flags = encryption.chain(explicit_s3_flags(call)).collect();
+    backups.problem = overview
+        .map(|overview| retention_problem(call, target, &overview))
+        .map_err(tools::QueryError::other);
     Ok(backups)
 }
 
-fn as_json(report: &Report) -> String {
+fn as_json(report: &DoctorReport) -> String {
     let mut json = serde_json::json!(report);
     json["actionNeeded"] = report.needs_action().into();
     json.to_string()
 }
 
-fn as_text(report: &Report) -> String {
+fn as_text(report: &DoctorReport) -> String {
     let mut lines = Vec::new();
     for finding in &report.findings {
         lines.push(format!("{}: {} [{}]", finding.severity, finding.summary, finding.id));

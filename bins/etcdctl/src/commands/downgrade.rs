@@ -2,33 +2,35 @@
 
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 
-use crate::call::Call;
+use crate::call::CommandCall;
 use crate::commands::text;
-use crate::failure::Failure;
-use crate::print::Answer;
+use crate::failure::CliFailure;
+use crate::print::Printable;
 
-pub(crate) fn validate(call: &Call) -> Result<(), Failure> {
+pub(crate) fn validate(call: &CommandCall) -> Result<(), CliFailure> {
     send(call, DowngradeAction::Validate, target(call)?)
 }
 
-pub(crate) fn enable(call: &Call) -> Result<(), Failure> {
+pub(crate) fn enable(call: &CommandCall) -> Result<(), CliFailure> {
     send(call, DowngradeAction::Enable, target(call)?)
 }
 
-pub(crate) fn cancel(call: &Call) -> Result<(), Failure> {
+pub(crate) fn cancel(call: &CommandCall) -> Result<(), CliFailure> {
     send(call, DowngradeAction::Cancel, String::new())
 }
 
-fn target(call: &Call) -> Result<String, Failure> {
+fn target(call: &CommandCall) -> Result<String, CliFailure> {
     match call.arguments() {
-        [] => Err(Failure::arguments("TARGET_VERSION not provided")),
-        [target] if target.is_empty() => Err(Failure::arguments("target version not provided")),
+        [] => Err(CliFailure::bad_arguments("TARGET_VERSION not provided")),
+        [target] if target.is_empty() => {
+            Err(CliFailure::bad_arguments("target version not provided"))
+        }
         [target] => Ok(text(target).into_owned()),
-        _ => Err(Failure::arguments("too many arguments")),
+        _ => Err(CliFailure::bad_arguments("too many arguments")),
     }
 }
 
-fn send(call: &Call, action: DowngradeAction, version: String) -> Result<(), Failure> {
-    let response = call.answer(call.client()?.downgrade(action, version))?;
-    call.show(Answer::Downgrade(&response, &action.as_str_name().to_lowercase()))
+fn send(call: &CommandCall, action: DowngradeAction, version: String) -> Result<(), CliFailure> {
+    let response = call.request(call.client()?.downgrade(action, version))?;
+    call.show(Printable::Downgrade(&response, &action.as_str_name().to_lowercase()))
 }

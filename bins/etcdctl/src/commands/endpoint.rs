@@ -8,10 +8,10 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tools::probe;
 
-use crate::call::{Call, log_cause};
-use crate::failure::{Exit, Failure};
+use crate::call::{CommandCall, log_timeout_cause};
+use crate::failure::{CliFailure, ExitKind};
 use crate::flags::{Flag, FlagType};
-use crate::print::{Answer, Format, Health, alarm_word};
+use crate::print::{EndpointHealth, OutputFormat, Printable, alarm_name};
 
 pub(crate) static CLUSTER_FLAG: [Flag; 1] = [Flag::new(
     "cluster",
@@ -41,11 +41,11 @@ pub(crate) static STATUS_FLAGS: [Flag; 1] = [Flag::new(
 /// The key that the health check reads. It need not exist.
 const HEALTH_KEY: &str = "health";
 
-pub(crate) fn status(call: &Call) -> Result<(), Failure> {
+pub(crate) fn status(call: &CommandCall) -> Result<(), CliFailure> {
     let mut statuses = Vec::new();
     let mut failed = false;
     for endpoint in endpoints(call)? {
-        match call.outcome(call.client_at(&endpoint)?.status())? {
+        match call.try_request(call.client_at(&endpoint)?.status())? {
             Ok(status) => statuses.push((endpoint, status)),
             Err(error) => {
                 eprintln!("Failed to get the status of endpoint {endpoint} ({error})");
@@ -53,21 +53,22 @@ pub(crate) fn status(call: &Call) -> Result<(), Failure> {
             }
         }
     }
-    call.show(Answer::Statuses(&statuses))?;
+    call.show(Printable::Statuses(&statuses))?;
     // Scripts read the other formats, often together with standard error.
-    if call.flags.bool("release") || call.settings()?.format == Format::Table {
+    if call.flags.bool("release") || call.settings()?.format == OutputFormat::Table {
         let endpoints: Vec<&str> = statuses.iter().map(|(endpoint, _)| endpoint.as_str()).collect();
         show_releases(call, &endpoints)?;
     }
-    if failed { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
+    if failed { Err(CliFailure::silent(ExitKind::Error)) } else { Ok(()) }
 }
 
 /// Prints a line for each member that names its release. With `--release`, each other member has a
 /// line with the reason.
-fn show_releases(call: &Call, endpoints: &[&str]) -> Result<(), Failure> {
+fn show_releases(call: &CommandCall, endpoints: &[&str]) -> Result<(), CliFailure> {
     let settings = call.settings()?;
-    let ask = |endpoint| probe::release(endpoint, settings.tls.as_ref(), settings.dial_timeout);
-    let releases = call.wait(join_all(endpoints.iter().copied().map(ask)))?;
+    let fetch_release =
+        |endpoint| probe::release(endpoint, settings.tls.as_ref(), settings.dial_timeout);
+    let releases = call.wait(join_all(endpoints.iter().copied().map(fetch_release)))?;
     for (endpoint, release) in endpoints.iter().zip(releases) {
         match release {
             Ok(Some(release)) => eprintln!("{endpoint} runs etcdd {release}"),
@@ -79,59 +80,59 @@ fn show_releases(call: &Call, endpoints: &[&str]) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(crate) fn hashkv(call: &Call) -> Result<(), Failure> {
+pub(crate) fn hashkv(call: &CommandCall) -> Result<(), CliFailure> {
     let mut hashes = Vec::new();
     let mut failure = None;
     for endpoint in endpoints(call)? {
         let (client, revision) = (call.client_at(&endpoint)?, call.flags.int("rev"));
         let hashed = if call.flags.bool("cached") {
-            call.outcome(client.cached_hash(revision))
+            call.try_request(client.cached_hash(revision))
         } else {
-            call.outcome(client.hash_kv(revision))
+            call.try_request(client.hash_kv(revision))
         };
         match hashed? {
             Ok(hash) => hashes.push((endpoint, hash)),
             Err(error) => {
                 eprintln!("Failed to get the hash of endpoint {endpoint} ({error})");
-                failure = Some(Failure::from(error));
+                failure = Some(CliFailure::from(error));
             }
         }
     }
-    call.show(Answer::Hashes(&hashes))?;
+    call.show(Printable::Hashes(&hashes))?;
     failure.map_or(Ok(()), Err)
 }
 
 /// Asks all endpoints at the same time, so that an unreachable endpoint does not delay the others.
-pub(crate) fn health(call: &Call) -> Result<(), Failure> {
-    let examined = FuturesUnordered::new();
+pub(crate) fn health(call: &CommandCall) -> Result<(), CliFailure> {
+    let checks = FuturesUnordered::new();
     for endpoint in endpoints(call)? {
         // An endpoint at which the client cannot log in is unhealthy.
-        let client = call.idle_client_at(&endpoint)?;
-        examined.push(async move {
-            let mut begun = Instant::now();
-            let error = match client.log_in().await.inspect_err(log_cause) {
+        let client = call.lazy_client_at(&endpoint)?;
+        checks.push(async move {
+            let mut started = Instant::now();
+            let error = match client.log_in().await.inspect_err(log_timeout_cause) {
                 Ok(()) => {
                     // The time shows how fast the member answers, and not how fast it logs in.
-                    begun = Instant::now();
-                    examine(&client).await.err()
+                    started = Instant::now();
+                    check_health(&client).await.err()
                 }
                 Err(error) => Some(error.to_string()),
             };
-            Health { endpoint, took: begun.elapsed(), error }
+            EndpointHealth { endpoint, took: started.elapsed(), error }
         });
     }
-    let healths: Vec<Health> = call.wait(examined.collect())?;
-    call.show(Answer::Health(&healths))?;
+    let healths: Vec<EndpointHealth> = call.wait(checks.collect())?;
+    call.show(Printable::EndpointHealth(&healths))?;
     if healths.iter().any(|health| health.error.is_some()) {
-        return Err(Failure::new(Exit::Error, "unhealthy cluster"));
+        return Err(CliFailure::new(ExitKind::Error, "unhealthy cluster"));
     }
     Ok(())
 }
 
 /// A member is healthy if it serves a linearizable read and no alarm is active. A read that is
 /// rejected for lack of permission counts as answered.
-async fn examine(client: &Client) -> Result<(), String> {
-    match client.get(Get::new(HEALTH_KEY)).await.inspect_err(log_cause) {
+async fn check_health(client: &Client) -> Result<(), String> {
+    match client.get(Get::new(HEALTH_KEY)).await.inspect_err(log_timeout_cause) {
         Err(error) if error.reason() != Reason::PermissionDenied => return Err(error.to_string()),
         Ok(_) | Err(_) => {}
     }
@@ -140,19 +141,19 @@ async fn examine(client: &Client) -> Result<(), String> {
     if alarms.is_empty() {
         return Ok(());
     }
-    let words = alarms.iter().map(|alarm| format!("{} ", alarm_word(alarm.alarm)));
+    let words = alarms.iter().map(|alarm| format!("{} ", alarm_name(alarm.alarm)));
     Err(format!("Active Alarm(s): {}", words.collect::<String>()))
 }
 
 /// The endpoints of `--endpoints`, or with `--cluster` the client URLs of all members.
-pub(crate) fn endpoints(call: &Call) -> Result<Vec<String>, Failure> {
+pub(crate) fn endpoints(call: &CommandCall) -> Result<Vec<String>, CliFailure> {
     if !call.flags.bool("cluster") {
         return Ok(call.settings()?.endpoints.clone());
     }
-    let members = call.outcome(call.client()?.members(Consistency::Linearizable))?;
+    let members = call.try_request(call.client()?.members(Consistency::Linearizable))?;
     let members = members.map_err(|error| {
         let what = "failed to fetch endpoints from etcd cluster member list";
-        Failure::new(Exit::Error, format!("{what}: {error}"))
+        CliFailure::new(ExitKind::Error, format!("{what}: {error}"))
     })?;
     Ok(members.members.into_iter().flat_map(|member| member.client_urls).collect())
 }

@@ -5,14 +5,14 @@ use std::thread;
 use std::time::Duration;
 
 use client::{Compaction, Delete, Get, Keys, Order, Put, SortBy};
-use go::{Base, parse_int, quote};
+use go::{NumberBase, parse_int, quote};
 
-use crate::call::Call;
+use crate::call::CommandCall;
 use crate::commands::text;
 use crate::commands::times::{self, TimeFlag};
-use crate::failure::{Exit, Failure, write_out};
-use crate::flags::{Flag, FlagType, Parsed};
-use crate::print::{Answer, Format, Show};
+use crate::failure::{CliFailure, ExitKind, write_stdout};
+use crate::flags::{Flag, FlagType, ParsedArgs};
+use crate::print::{OutputFormat, Printable, RangeOutput};
 
 pub(crate) static COMPACTION_FLAGS: [Flag; 1] = [Flag::new(
     "physical",
@@ -87,80 +87,81 @@ pub(crate) static DEL_FLAGS: [Flag; 4] = [
 /// How long `del` waits before it deletes a range, so that the user can cancel the command.
 const CANCEL_DELAY: Duration = Duration::from_secs(2);
 
-pub(crate) fn get(call: &Call) -> Result<(), Failure> {
+pub(crate) fn get(call: &CommandCall) -> Result<(), CliFailure> {
     let flags = &call.flags;
-    let (get, time) = (get_of(flags)?, TimeFlag::read(call, "")?);
+    let (get, time) = (parse_get(flags)?, TimeFlag::read(call, "")?);
     let format = call.settings()?.format;
-    if flags.bool("count-only") && format != Format::Fields {
-        return Err(Failure::arguments("--count-only is only for `--write-out=fields`"));
+    if flags.bool("count-only") && format != OutputFormat::Fields {
+        return Err(CliFailure::bad_arguments("--count-only is only for `--write-out=fields`"));
     }
-    if flags.bool("print-value-only") && format != Format::Simple {
-        return Err(Failure::arguments("print-value-only is only for `--write-out=simple`"));
+    if flags.bool("print-value-only") && format != OutputFormat::Simple {
+        return Err(CliFailure::bad_arguments("print-value-only is only for `--write-out=simple`"));
     }
     let (client, revision) = times::open(call, call.settings()?, flags.int("rev").max(0), time)?;
     let get = get.revision(revision);
     let response = if flags.bool("stream") {
-        call.answer(async { client.get_stream(get).await?.collect().await })?
+        call.request(async { client.get_stream(get).await?.collect().await })?
     } else {
-        call.answer(client.get(get))?
+        call.request(client.get(get))?
     };
-    let show = if flags.bool("print-value-only") { Show::Values } else { Show::Pairs };
-    call.show(Answer::Get(&response, show))
+    let show =
+        if flags.bool("print-value-only") { RangeOutput::Values } else { RangeOutput::Pairs };
+    call.show(Printable::Get(&response, show))
 }
 
-pub(crate) fn put(call: &Call) -> Result<(), Failure> {
+pub(crate) fn put(call: &CommandCall) -> Result<(), CliFailure> {
     let mut input = Vec::new();
     if call.arguments().len() == 1 && !call.flags.bool("ignore-value") {
         std::io::stdin()
             .read_to_end(&mut input)
-            .map_err(|error| Failure::new(Exit::Io, error.to_string()))?;
+            .map_err(|error| CliFailure::new(ExitKind::Io, error.to_string()))?;
     }
-    let put = put_of(&call.flags, &input)?;
-    let response = call.answer(call.client()?.put(put))?;
-    call.show(Answer::Put(&response))
+    let put = parse_put(&call.flags, &input)?;
+    let response = call.request(call.client()?.put(put))?;
+    call.show(Printable::Put(&response))
 }
 
-pub(crate) fn del(call: &Call) -> Result<(), Failure> {
-    let delete = delete_of(&call.flags)?;
-    let response = call.answer(call.client()?.delete(delete))?;
-    call.show(Answer::Delete(&response))
+pub(crate) fn del(call: &CommandCall) -> Result<(), CliFailure> {
+    let delete = parse_delete(&call.flags)?;
+    let response = call.request(call.client()?.delete(delete))?;
+    call.show(Printable::Delete(&response))
 }
 
-pub(crate) fn compaction(call: &Call) -> Result<(), Failure> {
-    let [revision] = call.exactly("compaction command needs 1 argument")?;
-    let revision = parse_int(&text(revision), Base::Ten)
-        .map_err(|error| Failure::new(Exit::Error, error.to_string()))?;
+pub(crate) fn compaction(call: &CommandCall) -> Result<(), CliFailure> {
+    let [revision] = call.exact_arguments("compaction command needs 1 argument")?;
+    let revision = parse_int(&text(revision), NumberBase::Ten)
+        .map_err(|error| CliFailure::new(ExitKind::Error, error.to_string()))?;
     let compaction = match call.flags.bool("physical") {
         true => Compaction::Physical,
         false => Compaction::Logical,
     };
-    call.answer(call.client()?.compact(revision, compaction))?;
-    write_out(format!("compacted revision {revision}\n").as_bytes())
+    call.request(call.client()?.compact(revision, compaction))?;
+    write_stdout(format!("compacted revision {revision}\n").as_bytes())
 }
 
 /// The read that the flags and arguments of `get` describe.
-pub(crate) fn get_of(flags: &Parsed) -> Result<Get, Failure> {
+pub(crate) fn parse_get(flags: &ParsedArgs) -> Result<Get, CliFailure> {
     let Some(key) = flags.arguments.first() else {
-        return Err(Failure::arguments(
+        return Err(CliFailure::bad_arguments(
             "get command needs one argument as key and an optional argument as range_end",
         ));
     };
     if flags.bool("prefix") && flags.bool("from-key") {
-        return Err(both("--prefix", "--from-key"));
+        return Err(conflicting_flags("--prefix", "--from-key"));
     }
     if flags.bool("keys-only") && flags.bool("count-only") {
-        return Err(both("--keys-only", "--count-only"));
+        return Err(conflicting_flags("--keys-only", "--count-only"));
     }
-    let mut get = Get::new(keys_of(flags, key)?);
+    let mut get = Get::new(parse_keys(flags, key)?);
     match flags.string("consistency") {
         "l" => {}
         "s" => get = get.serializable(),
         other => {
             let message = format!("unknown consistency flag {}", quote(other.as_bytes()));
-            return Err(Failure::feature(message));
+            return Err(CliFailure::bad_feature(message));
         }
     }
-    get = match sorting(flags)? {
+    get = match parse_sort(flags)? {
         // Members refuse to stream a range that names an order.
         (by, None) if flags.bool("stream") => get.sorted_by(by),
         (by, order) => get.sorted(by, order.unwrap_or(Order::Ascending)),
@@ -177,7 +178,7 @@ pub(crate) fn get_of(flags: &Parsed) -> Result<Get, Failure> {
             (flags.int(&format!("min-{name}-rev")), flags.int(&format!("max-{name}-rev")));
         if max > 0 && min > max {
             let message = format!("getMin{what}Rev(={min}) > getMax{what}Rev(={max})");
-            return Err(Failure::feature(message));
+            return Err(CliFailure::bad_feature(message));
         }
         Ok((min, max))
     };
@@ -195,26 +196,29 @@ pub(crate) fn get_of(flags: &Parsed) -> Result<Get, Failure> {
 
 /// The write that the flags and arguments of `put` describe. `input` is the value if the arguments
 /// contain none.
-pub(crate) fn put_of(flags: &Parsed, input: &[u8]) -> Result<Put, Failure> {
-    let needed =
-        || Failure::arguments("put command needs 1 argument and input from stdin or 2 arguments");
-    let key = flags.arguments.first().ok_or_else(needed)?;
+pub(crate) fn parse_put(flags: &ParsedArgs, input: &[u8]) -> Result<Put, CliFailure> {
+    let missing_argument = || {
+        CliFailure::bad_arguments(
+            "put command needs 1 argument and input from stdin or 2 arguments",
+        )
+    };
+    let key = flags.arguments.first().ok_or_else(missing_argument)?;
     let mut put = if flags.bool("ignore-value") {
         if flags.arguments.len() > 1 {
             let message = "put command needs only 1 argument when 'ignore-value' is set";
-            return Err(Failure::arguments(message));
+            return Err(CliFailure::bad_arguments(message));
         }
         Put::touch(key.clone())
     } else {
         let value = match flags.arguments.get(1) {
             Some(value) => value,
-            None if input.is_empty() => return Err(needed()),
+            None if input.is_empty() => return Err(missing_argument()),
             None => input,
         };
         Put::new(key.clone(), value.to_vec())
     };
-    let lease = parse_int(flags.string("lease"), Base::Sixteen).map_err(|error| {
-        Failure::arguments(format!("bad lease ID ({error}), expecting ID in Hex"))
+    let lease = parse_int(flags.string("lease"), NumberBase::Sixteen).map_err(|error| {
+        CliFailure::bad_arguments(format!("bad lease ID ({error}), expecting ID in Hex"))
     })?;
     if lease != 0 {
         put = put.lease(lease);
@@ -230,16 +234,16 @@ pub(crate) fn put_of(flags: &Parsed, input: &[u8]) -> Result<Put, Failure> {
 
 /// The deletion that the flags and arguments of `del` describe. Prints a warning and waits for
 /// [`CANCEL_DELAY`] if they name a range and `--range` is not set.
-pub(crate) fn delete_of(flags: &Parsed) -> Result<Delete, Failure> {
+pub(crate) fn parse_delete(flags: &ParsedArgs) -> Result<Delete, CliFailure> {
     let ([key] | [key, _]) = &flags.arguments[..] else {
-        return Err(Failure::arguments(
+        return Err(CliFailure::bad_arguments(
             "del command needs one argument as key and an optional argument as range_end",
         ));
     };
     if flags.bool("prefix") && flags.bool("from-key") {
-        return Err(both("--prefix", "--from-key"));
+        return Err(conflicting_flags("--prefix", "--from-key"));
     }
-    let keys = keys_of(flags, key)?;
+    let keys = parse_keys(flags, key)?;
     if let Some(end) = flags.arguments.get(1)
         && !flags.bool("range")
     {
@@ -256,12 +260,12 @@ pub(crate) fn delete_of(flags: &Parsed) -> Result<Delete, Failure> {
     Ok(if flags.bool("prev-kv") { delete.with_previous() } else { delete })
 }
 
-fn keys_of(flags: &Parsed, key: &[u8]) -> Result<Keys, Failure> {
+fn parse_keys(flags: &ParsedArgs, key: &[u8]) -> Result<Keys, CliFailure> {
     let key = key.to_vec();
     let end = flags.arguments.get(1);
-    let open = flags.bool("prefix") || flags.bool("from-key");
+    let is_open_ended = flags.bool("prefix") || flags.bool("from-key");
     match end {
-        Some(_) if open => Err(Failure::arguments(
+        Some(_) if is_open_ended => Err(CliFailure::bad_arguments(
             "too many arguments, only accept one argument when `--prefix` or `--from-key` is set",
         )),
         Some(end) => Ok(Keys::range(key, end.clone())),
@@ -271,27 +275,27 @@ fn keys_of(flags: &Parsed, key: &[u8]) -> Result<Keys, Failure> {
     }
 }
 
-fn both(a: &str, b: &str) -> Failure {
+fn conflicting_flags(a: &str, b: &str) -> CliFailure {
     let message = format!("`{a}` and `{b}` cannot be set at the same time, choose one");
-    Failure::arguments(message)
+    CliFailure::bad_arguments(message)
 }
 
 /// The field by which the results are sorted, and the order if `--order` names one.
-fn sorting(flags: &Parsed) -> Result<(SortBy, Option<Order>), Failure> {
+fn parse_sort(flags: &ParsedArgs) -> Result<(SortBy, Option<Order>), CliFailure> {
     let (by, order) = (flags.string("sort-by"), flags.string("order"));
-    let order_read = match &*order.to_ascii_uppercase() {
+    let sort_order = match &*order.to_ascii_uppercase() {
         "" => None,
         "ASCEND" => Some(Order::Ascending),
         "DESCEND" => Some(Order::Descending),
-        _ => return Err(Failure::feature(format!("bad sort order {order}"))),
+        _ => return Err(CliFailure::bad_feature(format!("bad sort order {order}"))),
     };
-    let by_read = match &*by.to_ascii_uppercase() {
+    let sort_by = match &*by.to_ascii_uppercase() {
         "CREATE" => SortBy::Create,
         "KEY" | "" => SortBy::Key,
         "MODIFY" => SortBy::Mod,
         "VALUE" => SortBy::Value,
         "VERSION" => SortBy::Version,
-        _ => return Err(Failure::feature(format!("bad sort target {by}"))),
+        _ => return Err(CliFailure::bad_feature(format!("bad sort target {by}"))),
     };
-    Ok((by_read, order_read))
+    Ok((sort_by, sort_order))
 }

@@ -6,13 +6,13 @@ use prost::Message;
 use proto::limits::{LimitChange, LimitList, NAME_BYTES_MAX, PrefixQuota, UserLimit};
 use tools::inspect::Cell;
 
-use super::report::Report;
-use crate::call::Call;
-use crate::failure::{Failure, write_out};
+use super::report::RowPrinter;
+use crate::call::CommandCall;
+use crate::failure::{CliFailure, write_stdout};
 use crate::flags::{Flag, FlagType};
-use crate::print::Format;
+use crate::print::OutputFormat;
 
-type Command = crate::command::Command<Call>;
+type Command = crate::command::CliCommand<CommandCall>;
 
 pub(crate) static QUOTA_COMMANDS: [Command; 3] = [
     Command::new("delete", "<prefix>", "Deletes a quota. The keys stay.", delete_quota)
@@ -63,11 +63,11 @@ static LIMIT_FLAGS: [Flag; 2] = [
     Flag::new("watchers", FlagType::Int, "maximum watchers on each member"),
 ];
 
-fn set_quota(call: &Call) -> Result<(), Failure> {
+fn set_quota(call: &CommandCall) -> Result<(), CliFailure> {
     let prefix = prefix(call, "set")?;
-    let (bytes, keys) = (size(call, "bytes")?, count(call, "keys", 0)?);
+    let (bytes, keys) = (size_flag(call, "bytes")?, count_flag(call, "keys", 0)?);
     if bytes.or(keys).is_none() {
-        return Err(Failure::arguments("quota set needs --bytes or --keys"));
+        return Err(CliFailure::bad_arguments("quota set needs --bytes or --keys"));
     }
     let before = limits_before(call, [bytes, keys])?.quotas;
     let mut list =
@@ -80,22 +80,25 @@ fn set_quota(call: &Call) -> Result<(), Failure> {
     show_quotas(call, list)
 }
 
-fn list_quotas(call: &Call) -> Result<(), Failure> {
-    call.exactly::<0>("quota list accepts no arguments")?;
-    show_quotas(call, call.answer(call.client()?.limits())?)
+fn list_quotas(call: &CommandCall) -> Result<(), CliFailure> {
+    call.exact_arguments::<0>("quota list accepts no arguments")?;
+    show_quotas(call, call.request(call.client()?.limits())?)
 }
 
-fn delete_quota(call: &Call) -> Result<(), Failure> {
+fn delete_quota(call: &CommandCall) -> Result<(), CliFailure> {
     let prefix = prefix(call, "delete")?;
     send(call, &LimitChange::DeleteQuota(prefix.clone()))?;
     show_deleted(call, "Quota", "prefix", &prefix)
 }
 
-fn set_limit(call: &Call) -> Result<(), Failure> {
+fn set_limit(call: &CommandCall) -> Result<(), CliFailure> {
     let user = user(call, "set")?;
-    let (rate, watchers) = (count(call, "requests-per-second", 1)?, count(call, "watchers", 0)?);
+    let (rate, watchers) =
+        (count_flag(call, "requests-per-second", 1)?, count_flag(call, "watchers", 0)?);
     if rate.or(watchers).is_none() {
-        return Err(Failure::arguments("limit set needs --requests-per-second or --watchers"));
+        return Err(CliFailure::bad_arguments(
+            "limit set needs --requests-per-second or --watchers",
+        ));
     }
     let before = limits_before(call, [rate, watchers])?.users;
     let mut list = send(call, &LimitChange::SetUserLimit(UserLimit::new(user, rate, watchers)))?;
@@ -107,21 +110,21 @@ fn set_limit(call: &Call) -> Result<(), Failure> {
     show_limits(call, list)
 }
 
-fn list_limits(call: &Call) -> Result<(), Failure> {
-    call.exactly::<0>("limit list accepts no arguments")?;
-    show_limits(call, call.answer(call.client()?.limits())?)
+fn list_limits(call: &CommandCall) -> Result<(), CliFailure> {
+    call.exact_arguments::<0>("limit list accepts no arguments")?;
+    show_limits(call, call.request(call.client()?.limits())?)
 }
 
-fn delete_limit(call: &Call) -> Result<(), Failure> {
+fn delete_limit(call: &CommandCall) -> Result<(), CliFailure> {
     let user = user(call, "delete")?;
     send(call, &LimitChange::DeleteUserLimit(user.to_owned()))?;
     show_deleted(call, "Limits", "user", user.as_bytes())
 }
 
 /// Reads the current limits, unless `set` has both values and so cannot remove one.
-fn limits_before(call: &Call, values: [Option<u64>; 2]) -> Result<LimitList, Failure> {
+fn limits_before(call: &CommandCall, values: [Option<u64>; 2]) -> Result<LimitList, CliFailure> {
     if values.contains(&None) {
-        call.answer(call.client()?.limits())
+        call.request(call.client()?.limits())
     } else {
         Ok(LimitList::default())
     }
@@ -136,55 +139,62 @@ fn warn_if_removed(flag: &str, before: Option<u64>, after: Option<u64>) {
     }
 }
 
-fn send(call: &Call, change: &LimitChange) -> Result<LimitList, Failure> {
-    call.answer(call.client()?.change_limit(change))
+fn send(call: &CommandCall, change: &LimitChange) -> Result<LimitList, CliFailure> {
+    call.request(call.client()?.change_limit(change))
 }
 
-fn prefix(call: &Call, command: &str) -> Result<Bytes, Failure> {
-    let [prefix] = call.exactly::<1>(&format!("quota {command} needs one argument <prefix>"))?;
+fn prefix(call: &CommandCall, command: &str) -> Result<Bytes, CliFailure> {
+    let [prefix] =
+        call.exact_arguments::<1>(&format!("quota {command} needs one argument <prefix>"))?;
     if prefix.len() > NAME_BYTES_MAX {
         let why = format!("the prefix has {} bytes; the most is {NAME_BYTES_MAX}", prefix.len());
-        return Err(Failure::arguments(why));
+        return Err(CliFailure::bad_arguments(why));
     }
     Ok(Bytes::copy_from_slice(prefix))
 }
 
-fn user<'a>(call: &'a Call, command: &str) -> Result<&'a str, Failure> {
-    let [name] = call.exactly::<1>(&format!("limit {command} needs one argument <user>"))?;
+fn user<'a>(call: &'a CommandCall, command: &str) -> Result<&'a str, CliFailure> {
+    let [name] =
+        call.exact_arguments::<1>(&format!("limit {command} needs one argument <user>"))?;
     let name = str::from_utf8(name).ok().filter(|name| (1..=NAME_BYTES_MAX).contains(&name.len()));
     name.ok_or_else(|| {
-        Failure::arguments(format!("the user's name must be 1 to {NAME_BYTES_MAX} bytes of UTF-8"))
+        CliFailure::bad_arguments(format!(
+            "the user's name must be 1 to {NAME_BYTES_MAX} bytes of UTF-8"
+        ))
     })
 }
 
 /// The value of a flag with a size, if the flag is given.
-fn size(call: &Call, flag: &str) -> Result<Option<u64>, Failure> {
+fn size_flag(call: &CommandCall, flag: &str) -> Result<Option<u64>, CliFailure> {
     let text = call.flags.string(flag);
     let invalid = || {
         let text = quote(text.as_bytes());
-        Failure::arguments(format!("--{flag}: {text} is not a size such as 4096, 10MiB or 2GB"))
+        CliFailure::bad_arguments(format!(
+            "--{flag}: {text} is not a size such as 4096, 10MiB or 2GB"
+        ))
     };
-    call.flags.given(flag).then(|| parse_size(text).ok_or_else(invalid)).transpose()
+    call.flags.is_set(flag).then(|| parse_size(text).ok_or_else(invalid)).transpose()
 }
 
 /// The value of a flag with a number, if the flag is given.
-fn count(call: &Call, flag: &str, least: u64) -> Result<Option<u64>, Failure> {
-    let value = u64::try_from(call.flags.int(flag)).ok().filter(|value| *value >= least);
-    let invalid =
-        || Failure::arguments(format!("--{flag} must be at least {least}; omit it for no limit"));
-    call.flags.given(flag).then(|| value.ok_or_else(invalid)).transpose()
+fn count_flag(call: &CommandCall, flag: &str, min: u64) -> Result<Option<u64>, CliFailure> {
+    let value = u64::try_from(call.flags.int(flag)).ok().filter(|value| *value >= min);
+    let invalid = || {
+        CliFailure::bad_arguments(format!("--{flag} must be at least {min}; omit it for no limit"))
+    };
+    call.flags.is_set(flag).then(|| value.ok_or_else(invalid)).transpose()
 }
 
-fn show_quotas(call: &Call, mut list: LimitList) -> Result<(), Failure> {
-    if call.printer()?.format == Format::Protobuf {
+fn show_quotas(call: &CommandCall, mut list: LimitList) -> Result<(), CliFailure> {
+    if call.printer()?.format == OutputFormat::Protobuf {
         list.users.clear();
-        return write_out(&list.encode_to_vec());
+        return write_stdout(&list.encode_to_vec());
     }
-    let mut report = Report::new(call, ["prefix", "bytes", "bytes_max", "keys", "keys_max"])?;
+    let mut report = RowPrinter::new(call, ["prefix", "bytes", "bytes_max", "keys", "keys_max"])?;
     for PrefixQuota { prefix, bytes, bytes_max, keys, keys_max, .. } in list.quotas {
         let line = format!(
             "\"{}\": bytes {} of {}, keys {keys} of {}",
-            report.key(&prefix),
+            report.format_key(&prefix),
             format_size(bytes),
             or_unlimited(bytes_max.map(format_size)),
             or_unlimited(keys_max)
@@ -196,12 +206,12 @@ fn show_quotas(call: &Call, mut list: LimitList) -> Result<(), Failure> {
     report.finish()
 }
 
-fn show_limits(call: &Call, mut list: LimitList) -> Result<(), Failure> {
-    if call.printer()?.format == Format::Protobuf {
+fn show_limits(call: &CommandCall, mut list: LimitList) -> Result<(), CliFailure> {
+    if call.printer()?.format == OutputFormat::Protobuf {
         list.quotas.clear();
-        return write_out(&list.encode_to_vec());
+        return write_stdout(&list.encode_to_vec());
     }
-    let mut report = Report::new(call, ["user", "requests_per_second", "watchers_max"])?;
+    let mut report = RowPrinter::new(call, ["user", "requests_per_second", "watchers_max"])?;
     for UserLimit { user, requests_per_second, watchers_max, .. } in list.users {
         let line = format!(
             "{}: requests per second {}, watchers {}",
@@ -214,12 +224,17 @@ fn show_limits(call: &Call, mut list: LimitList) -> Result<(), Failure> {
     report.finish()
 }
 
-fn show_deleted(call: &Call, what: &str, column: &'static str, name: &[u8]) -> Result<(), Failure> {
+fn show_deleted(
+    call: &CommandCall,
+    what: &str,
+    column: &'static str,
+    name: &[u8],
+) -> Result<(), CliFailure> {
     // The encoding of an empty list has no bytes.
-    if call.printer()?.format == Format::Protobuf {
+    if call.printer()?.format == OutputFormat::Protobuf {
         return Ok(());
     }
-    let mut report = Report::new(call, [column, "deleted"])?;
+    let mut report = RowPrinter::new(call, [column, "deleted"])?;
     let line = format!("{what} of {column} {} deleted", quote(name));
     report.row(&line, [Cell::Bytes(name), Cell::Bool(true)])?;
     report.finish()

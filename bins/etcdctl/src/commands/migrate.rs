@@ -4,19 +4,20 @@ use cmdline::table;
 use home::{SpaceDemand, SpaceLimits};
 use serde_json::{Value, json};
 use tools::migrate::{
-    self, ClusterState, Finding, MigrateError, MigrateOptions, Progress, Severity,
+    self, MigrateError, MigrateOptions, MigrationFinding, MigrationProgress, MigrationSeverity,
+    MigrationState,
 };
 
-use crate::call::{Call, no_answer};
-use crate::failure::{Exit, Failure, write_out};
+use crate::call::{CommandCall, request_failure};
+use crate::failure::{CliFailure, ExitKind, write_stdout};
 use crate::features::MIGRATE;
 use crate::flags::{Flag, FlagType};
-use crate::print::Format;
+use crate::print::OutputFormat;
 use crate::signals::until_signal;
 use backup::PendingFile;
 
-type Command = crate::command::Command<Call>;
-type Run = crate::command::Run<Call>;
+type Command = crate::command::CliCommand<CommandCall>;
+type Run = crate::command::CommandFn<CommandCall>;
 
 pub(crate) static COMMANDS: [Command; 4] = [
     Command::new(
@@ -67,113 +68,120 @@ static REOPEN_FLAGS: [Flag; 1] = [Flag::new(
 )
 .default("3.7")];
 
-fn check(call: &Call) -> Result<(), Failure> {
-    let given = call.flags.given("data-dir");
-    let space = given.then(|| space(call.flags.string("data-dir"))).transpose()?;
+fn check(call: &CommandCall) -> Result<(), CliFailure> {
+    let is_set = call.flags.is_set("data-dir");
+    let space = is_set.then(|| disk_space(call.flags.string("data-dir"))).transpose()?;
     let (mut options, format) = prepare(call)?;
     if let Some((free, limits)) = space {
-        (options.free_bytes, options.kept_free_bytes) = (Some(free), limits.required_to_start());
+        (options.free_bytes, options.reserved_bytes) = (Some(free), limits.required_to_start());
     }
-    let mut findings = outcome(call, migrate::check(&call.client()?, &options))?;
-    if findings.iter().all(|one| one.severity != Severity::Problem) {
-        findings.extend(try_data(call)?.map(Finding::problem));
+    let mut findings = run(call, migrate::check(&call.client()?, &options))?;
+    if findings.iter().all(|finding| finding.severity != MigrationSeverity::Problem) {
+        findings.extend(try_load_snapshot(call)?.map(MigrationFinding::problem));
     }
-    let problems = findings.iter().filter(|one| one.severity == Severity::Problem).count();
-    if format == Format::Json {
+    let problems =
+        findings.iter().filter(|finding| finding.severity == MigrationSeverity::Problem).count();
+    if format == OutputFormat::Json {
         let findings: Vec<Value> = findings
             .iter()
-            .map(|one| json!({ "severity": one.severity.to_string(), "text": one.text }))
+            .map(
+                |finding| json!({ "severity": finding.severity.to_string(), "text": finding.text }),
+            )
             .collect();
-        line(&json!({ "ready": problems == 0, "findings": findings }).to_string())?;
+        print_line(&json!({ "ready": problems == 0, "findings": findings }).to_string())?;
     } else {
-        findings.iter().try_for_each(|one| line(&format!("{}: {}", one.severity, one.text)))?;
+        findings.iter().try_for_each(|finding| {
+            print_line(&format!("{}: {}", finding.severity, finding.text))
+        })?;
         match problems {
-            0 => line("ready to migrate")?,
-            1 => line("not ready: 1 problem")?,
-            count => line(&format!("not ready: {count} problems"))?,
+            0 => print_line("ready to migrate")?,
+            1 => print_line("not ready: 1 problem")?,
+            count => print_line(&format!("not ready: {count} problems"))?,
         }
     }
-    if problems == 0 { Ok(()) } else { Err(Failure::silent(Exit::Error)) }
+    if problems == 0 { Ok(()) } else { Err(CliFailure::silent(ExitKind::Error)) }
 }
 
 /// Loads a snapshot with the code of a member. Returns why that fails.
-fn try_data(call: &Call) -> Result<Option<String>, Failure> {
+fn try_load_snapshot(call: &CommandCall) -> Result<Option<String>, CliFailure> {
     let client = call.client()?;
     let loaded = files::check_beside_etcd(|path| {
         let file = PendingFile::for_target(path)?;
         let download = async {
             client.snapshot().await?.download(file.buffered(), |_| {}).await?;
-            Ok::<(), Failure>(())
+            Ok::<(), CliFailure>(())
         };
         call.wait(until_signal(download))??;
-        Ok::<(), Failure>(file.replace(path)?)
+        Ok::<(), CliFailure>(file.replace(path)?)
     })?;
     Ok(loaded.err().map(|error| format!("a snapshot of the cluster cannot be loaded: {error}")))
 }
 
-fn status(call: &Call) -> Result<(), Failure> {
+fn status(call: &CommandCall) -> Result<(), CliFailure> {
     let (options, format) = prepare(call)?;
-    let progress = outcome(call, migrate::status(&call.client()?, &options))?;
+    let progress = run(call, migrate::status(&call.client()?, &options))?;
     if progress.members.iter().all(|member| member.hash.is_err()) {
         let why = progress.members.iter().find_map(|member| member.hash.clone().err());
         let why = why.map(|why| why.to_string()).unwrap_or_default();
-        return Err(Failure::new(Exit::Error, format!("no member has given a hash: {why}")));
+        return Err(CliFailure::new(ExitKind::Error, format!("no member has given a hash: {why}")));
     }
-    let text = if format == Format::Json { as_json(&progress) } else { as_text(&progress) };
-    line(&text)?;
-    if progress.is_safe() { Ok(()) } else { Err(Failure::silent(Exit::Error)) }
+    let text = if format == OutputFormat::Json { as_json(&progress) } else { as_text(&progress) };
+    print_line(&text)?;
+    if progress.is_safe() { Ok(()) } else { Err(CliFailure::silent(ExitKind::Error)) }
 }
 
-fn finish(call: &Call) -> Result<(), Failure> {
+fn finish(call: &CommandCall) -> Result<(), CliFailure> {
     let (options, format) = prepare(call)?;
-    outcome(call, migrate::finish(&call.client()?, &options))?;
+    run(call, migrate::finish(&call.client()?, &options))?;
     match format {
-        Format::Json => line(&json!({ "open": null }).to_string()),
-        _ => line("the cluster is closed"),
+        OutputFormat::Json => print_line(&json!({ "open": null }).to_string()),
+        _ => print_line("the cluster is closed"),
     }
 }
 
-fn reopen(call: &Call) -> Result<(), Failure> {
+fn reopen(call: &CommandCall) -> Result<(), CliFailure> {
     let (options, format) = prepare(call)?;
-    let given = call.flags.given("etcd-version");
-    let asked = if given { call.flags.string("etcd-version") } else { "" };
-    let version = outcome(call, migrate::reopen(&call.client()?, asked, &options))?;
+    let is_set = call.flags.is_set("etcd-version");
+    let requested = if is_set { call.flags.string("etcd-version") } else { "" };
+    let version = run(call, migrate::reopen(&call.client()?, requested, &options))?;
     match format {
-        Format::Json => line(&json!({ "open": version }).to_string()),
-        _ => line(&format!("the cluster is open for etcd {version}")),
+        OutputFormat::Json => print_line(&json!({ "open": version }).to_string()),
+        _ => print_line(&format!("the cluster is open for etcd {version}")),
     }
 }
 
 /// Checks the arguments and the format before a request is sent.
-fn prepare(call: &Call) -> Result<(MigrateOptions, Format), Failure> {
-    call.exactly::<0>("the commands of migrate accept no arguments")?;
+fn prepare(call: &CommandCall) -> Result<(MigrateOptions, OutputFormat), CliFailure> {
+    call.exact_arguments::<0>("the commands of migrate accept no arguments")?;
     let settings = call.settings()?;
-    if !matches!(settings.format, Format::Json | Format::Simple | Format::Table) {
-        return Err(Failure::feature("the commands of migrate print only simple, table or json"));
+    if !matches!(settings.format, OutputFormat::Json | OutputFormat::Simple | OutputFormat::Table) {
+        return Err(CliFailure::bad_feature(
+            "the commands of migrate print only simple, table or json",
+        ));
     }
     let mut options = MigrateOptions::default();
-    (options.tls, options.page_timeout) = (settings.tls.clone(), settings.command_timeout);
-    options.etcdctl_flags = settings.shown_flags();
+    (options.tls, options.http_timeout) = (settings.tls.clone(), settings.command_timeout);
+    options.etcdctl_flags = settings.connection_flags();
     if settings.is_command_timeout_set {
         options.work_timeout = settings.command_timeout;
     }
     Ok((options, settings.format))
 }
 
-fn outcome<T>(
-    call: &Call,
+fn run<T>(
+    call: &CommandCall,
     work: impl Future<Output = Result<T, MigrateError>>,
-) -> Result<T, Failure> {
+) -> Result<T, CliFailure> {
     call.wait(work)?.map_err(|error| match error {
-        MigrateError::Client(error) => no_answer(error),
+        MigrateError::Client(error) => request_failure(error),
         error => error.into(),
     })
 }
 
 /// The free bytes on the disk of a directory, and their limits for a member.
-fn space(directory: &str) -> Result<(u64, SpaceLimits), Failure> {
+fn disk_space(directory: &str) -> Result<(u64, SpaceLimits), CliFailure> {
     let disk = rustix::fs::statvfs(directory)
-        .map_err(|error| Failure::arguments(format!("--data-dir {directory:?}: {error}")))?;
+        .map_err(|error| CliFailure::bad_arguments(format!("--data-dir {directory:?}: {error}")))?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
     // The converted data is no larger than etcd's file. Without that, any size is possible.
     let database = std::path::Path::new(directory).join("member/snap/db").metadata();
@@ -181,18 +189,18 @@ fn space(directory: &str) -> Result<(u64, SpaceLimits), Failure> {
     Ok((bytes(disk.f_bavail), SpaceLimits::new(bytes(disk.f_blocks), demand)))
 }
 
-fn as_text(progress: &Progress) -> String {
+fn as_text(progress: &MigrationProgress) -> String {
     let rows = progress.members.iter().map(|member| {
         [
             format!("{:x}", member.id),
             member.name.escape_debug().to_string(),
-            member.program.to_string().escape_debug().to_string(),
+            member.software.to_string().escape_debug().to_string(),
             member.hash.as_ref().map_or("-".to_owned(), u32::to_string),
         ]
     });
     let state = match &progress.state {
-        ClusterState::Open(version) => format!("open for etcd {version}"),
-        ClusterState::Closed => "closed".to_owned(),
+        MigrationState::Mixed(version) => format!("open for etcd {version}"),
+        MigrationState::EtcddOnly => "closed".to_owned(),
         _ => "only etcd".to_owned(),
     };
     let hashes = match progress.has_equal_states() {
@@ -210,14 +218,14 @@ fn as_text(progress: &Progress) -> String {
     )
 }
 
-fn as_json(progress: &Progress) -> String {
+fn as_json(progress: &MigrationProgress) -> String {
     let members = progress.members.iter().map(|member| {
-        let (program, hash) = (member.program.to_string(), member.hash.as_ref().ok());
-        json!({ "id": member.id, "name": member.name, "program": program, "hash": hash })
+        let (software, hash) = (member.software.to_string(), member.hash.as_ref().ok());
+        json!({ "id": member.id, "name": member.name, "program": software, "hash": hash })
     });
     let members: Vec<Value> = members.collect();
     let open = match &progress.state {
-        ClusterState::Open(version) => Some(version),
+        MigrationState::Mixed(version) => Some(version),
         _ => None,
     };
     let all = json!({
@@ -231,11 +239,11 @@ fn as_json(progress: &Progress) -> String {
     all.to_string()
 }
 
-fn line(text: &str) -> Result<(), Failure> {
-    write_out(format!("{text}\n").as_bytes())
+fn print_line(text: &str) -> Result<(), CliFailure> {
+    write_stdout(format!("{text}\n").as_bytes())
 }
 
 /// Replaces the function of a command that this build leaves out.
 const fn if_migrate(run: Run) -> Run {
-    if MIGRATE.is_on { run } else { |_: &Call| Err(MIGRATE.missing()) }
+    if MIGRATE.is_enabled { run } else { |_: &CommandCall| Err(MIGRATE.missing()) }
 }

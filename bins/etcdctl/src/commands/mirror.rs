@@ -4,15 +4,15 @@ use std::num::NonZero;
 use std::time::Duration;
 
 use client::Client;
-use go::{Base, parse_uint};
+use go::{NumberBase, parse_uint};
 use tokio::time::sleep;
-use tools::mirror::{Mirror, MirrorOptions, reachable};
+use tools::mirror::{Mirror, MirrorOptions, verify_and_remove_timeout};
 
-use crate::call::Call;
+use crate::call::CommandCall;
 use crate::commands::text;
-use crate::failure::{Exit, Failure, write_out};
-use crate::flags::{Flag, FlagType, Parsed};
-use crate::global::{Settings, user_credentials};
+use crate::failure::{CliFailure, ExitKind, write_stdout};
+use crate::flags::{Flag, FlagType, ParsedArgs};
+use crate::global::{GlobalSettings, user_credentials};
 use crate::password;
 
 pub(crate) static FLAGS: [Flag; 11] = [
@@ -36,17 +36,17 @@ pub(crate) static FLAGS: [Flag; 11] = [
 ];
 
 /// The time between two lines of output, as in etcd.
-const REPORT_EVERY: Duration = Duration::from_secs(30);
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-pub(crate) fn make_mirror(call: &Call) -> Result<(), Failure> {
+pub(crate) fn make_mirror(call: &CommandCall) -> Result<(), CliFailure> {
     let operations_max = operations_max(&call.flags)?;
-    let [endpoint] = call.exactly("make-mirror takes one destination argument")?;
+    let [endpoint] = call.exact_arguments("make-mirror takes one destination argument")?;
     let prefix = call.flags.string("prefix");
     let new_prefix = match (call.flags.string("dest-prefix"), call.flags.bool("no-dest-prefix")) {
         ("", false) => prefix,
         (new_prefix @ "", true) | (new_prefix, false) => new_prefix,
         (_, true) => {
-            return Err(Failure::arguments(
+            return Err(CliFailure::bad_arguments(
                 "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one",
             ));
         }
@@ -56,45 +56,51 @@ pub(crate) fn make_mirror(call: &Call) -> Result<(), Failure> {
     options.new_prefix = new_prefix.to_owned().into();
     options.operations_max = operations_max;
     options.start_revision = call.flags.int("rev");
-    let destination = call.answer(reachable(&destination(call, &text(endpoint))?))?;
-    let mirror = Mirror::new(call.answer(reachable(&call.client()?))?, destination, options);
+    let destination =
+        call.request(verify_and_remove_timeout(&destination(call, &text(endpoint))?))?;
+    let mirror = Mirror::new(
+        call.request(verify_and_remove_timeout(&call.client()?))?,
+        destination,
+        options,
+    );
     let retrying = |why: &str| eprintln!("Warning: still retrying: {why}");
     call.wait(async {
         tokio::select! {
-            ended = mirror.run(retrying) => ended.map(drop).map_err(Failure::from),
-            failed = report(&mirror) => failed,
+            result = mirror.run(retrying) => result.map(drop).map_err(CliFailure::from),
+            failed = report_progress(&mirror) => failed,
         }
     })?
 }
 
-fn operations_max(flags: &Parsed) -> Result<Option<NonZero<usize>>, Failure> {
+fn operations_max(flags: &ParsedArgs) -> Result<Option<NonZero<usize>>, CliFailure> {
     let value = flags.int("max-txn-ops").to_string();
-    let limit = parse_uint(&value, Base::AsWritten).map_err(|error| {
+    let limit = parse_uint(&value, NumberBase::FromPrefix).map_err(|error| {
         let message = format!("invalid argument {value:?} for \"--max-txn-ops\" flag: {error}");
-        Failure::new(Exit::Error, message)
+        CliFailure::new(ExitKind::Error, message)
     })?;
     Ok(usize::try_from(limit).ok().and_then(NonZero::new))
 }
 
 /// A client of the destination. It gets neither the certificates nor the user of the source.
-fn destination(call: &Call, endpoint: &str) -> Result<Client, Failure> {
+fn destination(call: &CommandCall, endpoint: &str) -> Result<Client, CliFailure> {
     let [cert, key, cacert, user, password] =
         ["dest-cert", "dest-key", "dest-cacert", "dest-user", "dest-password"]
             .map(|name| call.flags.string(name));
-    let own = tls::Pair::of(cert, key).map_err(|error| Failure::arguments(error.to_string()))?;
+    let own =
+        tls::Pair::of(cert, key).map_err(|error| CliFailure::bad_arguments(error.to_string()))?;
     let trusted = (!cacert.is_empty()).then(|| cacert.into());
     let has_tls = own.is_some() || trusted.is_some() || !call.flags.bool("dest-insecure-transport");
-    call.client_with(&Settings {
+    call.client_with(&GlobalSettings {
         endpoints: vec![endpoint.to_owned()],
         tls: has_tls.then(|| tls::Settings { own, trusted, ..tls::Settings::default() }),
-        credentials: user_credentials(user.into(), password.into(), password::ask_for_destination)?,
+        credentials: user_credentials(user.into(), password.into(), password::prompt_destination)?,
         ..call.settings()?.clone()
     })
 }
 
-async fn report(mirror: &Mirror) -> Result<(), Failure> {
+async fn report_progress(mirror: &Mirror) -> Result<(), CliFailure> {
     loop {
-        sleep(REPORT_EVERY).await;
-        write_out(format!("{}\n", mirror.copied()).as_bytes())?;
+        sleep(REPORT_INTERVAL).await;
+        write_stdout(format!("{}\n", mirror.copied()).as_bytes())?;
     }
 }

@@ -2,104 +2,108 @@
 
 use client::{Access, Keys, prefix_end};
 
-use crate::call::Call;
+use crate::call::CommandCall;
 use crate::commands::{exact_name, text};
-use crate::failure::Failure;
-use crate::flags::{Flag, FlagType, Parsed};
-use crate::print::{self, Answer};
+use crate::failure::CliFailure;
+use crate::flags::{Flag, FlagType, ParsedArgs};
+use crate::print::{self, Printable};
 
 pub(crate) static PERMISSION_FLAGS: [Flag; 2] = [
     Flag::new("from-key", FlagType::Bool, "a permission for <key> and all keys after it"),
     Flag::new("prefix", FlagType::Bool, "a permission for all keys that start with <key>"),
 ];
 
-pub(crate) fn add(call: &Call) -> Result<(), Failure> {
+pub(crate) fn add(call: &CommandCall) -> Result<(), CliFailure> {
     let name = name(call, "add")?;
-    let response = call.answer(call.client()?.role_add(&name))?;
-    call.show(Answer::Changed(response.header, format!("Role {name} created").as_bytes()))
+    let response = call.request(call.client()?.role_add(&name))?;
+    call.show(Printable::Changed(response.header, format!("Role {name} created").as_bytes()))
 }
 
-pub(crate) fn delete(call: &Call) -> Result<(), Failure> {
+pub(crate) fn delete(call: &CommandCall) -> Result<(), CliFailure> {
     let name = name(call, "delete")?;
-    let response = call.answer(call.client()?.role_delete(&name))?;
-    call.show(Answer::Changed(response.header, format!("Role {name} deleted").as_bytes()))
+    let response = call.request(call.client()?.role_delete(&name))?;
+    call.show(Printable::Changed(response.header, format!("Role {name} deleted").as_bytes()))
 }
 
-pub(crate) fn get(call: &Call) -> Result<(), Failure> {
+pub(crate) fn get(call: &CommandCall) -> Result<(), CliFailure> {
     let name = name(call, "get")?;
-    let response = call.answer(call.client()?.role(&name))?;
-    call.show(Answer::Role(&response, &name))
+    let response = call.request(call.client()?.role(&name))?;
+    call.show(Printable::Role(&response, &name))
 }
 
-pub(crate) fn list(call: &Call) -> Result<(), Failure> {
-    let [] = call.exactly("role list command requires no arguments")?;
-    let response = call.answer(call.client()?.roles())?;
-    call.show(Answer::Roles(&response))
+pub(crate) fn list(call: &CommandCall) -> Result<(), CliFailure> {
+    let [] = call.exact_arguments("role list command requires no arguments")?;
+    let response = call.request(call.client()?.roles())?;
+    call.show(Printable::Roles(&response))
 }
 
-pub(crate) fn grant_permission(call: &Call) -> Result<(), Failure> {
+pub(crate) fn grant_permission(call: &CommandCall) -> Result<(), CliFailure> {
     let [role, access, key, more @ ..] = call.arguments() else {
-        return Err(Failure::arguments(
+        return Err(CliFailure::bad_arguments(
             "role grant command requires role name, permission type, and key [endkey] as its \
              argument",
         ));
     };
     let (role, access) = (exact_name(role)?, text(access));
     let Some(access) = Access::from_str_name(&access.to_ascii_uppercase()) else {
-        return Err(Failure::arguments(format!("invalid permission type: {access}")));
+        return Err(CliFailure::bad_arguments(format!("invalid permission type: {access}")));
     };
-    let (key, end) = interval(&call.flags, key, more.first())?;
+    let (key, end) = permission_range(&call.flags, key, more.first())?;
     let keys = Keys::range(key, end);
-    let response = call.answer(call.client()?.role_grant_permission(role, access, keys))?;
-    call.show(Answer::Changed(response.header, format!("Role {role} updated").as_bytes()))
+    let response = call.request(call.client()?.role_grant_permission(role, access, keys))?;
+    call.show(Printable::Changed(response.header, format!("Role {role} updated").as_bytes()))
 }
 
-pub(crate) fn revoke_permission(call: &Call) -> Result<(), Failure> {
-    let [role, given, more @ ..] = call.arguments() else {
-        return Err(Failure::arguments(
+pub(crate) fn revoke_permission(call: &CommandCall) -> Result<(), CliFailure> {
+    let [role, key_argument, more @ ..] = call.arguments() else {
+        return Err(CliFailure::bad_arguments(
             "role revoke-permission command requires role name and key [endkey] as its argument",
         ));
     };
     let role = exact_name(role)?;
-    let (key, end) = interval(&call.flags, given, more.first())?;
+    let (key, end) = permission_range(&call.flags, key_argument, more.first())?;
     let keys = Keys::range(key, end.clone());
-    let response = call.answer(call.client()?.role_revoke_permission(role, keys))?;
+    let response = call.request(call.client()?.role_revoke_permission(role, keys))?;
     let what = if end.is_empty() { "key" } else { "range" };
     let line = [
         format!("Permission of {what} ").as_bytes(),
-        &print::interval(given, &end),
+        &print::format_range(key_argument, &end),
         format!(" is revoked from role {role}").as_bytes(),
     ]
     .concat();
-    call.show(Answer::Changed(response.header, &line))
+    call.show(Printable::Changed(response.header, &line))
 }
 
 /// The only argument of a command, which names a role.
-fn name(call: &Call, command: &str) -> Result<String, Failure> {
-    let [name] =
-        call.exactly(&format!("role {command} command requires role name as its argument"))?;
+fn name(call: &CommandCall, command: &str) -> Result<String, CliFailure> {
+    let [name] = call
+        .exact_arguments(&format!("role {command} command requires role name as its argument"))?;
     Ok(exact_name(name)?.to_owned())
 }
 
 /// The first key and the end of a permission's interval. A permission for one key has no end.
-fn interval(
-    flags: &Parsed,
+fn permission_range(
+    flags: &ParsedArgs,
     key: &[u8],
     end: Option<&Vec<u8>>,
-) -> Result<(Vec<u8>, Vec<u8>), Failure> {
+) -> Result<(Vec<u8>, Vec<u8>), CliFailure> {
     let (prefix, from_key) = (flags.bool("prefix"), flags.bool("from-key"));
     // As in etcd's `etcdctl`, the end does not count if the key is empty.
     if let Some(end) = end.filter(|_| !key.is_empty()) {
         return match (prefix, from_key) {
-            (true, _) => Err(Failure::arguments("unexpected endkey argument with --prefix flag")),
-            (_, true) => Err(Failure::arguments("unexpected endkey argument with --from-key flag")),
+            (true, _) => {
+                Err(CliFailure::bad_arguments("unexpected endkey argument with --prefix flag"))
+            }
+            (_, true) => {
+                Err(CliFailure::bad_arguments("unexpected endkey argument with --from-key flag"))
+            }
             (false, false) => Ok((key.to_vec(), end.clone())),
         };
     }
     let end = match (prefix, from_key) {
         (true, true) => {
             let message = "--from-key and --prefix flags are mutually exclusive";
-            return Err(Failure::arguments(message));
+            return Err(CliFailure::bad_arguments(message));
         }
         (true, false) => prefix_end(key).to_vec(),
         (false, true) => b"\0".to_vec(),
@@ -112,15 +116,15 @@ fn interval(
 
 #[cfg(test)]
 mod tests {
-    use super::{PERMISSION_FLAGS, interval};
-    use crate::flags::Parsed;
+    use super::{PERMISSION_FLAGS, permission_range};
+    use crate::flags::ParsedArgs;
 
-    fn of(flags: &[&str], key: &str, end: Option<&str>) -> Result<(String, String), String> {
+    fn parse(flags: &[&str], key: &str, end: Option<&str>) -> Result<(String, String), String> {
         let flags: Vec<Vec<u8>> = flags.iter().map(|flag| flag.as_bytes().to_vec()).collect();
-        let flags = Parsed::new(&PERMISSION_FLAGS).read(&flags).expect("the flags are valid");
+        let flags = ParsedArgs::new(&PERMISSION_FLAGS).parse(&flags).expect("the flags are valid");
         let end = end.map(|end| end.as_bytes().to_vec());
         let text = |bytes| String::from_utf8(bytes).expect("the keys of this test are UTF-8");
-        match interval(&flags, key.as_bytes(), end.as_ref()) {
+        match permission_range(&flags, key.as_bytes(), end.as_ref()) {
             Ok((key, end)) => Ok((text(key), text(end))),
             Err(failure) => Err(failure.message.expect("the failure has a message")),
         }
@@ -131,24 +135,24 @@ mod tests {
     }
 
     #[test]
-    fn a_permission_is_for_a_key_an_interval_or_a_prefix() {
-        assert_eq!(of(&[], "a", None), keys("a", ""));
-        assert_eq!(of(&[], "a", Some("c")), keys("a", "c"));
-        assert_eq!(of(&["--prefix"], "a", None), keys("a", "b"));
-        assert_eq!(of(&["--from-key"], "a", None), keys("a", "\0"));
-        assert_eq!(of(&["--prefix"], "", None), keys("\0", "\0"));
-        assert_eq!(of(&["--from-key"], "", Some("c")), keys("\0", "\0"));
-        assert_eq!(of(&[], "", Some("c")), keys("\0", ""));
+    fn a_permission_covers_a_key_a_range_or_a_prefix() {
+        assert_eq!(parse(&[], "a", None), keys("a", ""));
+        assert_eq!(parse(&[], "a", Some("c")), keys("a", "c"));
+        assert_eq!(parse(&["--prefix"], "a", None), keys("a", "b"));
+        assert_eq!(parse(&["--from-key"], "a", None), keys("a", "\0"));
+        assert_eq!(parse(&["--prefix"], "", None), keys("\0", "\0"));
+        assert_eq!(parse(&["--from-key"], "", Some("c")), keys("\0", "\0"));
+        assert_eq!(parse(&[], "", Some("c")), keys("\0", ""));
     }
 
     #[test]
-    fn flags_that_exclude_each_other_are_refused() {
+    fn mutually_exclusive_flags_are_rejected() {
         let message = "--from-key and --prefix flags are mutually exclusive";
-        assert_eq!(of(&["--prefix", "--from-key"], "a", None), Err(message.to_owned()));
-        assert_eq!(of(&["--prefix", "--from-key"], "", Some("c")), Err(message.to_owned()));
+        assert_eq!(parse(&["--prefix", "--from-key"], "a", None), Err(message.to_owned()));
+        assert_eq!(parse(&["--prefix", "--from-key"], "", Some("c")), Err(message.to_owned()));
         let message = "unexpected endkey argument with --prefix flag";
-        assert_eq!(of(&["--prefix", "--from-key"], "a", Some("c")), Err(message.to_owned()));
+        assert_eq!(parse(&["--prefix", "--from-key"], "a", Some("c")), Err(message.to_owned()));
         let message = "unexpected endkey argument with --from-key flag";
-        assert_eq!(of(&["--from-key"], "a", Some("c")), Err(message.to_owned()));
+        assert_eq!(parse(&["--from-key"], "a", Some("c")), Err(message.to_owned()));
     }
 }

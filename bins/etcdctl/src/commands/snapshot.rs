@@ -9,20 +9,20 @@ use go::{format_duration, format_size};
 use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::call::Call;
+use crate::call::CommandCall;
 use crate::commands::path;
-use crate::failure::{Exit, Failure, write_out};
-use crate::progress::Progress;
+use crate::failure::{CliFailure, ExitKind, write_stdout};
+use crate::progress::DownloadProgress;
 use crate::signals::until_signal;
 
-pub(crate) fn save(call: &Call) -> Result<(), Failure> {
-    let [name] = call.exactly("snapshot save expects one argument <filename>")?;
-    let interrupted = |failure| Failure { exit: Exit::Interrupted, ..failure };
+pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
+    let [name] = call.exact_arguments("snapshot save expects one argument <filename>")?;
+    let interrupted = |failure| CliFailure { exit: ExitKind::Interrupted, ..failure };
     let settings = call.settings()?;
     let [endpoint] = &settings.endpoints[..] else {
         let all = settings.endpoints.join(" ");
         let why = format!("snapshot must be requested to one selected node, not multiple [{all}]");
-        return Err(Failure::new(Exit::Interrupted, why));
+        return Err(CliFailure::new(ExitKind::Interrupted, why));
     };
     let client = call.client().map_err(interrupted)?;
     let download = async {
@@ -31,23 +31,23 @@ pub(crate) fn save(call: &Call) -> Result<(), Failure> {
         if !settings.is_command_timeout_set {
             return download.await;
         }
-        let ended = timeout(settings.command_timeout, download).await;
-        ended.map_err(|_| Error::Deadline { last: None })?
+        let result = timeout(settings.command_timeout, download).await;
+        result.map_err(|_| Error::Deadline { last: None })?
     };
     let version = call.wait(until_signal(download))?.map_err(interrupted)?;
-    write_out(&[b"Snapshot saved at ", &name[..], b"\n"].concat())?;
+    write_stdout(&[b"Snapshot saved at ", &name[..], b"\n"].concat())?;
     if version.is_empty() {
         return Ok(());
     }
-    write_out(format!("Server version {}\n", version.escape_debug()).as_bytes())
+    write_stdout(format!("Server version {}\n", version.escape_debug()).as_bytes())
 }
 
 /// Returns the storage version of the member.
-async fn download(client: &Client, endpoint: &str, target: &Path) -> Result<String, Failure> {
+async fn download(client: &Client, endpoint: &str, target: &Path) -> Result<String, CliFailure> {
     let file = PendingFile::for_target(target)?;
     let name = target.to_string_lossy();
     log(&[("msg", "created temporary db file"), ("path", &format!("{name}.part"))]);
-    let begun = Instant::now();
+    let started = Instant::now();
     // The request for a snapshot has no timeout, so another one detects an unreachable member.
     // Any answer proves the connection, even a refusal.
     if let Err(Error::Deadline { last: Some(cause) }) = client.status().await {
@@ -56,7 +56,7 @@ async fn download(client: &Client, endpoint: &str, target: &Path) -> Result<Stri
     let snapshot = client.snapshot().await?;
     log(&[("logger", "client"), ("msg", "opened snapshot stream; downloading")]);
     log(&[("msg", "fetching snapshot"), ("endpoint", endpoint)]);
-    let mut progress = Progress::new();
+    let mut progress = DownloadProgress::new();
     let download =
         snapshot.download(file.buffered(), move |download| progress.show(download)).await?;
     log(&[("logger", "client"), ("msg", "completed snapshot read; closing")]);
@@ -64,7 +64,7 @@ async fn download(client: &Client, endpoint: &str, target: &Path) -> Result<Stri
         ("msg", "fetched snapshot"),
         ("endpoint", endpoint),
         ("size", &format_size(download.bytes)),
-        ("took", &format_duration(begun.elapsed())),
+        ("took", &format_duration(started.elapsed())),
         ("etcd-version", &download.version),
     ]);
     file.replace(target)?;

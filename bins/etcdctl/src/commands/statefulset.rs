@@ -19,11 +19,11 @@ use urls::Url;
 
 use self::api::KubernetesApi;
 use super::autopilot;
-use crate::call::Call;
-use crate::failure::{Exit, Failure, write_out};
+use crate::call::CommandCall;
+use crate::failure::{CliFailure, ExitKind, write_stdout};
 use crate::flags::{Flag, FlagType};
 
-type Command = crate::command::Command<Call>;
+type Command = crate::command::CliCommand<CommandCall>;
 
 pub(crate) static COMMANDS: [Command; 3] = [
     Command::new("pause", "", "Sets the target members, and pauses updates.", pause)
@@ -61,22 +61,22 @@ const VOTERS: Flag = Flag::new("voters", FlagType::Int, "target number of voters
 const WAIT: Flag = Flag::new("wait", FlagType::Duration, "how long to wait for the members");
 
 /// What to do if the first hook cannot set the target members.
-const BYPASS: &str = "If the members refuse this hook or need this change to start, keep their \
+const SKIP_HOOKS_HINT: &str = "If the members refuse this hook or need this change to start, keep their \
     number, and skip the hooks once: with --no-hooks, or in Argo CD with hook.enabled=false.";
 
 /// The annotation that tells a pause from an operator's own update strategy. Its value is
 /// `--run`, because the hook of an interrupted upgrade may still run during a later one.
-const PAUSED: &str = "etcdd/paused";
+const PAUSED_ANNOTATION: &str = "etcdd/paused";
 
 /// The environment variable with the bootstrap members that the chart's values ask for.
-const FOUNDERS: &str = "ETCDD_FOUNDERS";
+const BOOTSTRAP_MEMBERS_ENV: &str = "ETCDD_FOUNDERS";
 
 /// The pause between two looks at the pods. Their readiness is probed about as often.
-const POLL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The update strategy that a hook sets.
 #[derive(Clone, Copy)]
-enum Strategy {
+enum UpdateStrategy {
     /// Only deleted pods get the new template. Helm's `--wait` does not wait for broken pods then.
     OnDelete,
     /// Only pods with at least this ordinal get it.
@@ -97,45 +97,51 @@ struct PodState {
     uid: Value,
 }
 
-fn pause(call: &Call) -> Result<(), Failure> {
+fn pause(call: &CommandCall) -> Result<(), CliFailure> {
     let api = KubernetesApi::in_pod(call)?;
-    let Some(set) = api.statefulset(Method::GET, None)? else { return adopt(call, &api) };
+    let Some(set) = api.statefulset(Method::GET, None)? else {
+        return check_orphaned_pods(call, &api);
+    };
     // Helm checks this earlier, but `helm template` cannot.
-    if let Some(founders) = set["metadata"]["annotations"]["etcdd/founders"].as_str()
-        && env::var(FOUNDERS).is_ok_and(|it| it != founders)
+    if let Some(bootstrap) = set["metadata"]["annotations"]["etcdd/founders"].as_str()
+        && env::var(BOOTSTRAP_MEMBERS_ENV).is_ok_and(|it| it != bootstrap)
     {
-        let how = "keep founders, clusterDomain and peer TLS as they are; to undo a change of \
+        let advice = "keep founders, clusterDomain and peer TLS as they are; to undo a change of \
                    those, skip the hooks once";
-        return Err(Failure::arguments(format!("the founders must stay {founders}: {how}")));
+        return Err(CliFailure::bad_arguments(format!(
+            "the founders must stay {bootstrap}: {advice}"
+        )));
     }
     let size = format!("{} of {}", call.flags.int("voters"), call.flags.strings("members").len());
     // An upgrade that repairs a cluster must not wait for a quorum.
     if set["metadata"]["annotations"]["etcdd/size"] != size
         || pods(call, &api, &set)?.iter().any(|pod| pod.is_ready)
     {
-        let present = &set["metadata"]["annotations"]["etcdd/size"];
-        let hint = format!("Without a quorum, keep the voters and replicas at {present}. {BYPASS}");
+        let current = &set["metadata"]["annotations"]["etcdd/size"];
+        let hint = format!(
+            "Without a quorum, keep the voters and replicas at {current}. {SKIP_HOOKS_HINT}"
+        );
         autopilot::set(call).inspect_err(|_| eprintln!("{hint}"))?;
     }
     // `kubectl apply` starts both hooks after the change, so the second one may have ended already.
-    if set["metadata"]["annotations"][PAUSED].is_null()
+    if set["metadata"]["annotations"][PAUSED_ANNOTATION].is_null()
         && can_read_jobs()
-        && is_applied(call, &api)?
+        && were_hooks_created_together(call, &api)?
     {
-        return write_out(b"Both hooks run after the change, so updates are not paused.\n");
+        return write_stdout(b"Both hooks run after the change, so updates are not paused.\n");
     }
     let is_default = partition(&set) == Some(0);
-    if !is_default && set["metadata"]["annotations"][PAUSED].is_null() {
-        return write_out(b"The StatefulSet has its own update strategy, which stays.\n");
+    if !is_default && set["metadata"]["annotations"][PAUSED_ANNOTATION].is_null() {
+        return write_stdout(b"The StatefulSet has its own update strategy, which stays.\n");
     }
     let pods = pods(call, &api, &set)?;
     let strategy = match pods.iter().position(|pod| !pod.is_ready) {
-        None => Strategy::Partition(pods.len()),
+        None => UpdateStrategy::Partition(pods.len()),
         // Kubernetes then repairs the first pod of a failed update, even if Helm gives up early.
         Some(last) if last + 1 == pods.len() && partition(&set) == Some(last) => {
-            Strategy::Partition(last)
+            UpdateStrategy::Partition(last)
         }
-        Some(_) => Strategy::OnDelete,
+        Some(_) => UpdateStrategy::OnDelete,
     };
     api.statefulset(Method::PATCH, Some(strategy.patch(call))).map(drop)
 }
@@ -143,116 +149,139 @@ fn pause(call: &Call) -> Result<(), Failure> {
 /// Without a StatefulSet, nothing can be paused, so no pod may restart. Argo CD runs the first hook
 /// before an installation, and operators delete a StatefulSet without its pods to change the volume
 /// template.
-fn adopt(call: &Call, api: &KubernetesApi<'_>) -> Result<(), Failure> {
+fn check_orphaned_pods(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<(), CliFailure> {
     let template = |object: &Value| object["metadata"]["annotations"]["etcdd/template"].clone();
-    let own = if can_read_jobs() { job(call, api, "members")? } else { None };
-    let (wanted, mut has_pods) = (template(&own.unwrap_or_default()), false);
+    let own_job = if can_read_jobs() { job(call, api, "members")? } else { None };
+    let (new_template, mut has_pods) = (template(&own_job.unwrap_or_default()), false);
     for name in call.flags.strings("members") {
         let Some(pod) = live_pod(api, name)? else { continue };
-        if template(&pod) != wanted {
+        if template(&pod) != new_template {
             let why = format!(
                 "this would restart {name}, but without the StatefulSet nothing can guard the \
                  quorum; first recreate it with the deployed chart and pod settings, and then \
                  upgrade again"
             );
-            return Err(Failure::new(Exit::Error, why));
+            return Err(CliFailure::new(ExitKind::Error, why));
         }
         has_pods = true;
     }
-    if has_pods { autopilot::set(call).inspect_err(|_| eprintln!("{BYPASS}")) } else { Ok(()) }
+    if has_pods {
+        autopilot::set(call).inspect_err(|_| eprintln!("{SKIP_HOOKS_HINT}"))
+    } else {
+        Ok(())
+    }
 }
 
-/// Why a pod cannot restart: one of these others misses a voter other than `exempt`, an updated one
+/// Why a pod cannot restart: one of these others misses a voter other than `restarting`, an updated one
 /// refuses this hook, or none responds. The probes need no certificate, and the Service may lead to
 /// any pod.
-fn find_obstacle(call: &Call, others: &[&PodState], exempt: &str) -> Option<String> {
-    let mut refusals = Vec::new();
+fn find_restart_blocker(
+    call: &CommandCall,
+    others: &[&PodState],
+    restarting: &str,
+) -> Option<String> {
+    let mut errors = Vec::new();
     for pod in others {
         match members_at(call, pod) {
             Ok(members) => {
-                let mut silent = members.iter().filter(|it| it.is_voter && !it.answers);
-                if let Some(voter) = silent.find(|it| it.name != exempt) {
+                let mut unreachable = members.iter().filter(|it| it.is_voter && !it.answers);
+                if let Some(voter) = unreachable.find(|it| it.name != restarting) {
                     return Some(format!("the voter {} does not respond", voter.name));
                 }
             }
             Err(failure) => {
                 let (name, why) = (&pod.name, failure.message.unwrap_or_default());
                 let advice = "if this lasts, check its TLS settings";
-                refusals.push(format!("{name} does not serve this hook: {why}; {advice}"));
+                errors.push(format!("{name} does not serve this hook: {why}; {advice}"));
                 // The update may be what fixes an outdated one.
                 if !pod.is_outdated {
-                    return refusals.pop();
+                    return errors.pop();
                 }
             }
         }
     }
-    (refusals.len() == others.len()).then(|| refusals.pop()).flatten()
+    (errors.len() == others.len()).then(|| errors.pop()).flatten()
 }
 
 /// Connects to the pod's address, and expects the certificate for the Service.
-fn members_at(call: &Call, pod: &PodState) -> Result<Vec<MemberStatus>, Failure> {
+fn members_at(call: &CommandCall, pod: &PodState) -> Result<Vec<MemberStatus>, CliFailure> {
     let mut settings = call.settings()?.clone();
-    let invalid = |what: &str| Failure::arguments(format!("{what:?} is not a valid address"));
+    let invalid =
+        |what: &str| CliFailure::bad_arguments(format!("{what:?} is not a valid address"));
     let endpoint = &settings.endpoints[0];
     let service: Url = endpoint.parse().map_err(|_| invalid(endpoint))?;
     let host = pod.address.parse().map_err(|_| invalid(&pod.address))?;
     let address = SocketAddr::new(host, service.port());
     settings.endpoints = vec![format!("{}://{address}", service.scheme())];
     settings.tls.iter_mut().for_each(|tls| tls.server_name = Some(service.host().to_owned()));
-    Ok(call.answer(call.client_with(&settings)?.autopilot_status(Default::default()))?.members)
+    Ok(call.request(call.client_with(&settings)?.autopilot_status(Default::default()))?.members)
 }
 
 /// Whether the job of the second hook was created together with this one. Helm and Argo CD create
 /// it only afterwards, so one that they have left behind is older.
-fn is_applied(call: &Call, api: &KubernetesApi<'_>) -> Result<bool, Failure> {
-    let created = |suffix: &str| -> Result<Option<String>, Failure> {
+fn were_hooks_created_together(
+    call: &CommandCall,
+    api: &KubernetesApi<'_>,
+) -> Result<bool, CliFailure> {
+    let created = |suffix: &str| -> Result<Option<String>, CliFailure> {
         let job = job(call, api, suffix)?;
         Ok(job.and_then(|it| it["metadata"]["creationTimestamp"].as_str().map(str::to_owned)))
     };
-    Ok(created("members")?.zip(created("resume")?).is_some_and(|(own, second)| own <= second))
+    Ok(created("members")?.zip(created("resume")?).is_some_and(|(first, second)| first <= second))
 }
 
 /// The chart of release 0.1.4 neither sets this variable nor lets the jobs be read.
 fn can_read_jobs() -> bool {
-    env::var_os(FOUNDERS).is_some()
+    env::var_os(BOOTSTRAP_MEMBERS_ENV).is_some()
 }
 
-fn job(call: &Call, api: &KubernetesApi<'_>, suffix: &str) -> Result<Option<Value>, Failure> {
+fn job(
+    call: &CommandCall,
+    api: &KubernetesApi<'_>,
+    suffix: &str,
+) -> Result<Option<Value>, CliFailure> {
     api.job(&format!("{}-{suffix}", call.flags.string("statefulset")))
 }
 
 /// The first hook without access to Kubernetes. A pod has variables for each existing Service.
-fn resize(call: &Call) -> Result<(), Failure> {
+fn resize(call: &CommandCall) -> Result<(), CliFailure> {
     let service = call.flags.string("service");
     if service.is_empty() || env::var_os("KUBERNETES_SERVICE_HOST").is_none() {
-        return Err(Failure::arguments("this command needs --service, and must run in a pod"));
+        return Err(CliFailure::bad_arguments(
+            "this command needs --service, and must run in a pod",
+        ));
     }
     match env::var_os(format!("{}_SERVICE_HOST", service.to_uppercase().replace('-', "_"))) {
-        Some(_) => autopilot::set(call).inspect_err(|_| eprintln!("{BYPASS}")),
-        None => write_out(b"The Service does not exist yet, so there is no cluster to resize.\n"),
+        Some(_) => autopilot::set(call).inspect_err(|_| eprintln!("{SKIP_HOOKS_HINT}")),
+        None => {
+            write_stdout(b"The Service does not exist yet, so there is no cluster to resize.\n")
+        }
     }
 }
 
-fn resume(call: &Call) -> Result<(), Failure> {
-    let (api, began) = (KubernetesApi::in_pod(call)?, Instant::now());
+fn resume(call: &CommandCall) -> Result<(), CliFailure> {
+    let (api, started) = (KubernetesApi::in_pod(call)?, Instant::now());
     while let Some(why) = advance(call, &api)? {
-        if began.elapsed() >= call.flags.duration("wait") {
+        if started.elapsed() >= call.flags.duration("wait") {
             let advice = "fix that or raise hook.timeoutSeconds, and repeat the upgrade";
-            return Err(Failure::new(Exit::Error, format!("updates stay paused: {why}; {advice}")));
+            return Err(CliFailure::new(
+                ExitKind::Error,
+                format!("updates stay paused: {why}; {advice}"),
+            ));
         }
-        sleep(POLL);
+        sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
 /// Takes the next step of an update if it is safe. Returns why the update is not complete.
-fn advance(call: &Call, api: &KubernetesApi<'_>) -> Result<Option<String>, Failure> {
+fn advance(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<Option<String>, CliFailure> {
     let set = api.statefulset(Method::GET, None)?.unwrap_or_default();
-    if set["metadata"]["annotations"][PAUSED] != call.flags.string("run") {
+    if set["metadata"]["annotations"][PAUSED_ANNOTATION] != call.flags.string("run") {
         return Ok(None);
     }
     // This has no effect if the StatefulSet has changed. The next step shows the result.
-    let request = |strategy: Strategy| {
+    let set_strategy = |strategy: UpdateStrategy| {
         let mut patch = strategy.patch(call);
         patch["metadata"]["resourceVersion"] = set["metadata"]["resourceVersion"].clone();
         api.statefulset(Method::PATCH, Some(patch))
@@ -264,35 +293,36 @@ fn advance(call: &Call, api: &KubernetesApi<'_>) -> Result<Option<String>, Failu
     let next = pods.iter().rposition(|pod| pod.is_outdated);
     let mut updated = pods.iter().skip(partition.unwrap_or(usize::MAX));
     // A missing pod below the partition would return with the former template.
-    let is_settled = partition.is_none() || pods.iter().all(|pod| !pod.uid.is_null());
-    if next.is_none() && is_settled && updated.all(|pod| pod.is_ready) {
+    let are_all_present = partition.is_none() || pods.iter().all(|pod| !pod.uid.is_null());
+    if next.is_none() && are_all_present && updated.all(|pod| pod.is_ready) {
         if !pods.iter().any(|pod| pod.is_ready) {
             return Ok(Some("no pod is ready".to_owned()));
         }
         // The updates end with the first pod, which no step has checked yet.
-        let last = pods.iter().find(|pod| pod.is_ready);
+        let first_ready = pods.iter().find(|pod| pod.is_ready);
         if partition.is_none() {
             // The first hook may have had no quorum for this.
             autopilot::set(call)?;
-        } else if let Some(failure) = last.and_then(|pod| members_at(call, pod).err()) {
+        } else if let Some(failure) = first_ready.and_then(|pod| members_at(call, pod).err()) {
             return Ok(Some(failure.message.unwrap_or_default()));
         }
-        let is_done = request(Strategy::Unpaused)?.is_some();
+        let is_done = set_strategy(UpdateStrategy::Unpaused)?.is_some();
         return Ok((!is_done).then(|| "the StatefulSet keeps changing".to_owned()));
     }
     if let Some(next) = next.filter(|_| pods.iter().all(|pod| pod.is_ready)) {
         // The pods of a dead node count as ready for about a minute.
         let others = Vec::from_iter(pods.iter().filter(|pod| pod.name != pods[next].name));
-        if let Some(why) = find_obstacle(call, &others, &pods[next].name) {
+        if let Some(why) = find_restart_blocker(call, &others, &pods[next].name) {
             return Ok(Some(why));
         }
-        request(Strategy::Partition(next))?;
+        set_strategy(UpdateStrategy::Partition(next))?;
         return Ok(Some(format!("{} is restarting", pods[next].name)));
     }
     // With the feature gate `MaxUnavailableStatefulSet`, Kubernetes leaves a broken pod as it is.
-    let gets_template =
+    let is_in_partition =
         |pod: &&PodState| pods.iter().skip(partition.unwrap_or(0)).any(|it| it.name == pod.name);
-    for pod in replaceable(&pods, call.flags.int("voters")).into_iter().filter(gets_template) {
+    for pod in replaceable_pods(&pods, call.flags.int("voters")).into_iter().filter(is_in_partition)
+    {
         let options = json!({ "preconditions": { "uid": pod.uid } });
         api.pod(Method::DELETE, &pod.name, Some(options))?;
     }
@@ -301,18 +331,22 @@ fn advance(call: &Call, api: &KubernetesApi<'_>) -> Result<Option<String>, Failu
 }
 
 /// The broken pods that can get the new template without a risk for the quorum.
-fn replaceable(pods: &[PodState], voters: i64) -> Vec<&PodState> {
+fn replaceable_pods(pods: &[PodState], voters: i64) -> Vec<&PodState> {
     let broken = Vec::from_iter(pods.iter().filter(|pod| !pod.is_ready));
-    let are_dispensable =
+    let can_restart_all =
         broken.len() == pods.len() || i64::try_from(2 * broken.len()).is_ok_and(|it| it < voters);
     broken
         .into_iter()
-        .filter(|pod| pod.is_outdated && (are_dispensable || !pod.is_running))
+        .filter(|pod| pod.is_outdated && (can_restart_all || !pod.is_running))
         .collect()
 }
 
 /// The wanted pods that the StatefulSet has at present.
-fn pods(call: &Call, api: &KubernetesApi<'_>, set: &Value) -> Result<Vec<PodState>, Failure> {
+fn pods(
+    call: &CommandCall,
+    api: &KubernetesApi<'_>,
+    set: &Value,
+) -> Result<Vec<PodState>, CliFailure> {
     let state = |(name, _): (&String, u64)| {
         let (name, found) = (name.clone(), live_pod(api, name)?);
         let Some(pod) = found else { return Ok(PodState { name, ..PodState::default() }) };
@@ -333,7 +367,7 @@ fn pods(call: &Call, api: &KubernetesApi<'_>, set: &Value) -> Result<Vec<PodStat
 }
 
 /// The pod with this name, unless it is missing or terminating.
-fn live_pod(api: &KubernetesApi<'_>, name: &str) -> Result<Option<Value>, Failure> {
+fn live_pod(api: &KubernetesApi<'_>, name: &str) -> Result<Option<Value>, CliFailure> {
     let pod = api.pod(Method::GET, name, None)?;
     Ok(pod.filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()))
 }
@@ -345,8 +379,8 @@ fn partition(set: &Value) -> Option<usize> {
     usize::try_from(ordinal).ok().filter(|_| strategy["type"] != "OnDelete")
 }
 
-impl Strategy {
-    fn patch(self, call: &Call) -> Value {
+impl UpdateStrategy {
+    fn patch(self, call: &CommandCall) -> Value {
         let run = Some(call.flags.string("run"));
         let (kind, partition, annotation) = match self {
             Self::OnDelete => ("OnDelete", None, run),
@@ -356,7 +390,7 @@ impl Strategy {
         };
         let rolling = partition.map(|ordinal| json!({ "partition": ordinal }));
         json!({
-            "metadata": { "annotations": { PAUSED: annotation } },
+            "metadata": { "annotations": { PAUSED_ANNOTATION: annotation } },
             "spec": { "updateStrategy": { "type": kind, "rollingUpdate": rolling } },
         })
     }
@@ -368,7 +402,7 @@ mod tests {
 
     /// A pod is `r`eady, `u`nready but running, `d`own, or down with the `n`ew template.
     #[test]
-    fn a_pod_that_may_be_part_of_the_quorum_is_not_replaced() {
+    fn a_pod_that_the_quorum_may_need_is_not_replaced() {
         for (letters, expected) in
             [("urr", "u"), ("dur", "d"), ("nur", ""), ("udu", "udu"), ("uurrr", "uu")]
         {
@@ -379,7 +413,7 @@ mod tests {
                 is_outdated: letter != 'n',
                 ..PodState::default()
             }));
-            let chosen = replaceable(&pods, letters.len().try_into().unwrap());
+            let chosen = replaceable_pods(&pods, letters.len().try_into().unwrap());
             assert_eq!(String::from_iter(chosen.iter().map(|pod| &*pod.name)), expected);
         }
     }

@@ -8,10 +8,10 @@ use jiff::{Timestamp, Zoned};
 use proto::historypb::TimesResponse;
 use recovery::times::{AmbiguityCause, AmbiguousTime, TOLERANCE_S, TimeMap};
 
-use crate::call::Call;
-use crate::failure::{Exit, Failure};
+use crate::call::CommandCall;
+use crate::failure::{CliFailure, ExitKind};
 use crate::flags::{Flag, FlagType};
-use crate::global::Settings;
+use crate::global::GlobalSettings;
 use crate::offline::open_backup;
 
 pub(crate) const TIME: Flag =
@@ -28,7 +28,7 @@ pub(crate) const TO_TIME: Flag = Flag::new("to-time", FlagType::String, "like --
 pub(crate) struct TimeFlag {
     time: PastTime,
     /// The start of the flag's name: `from-`, `to-` or nothing.
-    side: &'static str,
+    flag_prefix: &'static str,
 }
 
 /// What a map has for a time.
@@ -36,28 +36,28 @@ pub(crate) struct TimeLookup {
     pub(crate) revision: Result<i64, AmbiguousTime>,
     second: i64,
     now: i64,
-    side: &'static str,
+    flag_prefix: &'static str,
 }
 
 /// Opens a cluster or a file, and returns the revision to read from it: the one at `time`, or else
 /// `revision`.
 pub(crate) fn open(
-    call: &Call,
-    settings: &Settings,
+    call: &CommandCall,
+    settings: &GlobalSettings,
     revision: i64,
     time: Option<TimeFlag>,
-) -> Result<(Client, i64), Failure> {
+) -> Result<(Client, i64), CliFailure> {
     let Some(offline) = &settings.offline else {
         let client =
             if settings == call.settings()? { call.client()? } else { call.client_with(settings)? };
         let revision =
-            time.map_or(Ok(revision), |time| time.in_cluster(call, &client)?.report())?;
+            time.map_or(Ok(revision), |time| time.resolve_in_cluster(call, &client)?.report())?;
         return Ok((client, revision));
     };
     match (time, offline.backups()?) {
         (None, _) => Ok((offline.open(call.runtime()?, revision)?, revision)),
         (Some(time), Some(store)) => {
-            let chosen = time.in_backups(call, &store, None, None)?;
+            let chosen = time.resolve_in_backups(call, &store, None, None)?;
             Ok((open_backup(call.runtime()?, &store, chosen.point())?, chosen.revision))
         }
         (Some(time), None) => Err(time.unsupported(&offline.name())),
@@ -65,10 +65,10 @@ pub(crate) fn open(
 }
 
 /// The maps of all endpoints that respond, if there are several. They can fill each other's gaps.
-pub(crate) fn of_each_endpoint(
-    call: &Call,
+pub(crate) fn fetch_all_time_maps(
+    call: &CommandCall,
     client: &Client,
-) -> Result<Vec<TimesResponse>, Failure> {
+) -> Result<Vec<TimesResponse>, CliFailure> {
     let timeout = Some(call.settings()?.dial_timeout);
     let endpoints = client.endpoints().iter().filter(|_| client.endpoints().len() > 1);
     let requests =
@@ -86,32 +86,44 @@ pub(crate) fn format(second: i64) -> String {
 
 impl TimeFlag {
     /// Parses the flag `--{side}time`, if it is set.
-    pub(crate) fn read(call: &Call, side: &'static str) -> Result<Option<Self>, Failure> {
-        let flag = format!("{side}time");
-        if !call.flags.given(&flag) {
+    pub(crate) fn read(
+        call: &CommandCall,
+        flag_prefix: &'static str,
+    ) -> Result<Option<Self>, CliFailure> {
+        let flag = format!("{flag_prefix}time");
+        if !call.flags.is_set(&flag) {
             return Ok(None);
         }
-        if call.flags.given(&format!("{side}rev")) {
-            return Err(Failure::arguments(format!("pass --{side}rev or --{flag}, not both")));
+        if call.flags.is_set(&format!("{flag_prefix}rev")) {
+            return Err(CliFailure::bad_arguments(format!(
+                "pass --{flag_prefix}rev or --{flag}, not both"
+            )));
         }
         let text = call.flags.string(&flag);
-        let invalid = |why| Failure::arguments(format!("--{flag} {text:?} {why}"));
-        Ok(Some(Self { time: PastTime::parse(text, &Zoned::now()).map_err(invalid)?, side }))
+        let invalid = |why| CliFailure::bad_arguments(format!("--{flag} {text:?} {why}"));
+        Ok(Some(Self { time: PastTime::parse(text, &Zoned::now()).map_err(invalid)?, flag_prefix }))
     }
 
     /// Looks the time up at one member, and at the others if that one has a gap or a wrong clock.
-    pub(crate) fn in_cluster(self, call: &Call, client: &Client) -> Result<TimeLookup, Failure> {
-        let first = call.answer(client.revision_times())?;
+    pub(crate) fn resolve_in_cluster(
+        self,
+        call: &CommandCall,
+        client: &Client,
+    ) -> Result<TimeLookup, CliFailure> {
+        let first = call.request(client.revision_times())?;
         let now = Timestamp::now().as_second();
         let look_up = |response: TimesResponse| {
-            let lookup = self.in_map(&TimeMap::decode(&response.time_map), response.now_seconds);
+            let lookup =
+                self.resolve_in_map(&TimeMap::decode(&response.time_map), response.now_seconds);
             (lookup, (now - response.now_seconds).abs())
         };
-        let mut found = Vec::from_iter(first.map(look_up));
-        if found.iter().all(|(lookup, skew_s)| lookup.revision.is_err() || *skew_s > TOLERANCE_S) {
-            found.extend(of_each_endpoint(call, client)?.into_iter().map(look_up));
+        let mut lookups = Vec::from_iter(first.map(look_up));
+        if lookups.iter().all(|(lookup, skew_s)| lookup.revision.is_err() || *skew_s > TOLERANCE_S)
+        {
+            lookups.extend(fetch_all_time_maps(call, client)?.into_iter().map(look_up));
         }
-        let best = found.into_iter().min_by_key(|it| (it.1 > TOLERANCE_S, it.0.revision.is_err()));
+        let best =
+            lookups.into_iter().min_by_key(|it| (it.1 > TOLERANCE_S, it.0.revision.is_err()));
         let (lookup, skew_s) = best.ok_or_else(|| self.unsupported("this server"))?;
         if skew_s > TOLERANCE_S {
             eprintln!("Warning: times follow the member's clock, which is {skew_s}s off this one");
@@ -119,31 +131,31 @@ impl TimeFlag {
         Ok(lookup)
     }
 
-    /// Selects and prints what a restore would, among the backups up to `last`. `now` is a member's
+    /// Selects and prints what a restore would, among the backups up to `last_backup`. `now` is a member's
     /// time, if one runs.
-    pub(crate) fn in_backups(
+    pub(crate) fn resolve_in_backups(
         self,
-        call: &Call,
+        call: &CommandCall,
         store: &BackupStore,
-        last: Option<u64>,
+        last_backup: Option<u64>,
         now: Option<i64>,
-    ) -> Result<BackupSelection, Failure> {
+    ) -> Result<BackupSelection, CliFailure> {
         let now = Timestamp::from_second(now.unwrap_or_else(|| Timestamp::now().as_second()))?;
         let time = self.time.resolve(now);
-        let chosen = call.wait(backup::select(store, RestorePoint::Time(time, last)))??;
+        let chosen = call.wait(backup::select(store, RestorePoint::Time(time, last_backup)))??;
         let (revision, number, time) =
             (chosen.revision, chosen.backup.number, format(time.as_second()));
         // Refuse to guess where the user can pass --rev instead. That flag cannot reach an earlier
         // history, so there the last backup before the time is used, with a warning.
         if chosen.is_approximate && !chosen.is_of_earlier_history {
-            let map = call.wait(backup::times(store, last))??;
+            let map = call.wait(backup::times(store, last_backup))??;
             if map.last().is_none() {
                 return Err(self.unsupported("this backup target"));
             }
-            let lookup = self.in_map(&map, now.as_second());
+            let lookup = self.resolve_in_map(&map, now.as_second());
             return Err(lookup.revision.as_ref().map_or_else(
                 |ambiguous| lookup.failure(ambiguous),
-                |_| Failure::new(Exit::Error, "a backup was added meanwhile; try again"),
+                |_| CliFailure::new(ExitKind::Error, "a backup was added meanwhile; try again"),
             ));
         }
         chosen.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
@@ -155,40 +167,45 @@ impl TimeFlag {
         Ok(chosen)
     }
 
-    fn in_map(self, map: &TimeMap, now: i64) -> TimeLookup {
+    fn resolve_in_map(self, map: &TimeMap, now: i64) -> TimeLookup {
         let (second, revision) = match self.time {
             PastTime::Ago(seconds) => (now - seconds, map.revision_by_current_clock(now - seconds)),
             PastTime::At(time) => (time.as_second(), map.revision_of_date(time.as_second())),
         };
-        TimeLookup { revision, second, now, side: self.side }
+        TimeLookup { revision, second, now, flag_prefix: self.flag_prefix }
     }
 
-    fn unsupported(self, source: &str) -> Failure {
-        Failure::feature(format!(
+    fn unsupported(self, source: &str) -> CliFailure {
+        CliFailure::bad_feature(format!(
             "{source} has no times of revisions; pass --{}rev (only a running etcdd newer than \
              0.1.3 and its backups have times)",
-            self.side
+            self.flag_prefix
         ))
     }
 }
 
 impl TimeLookup {
     /// Prints and returns the revision, or fails with the candidates.
-    pub(crate) fn report(self) -> Result<i64, Failure> {
+    pub(crate) fn report(self) -> Result<i64, CliFailure> {
         let revision = *self.revision.as_ref().map_err(|ambiguous| self.failure(ambiguous))?;
         eprintln!("Using revision {revision} for {}", format(self.second));
         Ok(revision)
     }
 
-    fn failure(&self, AmbiguousTime { cause, nearest }: &AmbiguousTime) -> Failure {
+    fn failure(&self, AmbiguousTime { cause, nearest }: &AmbiguousTime) -> CliFailure {
         let why = match cause {
             AmbiguityCause::AfterEnd if self.second > self.now => "is in the future",
             cause => cause.description(),
         };
         let lines = String::from_iter(nearest.iter().map(|sample| {
-            format!("\n  --{}rev {}  ({})", self.side, sample.revision, format(sample.second))
+            format!(
+                "\n  --{}rev {}  ({})",
+                self.flag_prefix,
+                sample.revision,
+                format(sample.second)
+            )
         }));
         let time = format(self.second);
-        Failure::new(Exit::Error, format!("{time} {why}; the nearest revisions are:{lines}"))
+        CliFailure::new(ExitKind::Error, format!("{time} {why}; the nearest revisions are:{lines}"))
     }
 }

@@ -1,12 +1,12 @@
 //! `user`: adds, changes, lists and deletes users.
 
 use super::revocation::with_report;
-use crate::call::Call;
+use crate::call::CommandCall;
 use crate::commands::exact_name;
-use crate::failure::{Exit, Failure, write_out};
+use crate::failure::{CliFailure, ExitKind, write_stdout};
 use crate::flags::{Flag, FlagType};
 use crate::password;
-use crate::print::Answer;
+use crate::print::Printable;
 
 pub(crate) static ADD_FLAGS: [Flag; 3] = [
     INTERACTIVE,
@@ -26,80 +26,83 @@ const INTERACTIVE: Flag = Flag::new(
 )
 .default("true");
 
-pub(crate) fn add(call: &Call) -> Result<(), Failure> {
+pub(crate) fn add(call: &CommandCall) -> Result<(), CliFailure> {
     let argument = name(call, "add")?;
     let (name, password) = new_user(call, &argument)?;
-    let response = call.answer(call.client()?.user_add(name, password.as_deref()))?;
-    call.show(Answer::Changed(response.header, format!("User {name} created").as_bytes()))
+    let response = call.request(call.client()?.user_add(name, password.as_deref()))?;
+    call.show(Printable::Changed(response.header, format!("User {name} created").as_bytes()))
 }
 
-pub(crate) fn delete(call: &Call) -> Result<(), Failure> {
+pub(crate) fn delete(call: &CommandCall) -> Result<(), CliFailure> {
     let name = name(call, "delete")?;
     let delete = || {
-        let response = call.answer(call.client()?.user_delete(&name))?;
-        call.show(Answer::Changed(response.header, format!("User {name} deleted").as_bytes()))
+        let response = call.request(call.client()?.user_delete(&name))?;
+        call.show(Printable::Changed(response.header, format!("User {name} deleted").as_bytes()))
     };
     with_report(call, delete, |before, ()| Ok(before.user_report(&name)))
 }
 
-pub(crate) fn get(call: &Call) -> Result<(), Failure> {
+pub(crate) fn get(call: &CommandCall) -> Result<(), CliFailure> {
     let name = name(call, "get")?;
     let client = call.client()?;
-    let response = call.answer(client.user(&name))?;
+    let response = call.request(client.user(&name))?;
     if !call.flags.bool("detail") {
-        return call.show(Answer::User(&response, &name));
+        return call.show(Printable::User(&response, &name));
     }
     // As in etcd's `etcdctl`, these lines are the same in all formats.
-    write_out(format!("User: {name}\n").as_bytes())?;
+    write_stdout(format!("User: {name}\n").as_bytes())?;
     for role in &response.roles {
-        write_out(b"\n")?;
-        let response = call.answer(client.role(role))?;
-        call.show(Answer::Role(&response, role))?;
+        write_stdout(b"\n")?;
+        let response = call.request(client.role(role))?;
+        call.show(Printable::Role(&response, role))?;
     }
     Ok(())
 }
 
-pub(crate) fn list(call: &Call) -> Result<(), Failure> {
-    let [] = call.exactly("user list command requires no arguments")?;
-    let response = call.answer(call.client()?.users())?;
-    call.show(Answer::Users(&response))
+pub(crate) fn list(call: &CommandCall) -> Result<(), CliFailure> {
+    let [] = call.exact_arguments("user list command requires no arguments")?;
+    let response = call.request(call.client()?.users())?;
+    call.show(Printable::Users(&response))
 }
 
-pub(crate) fn passwd(call: &Call) -> Result<(), Failure> {
+pub(crate) fn passwd(call: &CommandCall) -> Result<(), CliFailure> {
     let name = name(call, "passwd")?;
     let password = new_password(call, &name)?;
-    let response = call.answer(call.client()?.user_change_password(&name, &password))?;
-    call.show(Answer::Changed(response.header, b"Password updated"))
+    let response = call.request(call.client()?.user_change_password(&name, &password))?;
+    call.show(Printable::Changed(response.header, b"Password updated"))
 }
 
-pub(crate) fn grant_role(call: &Call) -> Result<(), Failure> {
-    let [user, role] =
-        call.exactly("user grant command requires user name and role name as its argument")?;
+pub(crate) fn grant_role(call: &CommandCall) -> Result<(), CliFailure> {
+    let [user, role] = call
+        .exact_arguments("user grant command requires user name and role name as its argument")?;
     let (user, role) = (exact_name(user)?, exact_name(role)?);
-    let response = call.answer(call.client()?.user_grant_role(user, role))?;
+    let response = call.request(call.client()?.user_grant_role(user, role))?;
     let line = format!("Role {role} is granted to user {user}");
-    call.show(Answer::Changed(response.header, line.as_bytes()))
+    call.show(Printable::Changed(response.header, line.as_bytes()))
 }
 
-pub(crate) fn revoke_role(call: &Call) -> Result<(), Failure> {
+pub(crate) fn revoke_role(call: &CommandCall) -> Result<(), CliFailure> {
     let [user, role] =
-        call.exactly("user revoke-role requires user name and role name as its argument")?;
+        call.exact_arguments("user revoke-role requires user name and role name as its argument")?;
     let (user, role) = (exact_name(user)?, exact_name(role)?);
-    let response = call.answer(call.client()?.user_revoke_role(user, role))?;
+    let response = call.request(call.client()?.user_revoke_role(user, role))?;
     let line = format!("Role {role} is revoked from user {user}");
-    call.show(Answer::Changed(response.header, line.as_bytes()))
+    call.show(Printable::Changed(response.header, line.as_bytes()))
 }
 
 /// The only argument of a command, which names a user.
-fn name(call: &Call, command: &str) -> Result<String, Failure> {
-    let [name] =
-        call.exactly(&format!("user {command} command requires user name as its argument"))?;
+fn name(call: &CommandCall, command: &str) -> Result<String, CliFailure> {
+    let [name] = call
+        .exact_arguments(&format!("user {command} command requires user name as its argument"))?;
     Ok(exact_name(name)?.to_owned())
 }
 
 /// The name and the password of a new user. There is no password if the user can only log in with a
 /// certificate.
-fn new_user<'a>(call: &Call, argument: &'a str) -> Result<(&'a str, Option<String>), Failure> {
+fn new_user<'a>(
+    call: &CommandCall,
+    argument: &'a str,
+) -> Result<(&'a str, Option<String>), CliFailure> {
     if call.flags.bool("no-password") {
         return Ok((argument, None));
     }
@@ -108,15 +111,15 @@ fn new_user<'a>(call: &Call, argument: &'a str) -> Result<(&'a str, Option<Strin
         return Ok((argument, Some(password.to_owned())));
     }
     match argument.split_once(':') {
-        Some(("", _)) => Err(Failure::arguments("empty user name is not allowed")),
+        Some(("", _)) => Err(CliFailure::bad_arguments("empty user name is not allowed")),
         Some((name, password)) => Ok((name, Some(password.to_owned()))),
         None => Ok((argument, Some(new_password(call, argument)?))),
     }
 }
 
-fn new_password(call: &Call, user: &str) -> Result<String, Failure> {
+fn new_password(call: &CommandCall, user: &str) -> Result<String, CliFailure> {
     if call.flags.bool("interactive") {
-        return password::ask_for_new(user);
+        return password::prompt_new(user);
     }
-    password::read_line().map_err(|error| Failure::new(Exit::Io, error.to_string()))
+    password::read_line().map_err(|error| CliFailure::new(ExitKind::Io, error.to_string()))
 }

@@ -8,7 +8,7 @@ mod tests;
 use std::io::{BufRead, stdin};
 use std::thread;
 
-use arguments::{Line, Variables, Wanted};
+use arguments::{InteractiveLine, WatchEnv, WatchSpec};
 use client::Client;
 use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
@@ -19,11 +19,11 @@ use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
 use tokio::sync::mpsc;
 
-use crate::call::Call;
-use crate::child::{self, Unsuccessful};
-use crate::failure::{Exit, Failure, write_out};
+use crate::call::CommandCall;
+use crate::child::{self, ChildFailure};
+use crate::failure::{CliFailure, ExitKind, write_stdout};
 use crate::flags::{Flag, FlagType};
-use crate::print::{Answer, Printer};
+use crate::print::{Printable, Printer};
 
 pub(crate) static FLAGS: [Flag; 5] = [
     Flag::new(
@@ -40,24 +40,24 @@ pub(crate) static FLAGS: [Flag; 5] = [
 
 /// How many lines of standard input may be read before the earlier ones are processed. Any small
 /// number would do.
-const LINES_MAX: usize = 16;
+const QUEUED_LINES_MAX: usize = 16;
 
-pub(crate) fn watch(call: &Call) -> Result<(), Failure> {
-    let variables = Variables::read();
+pub(crate) fn watch(call: &CommandCall) -> Result<(), CliFailure> {
+    let env = WatchEnv::read();
     if call.flags.bool("interactive") {
         let client = call.client()?.requiring_leader();
-        return call.wait(converse(&client, &variables, call.printer()?))?;
+        return call.wait(run_interactive(&client, &env, call.printer()?))?;
     }
-    let wanted = Wanted::of_arguments(&call.flags, &variables)?;
+    let spec = WatchSpec::from_arguments(&call.flags, &env)?;
     let client = call.client()?.requiring_leader();
-    call.wait(follow(client, wanted, call.printer()?))??;
-    Err(Failure::new(Exit::Interrupted, "watch is canceled by the server"))
+    call.wait(run_watch(client, spec, call.printer()?))??;
+    Err(CliFailure::new(ExitKind::Interrupted, "watch is canceled by the server"))
 }
 
 /// Prints the events of a watch and runs the given command for each, until the cluster cancels the
 /// watch. Then prints the reason.
-async fn follow(client: Client, wanted: Wanted, printer: Printer) -> Result<(), Failure> {
-    let mut watcher = match client.watch(wanted.watch).await {
+async fn run_watch(client: Client, spec: WatchSpec, printer: Printer) -> Result<(), CliFailure> {
+    let mut watcher = match client.watch(spec.watch).await {
         Ok(watcher) => watcher,
         Err(error) => {
             eprintln!("watch was canceled ({error})");
@@ -68,9 +68,9 @@ async fn follow(client: Client, wanted: Wanted, printer: Printer) -> Result<(), 
         match watcher.next().await {
             Some(Ok(response)) => {
                 show(&response, printer)?;
-                for event in response.events.iter().filter(|_| !wanted.command.is_empty()) {
+                for event in response.events.iter().filter(|_| !spec.command.is_empty()) {
                     let revision = response.header.map_or(0, |header| header.revision);
-                    run(&wanted.command, revision, event).await?;
+                    run_for_event(&spec.command, revision, event).await?;
                 }
             }
             Some(Err(error)) => {
@@ -82,18 +82,23 @@ async fn follow(client: Client, wanted: Wanted, printer: Printer) -> Result<(), 
     }
 }
 
-fn show(response: &WatchResponse, printer: Printer) -> Result<(), Failure> {
+fn show(response: &WatchResponse, printer: Printer) -> Result<(), CliFailure> {
     if response.events.is_empty() {
         let revision = response.header.map_or(0, |header| header.revision);
-        write_out(format!("progress notify: {revision}\n").as_bytes())?;
+        write_stdout(format!("progress notify: {revision}\n").as_bytes())?;
     }
-    printer.show(Answer::Watch(response))
+    printer.show(Printable::Watch(response))
 }
 
 /// Runs a command for an event and waits until it exits.
-async fn run(command: &[Vec<u8>], revision: i64, event: &Event) -> Result<(), Failure> {
+async fn run_for_event(
+    command: &[Vec<u8>],
+    revision: i64,
+    event: &Event,
+) -> Result<(), CliFailure> {
     let kv = event.kv.clone().unwrap_or_default();
-    let kind = EventType::try_from(event.r#type).map_or("UNKNOWN", |word| word.as_str_name());
+    let kind =
+        EventType::try_from(event.r#type).map_or("UNKNOWN", |event_type| event_type.as_str_name());
     let variables = [
         ("ETCD_WATCH_REVISION", revision.to_string()),
         // Existing commands expect the quotes, because etcd's `etcdctl` writes these values with
@@ -102,16 +107,20 @@ async fn run(command: &[Vec<u8>], revision: i64, event: &Event) -> Result<(), Fa
         ("ETCD_WATCH_KEY", quote(&kv.key)),
         ("ETCD_WATCH_VALUE", quote(&kv.value)),
     ];
-    child::run(command, variables).await.map_err(|Unsuccessful { why, .. }| {
+    child::run(command, variables).await.map_err(|ChildFailure { reason: why, .. }| {
         eprintln!("command {} error ({why})", quote_each(command));
-        Failure::silent(Exit::Error)
+        CliFailure::silent(ExitKind::Error)
     })
 }
 
 /// Reads commands from standard input. All watches that they start run at the same time.
-async fn converse(client: &Client, variables: &Variables, printer: Printer) -> Result<(), Failure> {
+async fn run_interactive(
+    client: &Client,
+    env: &WatchEnv,
+    printer: Printer,
+) -> Result<(), CliFailure> {
     let mut lines = read_lines();
-    let mut running: FuturesUnordered<LocalBoxFuture<'_, Result<(), Failure>>> =
+    let mut running: FuturesUnordered<LocalBoxFuture<'_, Result<(), CliFailure>>> =
         FuturesUnordered::new();
     loop {
         tokio::select! {
@@ -121,13 +130,13 @@ async fn converse(client: &Client, variables: &Variables, printer: Printer) -> R
             Some(outcome) = running.next() => outcome?,
             line = lines.recv() => {
                 let Some(line) = line else {
-                    return Err(Failure::input("error reading watch request line: EOF"));
+                    return Err(CliFailure::invalid_input("error reading watch request line: EOF"));
                 };
-                match Line::read(&line, variables)? {
-                    Line::Invalid(complaint) => eprintln!("{complaint}"),
-                    Line::Progress => client.request_progress(),
-                    Line::Watch(wanted) => {
-                        running.push(Box::pin(follow(client.clone(), wanted, printer)));
+                match InteractiveLine::parse(&line, env)? {
+                    InteractiveLine::Invalid(message) => eprintln!("{message}"),
+                    InteractiveLine::Progress => client.request_progress(),
+                    InteractiveLine::Watch(spec) => {
+                        running.push(Box::pin(run_watch(client.clone(), spec, printer)));
                     }
                 }
             }
@@ -138,7 +147,7 @@ async fn converse(client: &Client, variables: &Variables, printer: Printer) -> R
 /// The lines of standard input, without line breaks. A thread reads them, because reading standard
 /// input blocks.
 fn read_lines() -> mpsc::Receiver<Vec<u8>> {
-    let (sender, receiver) = mpsc::channel(LINES_MAX);
+    let (sender, receiver) = mpsc::channel(QUEUED_LINES_MAX);
     thread::spawn(move || {
         let mut input = stdin().lock();
         loop {

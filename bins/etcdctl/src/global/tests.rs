@@ -2,48 +2,48 @@ use std::time::Duration;
 
 use client::Credentials;
 
-use crate::failure::{Exit, Failure};
-use crate::flags::Parsed;
-use crate::global::{FLAGS, Settings};
-use crate::print::Format;
+use crate::failure::{CliFailure, ExitKind};
+use crate::flags::ParsedArgs;
+use crate::global::{FLAGS, GlobalSettings};
+use crate::print::OutputFormat;
 
-fn read(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Settings, Failure> {
+fn read(arguments: &[&str], env_vars: &[(&str, &str)]) -> Result<GlobalSettings, CliFailure> {
     let arguments: Vec<Vec<u8>> = arguments.iter().map(|text| text.as_bytes().to_vec()).collect();
-    let flags = Parsed::new(&FLAGS).read(&arguments).expect("the flags are valid");
-    let variables = variables.iter().map(|(name, value)| (name.to_string(), value.to_string()));
-    Settings::read(&flags, variables, || Ok("typed".to_owned()))
+    let flags = ParsedArgs::new(&FLAGS).parse(&arguments).expect("the flags are valid");
+    let env_vars = env_vars.iter().map(|(name, value)| (name.to_string(), value.to_string()));
+    GlobalSettings::read(&flags, env_vars, || Ok("typed".to_owned()))
 }
 
 #[test]
-fn the_defaults_are_those_of_etcd() {
+fn the_defaults_match_etcd() {
     let settings = read(&[], &[]).unwrap();
     assert_eq!(settings.endpoints, ["127.0.0.1:2379"]);
     assert_eq!(settings.command_timeout, Duration::from_secs(5));
     assert_eq!(settings.dial_timeout, Duration::from_secs(2));
     assert_eq!(settings.keep_alive_timeout, Duration::from_secs(6));
-    assert_eq!((settings.format, settings.hex), (Format::Simple, false));
+    assert_eq!((settings.format, settings.hex), (OutputFormat::Simple, false));
     assert_eq!((settings.receive_bytes_max, settings.send_bytes_max), (2_147_483_647, 2_097_152));
-    assert_eq!(settings.remarks, [""; 0]);
+    assert_eq!(settings.diagnostics, [""; 0]);
 }
 
 #[test]
-fn a_variable_sets_a_flag_that_is_not_given() {
-    let variables = [
+fn an_environment_variable_sets_an_unset_flag() {
+    let env_vars = [
         ("ETCDCTL_ENDPOINTS", "a,b"),
         ("ETCDCTL_COMMAND_TIMEOUT", "1m"),
         ("ETCDCTL_HEX", ""),
         ("ETCD_NAME", "x"),
         ("ETCDCTL_WATCH_KEY", "k"),
     ];
-    let settings = read(&["--write-out=fields"], &variables).unwrap();
+    let settings = read(&["--write-out=fields"], &env_vars).unwrap();
     assert_eq!(settings.endpoints, ["a", "b"]);
-    assert_eq!(settings.format, Format::Fields);
+    assert_eq!(settings.format, OutputFormat::Fields);
     assert_eq!(settings.command_timeout, Duration::from_secs(60));
-    assert_eq!(settings.remarks, [""; 0]);
+    assert_eq!(settings.diagnostics, [""; 0]);
 }
 
 #[test]
-fn spaces_and_a_trailing_comma_name_no_endpoint() {
+fn spaces_and_a_trailing_comma_in_endpoints_are_ignored() {
     let endpoints = |list: &str| read(&[], &[("ETCDCTL_ENDPOINTS", list)]).unwrap().endpoints;
     assert_eq!(
         endpoints("127.0.0.1:2379, 127.0.0.1:22379,"),
@@ -54,10 +54,10 @@ fn spaces_and_a_trailing_comma_name_no_endpoint() {
 }
 
 #[test]
-fn a_variable_that_means_nothing_is_remarked() {
+fn an_unknown_or_invalid_environment_variable_causes_a_warning() {
     let settings = read(&[], &[("ETCDCTL_FOO", "1"), ("ETCDCTL_HEX", "zz")]).unwrap();
     assert_eq!(
-        settings.remarks,
+        settings.diagnostics,
         [
             "{\"level\":\"warn\",\"msg\":\"unrecognized environment variable\",\
              \"environment-variable\":\"ETCDCTL_FOO=1\"}",
@@ -68,12 +68,12 @@ fn a_variable_that_means_nothing_is_remarked() {
 }
 
 #[test]
-fn a_variable_beside_its_flag_is_refused() {
+fn setting_both_a_flag_and_its_environment_variable_is_an_error() {
     for value in ["a", "b", ""] {
-        let variables = [("ETCDCTL_FOO", "1"), ("ETCDCTL_ENDPOINTS", value)];
-        let failure = read(&["--endpoints=a"], &variables).unwrap_err();
-        assert_eq!((failure.exit, failure.message), (Exit::Error, None));
-        let lines = failure.logged.unwrap();
+        let env_vars = [("ETCDCTL_FOO", "1"), ("ETCDCTL_ENDPOINTS", value)];
+        let failure = read(&["--endpoints=a"], &env_vars).unwrap_err();
+        assert_eq!((failure.exit, failure.message), (ExitKind::Error, None));
+        let lines = failure.log_lines.unwrap();
         let (first, last) = lines.split_once('\n').unwrap();
         assert!(first.contains("\"ETCDCTL_FOO=1\""), "{first}");
         assert_eq!(
@@ -87,31 +87,31 @@ fn a_variable_beside_its_flag_is_refused() {
 }
 
 #[test]
-fn unknown_formats_and_empty_file_names_are_refused() {
+fn unknown_formats_and_empty_file_names_are_rejected() {
     let failure = |arguments: &[&str]| read(arguments, &[]).unwrap_err();
-    assert_eq!(failure(&["-w=xml"]).exit, Exit::BadFeature);
+    assert_eq!(failure(&["-w=xml"]).exit, ExitKind::BadFeature);
     for flag in ["--cert=", "--key=", "--cacert="] {
-        assert_eq!(failure(&[flag]).exit, Exit::BadArguments, "{flag}");
+        assert_eq!(failure(&[flag]).exit, ExitKind::BadArguments, "{flag}");
     }
     assert!(read(&["--insecure-transport", "--insecure-discovery=false"], &[]).is_ok());
 }
 
 #[test]
-fn connections_are_secured_if_anything_speaks_for_it() {
+fn any_tls_flag_enables_tls() {
     let tls = |arguments: &[&str]| read(arguments, &[]).unwrap().tls;
     assert_eq!(tls(&[]), None);
     assert_eq!(tls(&["--endpoints=https://a:1"]), None, "the endpoint's scheme selects TLS");
-    let usual = tls::Settings::default();
-    assert_eq!(tls(&["--insecure-transport=false"]), Some(usual.clone()));
+    let default = tls::Settings::default();
+    assert_eq!(tls(&["--insecure-transport=false"]), Some(default.clone()));
     let trusted = Some("ca.pem".into());
-    assert_eq!(tls(&["--cacert=ca.pem"]), Some(tls::Settings { trusted, ..usual.clone() }));
-    let unverified = tls::Settings { trusts_any_server: true, ..usual.clone() };
+    assert_eq!(tls(&["--cacert=ca.pem"]), Some(tls::Settings { trusted, ..default.clone() }));
+    let unverified = tls::Settings { trusts_any_server: true, ..default.clone() };
     assert_eq!(tls(&["--insecure-skip-tls-verify"]), Some(unverified));
     let own = tls::Pair::of("c.pem", "k.pem").unwrap();
-    let variables = [("ETCDCTL_CERT", "c.pem"), ("ETCDCTL_KEY", "k.pem")];
-    assert_eq!(read(&[], &variables).unwrap().tls, Some(tls::Settings { own, ..usual }));
+    let env_vars = [("ETCDCTL_CERT", "c.pem"), ("ETCDCTL_KEY", "k.pem")];
+    assert_eq!(read(&[], &env_vars).unwrap().tls, Some(tls::Settings { own, ..default }));
     let failure = read(&["--cert=c.pem"], &[]).unwrap_err();
-    assert_eq!(failure.exit, Exit::BadArguments);
+    assert_eq!(failure.exit, ExitKind::BadArguments);
     let message = "KeyFile and CertFile must both be present[key: , cert: c.pem]";
     assert_eq!(failure.message.as_deref(), Some(message));
 }
@@ -130,24 +130,26 @@ fn credentials_are_a_token_or_a_user() {
     assert_eq!(credentials(&["--user=root:"]), None);
     let token = Some(Credentials::Token("t".to_owned()));
     assert_eq!(credentials(&["--user=root", "--auth-jwt-token=t"]), token);
-    let variables = [("ETCDCTL_USER", "root"), ("ETCDCTL_PASSWORD", "x")];
-    assert_eq!(read(&[], &variables).unwrap().credentials, user("root", "x"));
+    let env_vars = [("ETCDCTL_USER", "root"), ("ETCDCTL_PASSWORD", "x")];
+    assert_eq!(read(&[], &env_vars).unwrap().credentials, user("root", "x"));
 }
 
 #[test]
 fn debug_hides_passwords_and_tokens() {
     let secret = ["--debug", "--user=root:secret", "--password=secret", "--auth-jwt-token=secret"];
     let settings = read(&secret, &[]).unwrap();
-    assert!(settings.remarks.iter().any(|remark| remark == "ETCDCTL_USER=root:(hidden)"));
-    let shown = format!("{settings:?}");
-    assert!(!shown.contains("secret"), "{shown}");
+    assert!(
+        settings.diagnostics.iter().any(|diagnostic| diagnostic == "ETCDCTL_USER=root:(hidden)")
+    );
+    let debug_output = format!("{settings:?}");
+    assert!(!debug_output.contains("secret"), "{debug_output}");
 }
 
 #[test]
 fn debug_shows_every_setting() {
     let settings = read(&["--debug", "--endpoints=a,b"], &[]).unwrap();
-    assert_eq!(settings.remarks.len(), FLAGS.len());
+    assert_eq!(settings.diagnostics.len(), FLAGS.len());
     for line in ["ETCDCTL_ENDPOINTS=[a,b]", "ETCDCTL_DEBUG=true", "ETCDCTL_DIAL_TIMEOUT=2s"] {
-        assert!(settings.remarks.iter().any(|remark| remark == line), "{line}");
+        assert!(settings.diagnostics.iter().any(|diagnostic| diagnostic == line), "{line}");
     }
 }

@@ -12,84 +12,86 @@ use proto::etcdserverpb::{
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 
-use crate::print::{Answer, Health, Page, alarm_word};
+use crate::print::{EndpointHealth, Printable, Rendered, alarm_name};
 
-pub(super) fn page(answer: Answer<'_>, hex: bool) -> Option<Page> {
-    let mut fields = Fields { out: String::new(), hex };
-    match answer {
-        Answer::Alarms(response) => {
+pub(super) fn render(printable: Printable<'_>, hex: bool) -> Option<Rendered> {
+    let mut fields = FieldWriter { out: String::new(), hex };
+    match printable {
+        Printable::Alarms(response) => {
             fields.header(response.header.as_ref());
             for alarm in &response.alarms {
                 fields.id("MemberID", alarm.member_id);
-                fields.field("AlarmType", alarm_word(alarm.alarm));
-                fields.gap();
+                fields.field("AlarmType", alarm_name(alarm.alarm));
+                fields.blank_line();
             }
         }
-        Answer::Changed(header, _) => fields.header(header.as_ref()),
-        Answer::Delete(response) => fields.delete(response),
-        Answer::Get(response, _) => fields.get(response),
-        Answer::Grant(response) => {
+        Printable::Changed(header, _) => fields.header(header.as_ref()),
+        Printable::Delete(response) => fields.delete(response),
+        Printable::Get(response, _) => fields.get(response),
+        Printable::Grant(response) => {
             fields.header(response.header.as_ref());
             fields.lease("ID", response.id);
             fields.field("TTL", response.ttl);
         }
-        Answer::Hashes(hashes) => hashes.iter().for_each(|(url, hash)| fields.hash(url, hash)),
-        Answer::Health(healths) => healths.iter().for_each(|health| fields.health(health)),
-        Answer::KeepAlive(response) => {
+        Printable::Hashes(hashes) => hashes.iter().for_each(|(url, hash)| fields.hash(url, hash)),
+        Printable::EndpointHealth(healths) => {
+            healths.iter().for_each(|health| fields.health(health))
+        }
+        Printable::KeepAlive(response) => {
             fields.header(response.header.as_ref());
             fields.lease("ID", response.id);
             fields.field("TTL", response.ttl);
         }
-        Answer::Leases(response) => {
+        Printable::Leases(response) => {
             fields.header(response.header.as_ref());
             response.leases.iter().for_each(|lease| fields.lease("ID", lease.id));
         }
-        Answer::Members(response) => {
+        Printable::Members(response) => {
             fields.header(response.header.as_ref());
             response.members.iter().for_each(|member| fields.member(member));
         }
-        Answer::Put(response) => fields.put(response),
-        Answer::Revoke(response, _) => fields.header(response.header.as_ref()),
-        Answer::Role(response, _) => {
+        Printable::Put(response) => fields.put(response),
+        Printable::Revoke(response, _) => fields.header(response.header.as_ref()),
+        Printable::Role(response, _) => {
             fields.header(response.header.as_ref());
             response.perm.iter().for_each(|permission| fields.permission(permission));
         }
-        Answer::Roles(response) => {
+        Printable::Roles(response) => {
             fields.header(response.header.as_ref());
             let roles = response.roles.iter().map(|role| format!(" {}", quote(role.as_bytes())));
             fields.out.push_str(&format!("\"Roles\" :{}\n", roles.collect::<String>()));
         }
-        Answer::Statuses(statuses) => {
+        Printable::Statuses(statuses) => {
             statuses.iter().for_each(|(endpoint, status)| fields.status(endpoint, status));
         }
-        Answer::TimeToLive(response, _) => {
+        Printable::TimeToLive(response, _) => {
             fields.header(response.header.as_ref());
             fields.lease("ID", response.id);
             fields.field("TTL", response.ttl);
             fields.field("GrantedTTL", response.granted_ttl);
             response.keys.iter().for_each(|key| fields.bytes("Key", key));
         }
-        Answer::Txn(response) => fields.txn(response),
-        Answer::Watch(response) => fields.watch(response),
-        Answer::AuthStatus(_)
-        | Answer::Downgrade(..)
-        | Answer::MemberAdd(..)
-        | Answer::MemberPromote(..)
-        | Answer::MemberRemove(..)
-        | Answer::MemberUpdate(..)
-        | Answer::MoveLeader(..)
-        | Answer::User(..)
-        | Answer::Users(_) => return None,
+        Printable::Txn(response) => fields.txn(response),
+        Printable::Watch(response) => fields.watch(response),
+        Printable::AuthStatus(_)
+        | Printable::Downgrade(..)
+        | Printable::MemberAdd(..)
+        | Printable::MemberPromote(..)
+        | Printable::MemberRemove(..)
+        | Printable::MemberUpdate(..)
+        | Printable::MoveLeader(..)
+        | Printable::User(..)
+        | Printable::Users(_) => return None,
     }
-    Some(Page::out(fields.out))
+    Some(Rendered::out(fields.out))
 }
 
-struct Fields {
+struct FieldWriter {
     out: String,
     hex: bool,
 }
 
-impl Fields {
+impl FieldWriter {
     fn field(&mut self, name: impl Display, value: impl Display) {
         writeln!(self.out, "\"{name}\" : {value}").expect("a string accepts any text");
     }
@@ -112,7 +114,7 @@ impl Fields {
         }
     }
 
-    fn gap(&mut self) {
+    fn blank_line(&mut self) {
         self.out.push('\n');
     }
 
@@ -171,8 +173,8 @@ impl Fields {
     fn watch(&mut self, response: &WatchResponse) {
         self.header(response.header.as_ref());
         for event in &response.events {
-            let word = EventType::try_from(event.r#type);
-            self.field("Type", word.map_or("UNKNOWN", |word| word.as_str_name()));
+            let kind = EventType::try_from(event.r#type);
+            self.field("Type", kind.map_or("UNKNOWN", |kind| kind.as_str_name()));
             event.prev_kv.iter().for_each(|kv| self.pair("Prev", kv));
             event.kv.iter().for_each(|kv| self.pair("", kv));
         }
@@ -192,7 +194,7 @@ impl Fields {
         member.peer_urls.iter().for_each(|url| self.bytes("PeerURL", url.as_bytes()));
         member.client_urls.iter().for_each(|url| self.bytes("ClientURL", url.as_bytes()));
         self.field("IsLearner", member.is_learner);
-        self.gap();
+        self.blank_line();
     }
 
     fn hash(&mut self, endpoint: &str, hash: &HashKvResponse) {
@@ -200,15 +202,15 @@ impl Fields {
         self.bytes("Endpoint", endpoint.as_bytes());
         self.field("Hash", hash.hash);
         self.field("HashRevision", hash.hash_revision);
-        self.gap();
+        self.blank_line();
     }
 
-    fn health(&mut self, health: &Health) {
+    fn health(&mut self, health: &EndpointHealth) {
         self.bytes("Endpoint", health.endpoint.as_bytes());
         self.field("Health", health.error.is_none());
         self.field("Took", format_duration(health.took));
         self.field("Error", health.error.as_deref().unwrap_or_default());
-        self.gap();
+        self.blank_line();
     }
 
     fn status(&mut self, endpoint: &str, status: &StatusResponse) {
@@ -227,6 +229,6 @@ impl Fields {
         self.bytes("Endpoint", endpoint.as_bytes());
         self.bytes("DowngradeTargetVersion", downgrade.target_version.as_bytes());
         self.field("DowngradeEnabled", downgrade.enabled);
-        self.gap();
+        self.blank_line();
     }
 }

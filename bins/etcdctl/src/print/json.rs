@@ -15,77 +15,77 @@ use proto::etcdserverpb::{
 };
 use proto::mvccpb::{Event, KeyValue};
 
-use crate::print::{Answer, Health, Page};
+use crate::print::{EndpointHealth, Printable, Rendered};
 
-pub(super) fn page(answer: Answer<'_>, hex: bool) -> Option<Page> {
-    let text = match answer {
-        Answer::Alarms(response) => alarms(response),
-        Answer::AuthStatus(response) => headed(response.header.as_ref())
-            .truth("enabled", response.enabled)
+pub(super) fn render(printable: Printable<'_>, hex: bool) -> Option<Rendered> {
+    let text = match printable {
+        Printable::Alarms(response) => alarms(response),
+        Printable::AuthStatus(response) => with_header(response.header.as_ref())
+            .boolean("enabled", response.enabled)
             .number("authRevision", response.auth_revision)
-            .end(),
-        Answer::Changed(header, _) => headed(header.as_ref()).end(),
-        Answer::Delete(response) => delete(response),
-        Answer::Downgrade(response, _) => {
-            headed(response.header.as_ref()).string("version", &response.version).end()
+            .finish(),
+        Printable::Changed(header, _) => with_header(header.as_ref()).finish(),
+        Printable::Delete(response) => delete(response),
+        Printable::Downgrade(response, _) => {
+            with_header(response.header.as_ref()).string("version", &response.version).finish()
         }
-        Answer::Get(response, _) => range(response),
+        Printable::Get(response, _) => range(response),
         // Go's types for most answers about leases embed the header, so its fields have no object
         // of their own.
-        Answer::Grant(response) => header_fields(response.header.as_ref())
+        Printable::Grant(response) => header_fields(response.header.as_ref())
             .field("ID", response.id.to_string())
             .field("TTL", response.ttl.to_string())
             .field("Error", string(&response.error))
-            .end(),
-        Answer::Hashes(hashes) => list(hashes.iter().map(|(endpoint, hash)| {
-            let object = Object::new().field("Endpoint", string(endpoint));
-            object.field("HashKV", hash_kv(hash)).end()
+            .finish(),
+        Printable::Hashes(hashes) => list(hashes.iter().map(|(endpoint, hash)| {
+            let object = JsonObject::new().field("Endpoint", string(endpoint));
+            object.field("HashKV", hash_kv(hash)).finish()
         })),
-        Answer::Health(healths) => list(healths.iter().map(health)),
-        Answer::KeepAlive(response) => header_fields(response.header.as_ref())
+        Printable::EndpointHealth(healths) => list(healths.iter().map(health)),
+        Printable::KeepAlive(response) => header_fields(response.header.as_ref())
             .field("ID", response.id.to_string())
             .field("TTL", response.ttl.to_string())
-            .end(),
-        Answer::Leases(response) => leases(response),
-        Answer::MemberAdd(response, _) => {
+            .finish(),
+        Printable::Leases(response) => leases(response),
+        Printable::MemberAdd(response, _) => {
             membership(response.header.as_ref(), response.member.as_ref(), &response.members, hex)
         }
-        Answer::MemberPromote(response, _) => {
+        Printable::MemberPromote(response, _) => {
             membership(response.header.as_ref(), None, &response.members, hex)
         }
-        Answer::MemberRemove(response, _) => {
+        Printable::MemberRemove(response, _) => {
             membership(response.header.as_ref(), None, &response.members, hex)
         }
-        Answer::MemberUpdate(response, _) => {
+        Printable::MemberUpdate(response, _) => {
             membership(response.header.as_ref(), None, &response.members, hex)
         }
-        Answer::Members(response) => {
+        Printable::Members(response) => {
             membership(response.header.as_ref(), None, &response.members, hex)
         }
-        Answer::MoveLeader(response, ..) => headed(response.header.as_ref()).end(),
-        Answer::Put(response) => put(response),
-        Answer::Revoke(response, _) => headed(response.header.as_ref()).end(),
-        Answer::Role(response, _) => headed(response.header.as_ref())
+        Printable::MoveLeader(response, ..) => with_header(response.header.as_ref()).finish(),
+        Printable::Put(response) => put(response),
+        Printable::Revoke(response, _) => with_header(response.header.as_ref()).finish(),
+        Printable::Role(response, _) => with_header(response.header.as_ref())
             .list("perm", response.perm.iter().map(permission))
-            .end(),
-        Answer::Roles(response) => names(response.header.as_ref(), "roles", &response.roles),
-        Answer::Statuses(statuses) => list(statuses.iter().map(|(endpoint, response)| {
-            let object = Object::new().field("Endpoint", string(endpoint));
-            object.field("Status", status(response)).end()
+            .finish(),
+        Printable::Roles(response) => names(response.header.as_ref(), "roles", &response.roles),
+        Printable::Statuses(statuses) => list(statuses.iter().map(|(endpoint, response)| {
+            let object = JsonObject::new().field("Endpoint", string(endpoint));
+            object.field("Status", status(response)).finish()
         })),
-        Answer::TimeToLive(response, _) => time_to_live(response),
-        Answer::Txn(response) => txn(response),
-        Answer::User(response, _) => names(response.header.as_ref(), "roles", &response.roles),
-        Answer::Users(response) => names(response.header.as_ref(), "users", &response.users),
-        Answer::Watch(response) => watch(response),
+        Printable::TimeToLive(response, _) => time_to_live(response),
+        Printable::Txn(response) => txn(response),
+        Printable::User(response, _) => names(response.header.as_ref(), "roles", &response.roles),
+        Printable::Users(response) => names(response.header.as_ref(), "users", &response.users),
+        Printable::Watch(response) => watch(response),
     };
-    Some(Page::out(text + "\n"))
+    Some(Rendered::out(text + "\n"))
 }
 
 /// A JSON object under construction. Its fields have the order of the message's fields.
-struct Object(String);
+struct JsonObject(String);
 
-impl Object {
+impl JsonObject {
     fn new() -> Self {
         Self("{".to_owned())
     }
@@ -100,7 +100,7 @@ impl Object {
     }
 
     /// Adds a field if it has a value.
-    fn some(self, name: &str, value: Option<String>) -> Self {
+    fn optional(self, name: &str, value: Option<String>) -> Self {
         match value {
             Some(value) => self.field(name, value),
             None => self,
@@ -110,35 +110,35 @@ impl Object {
     /// Adds a number if it is not zero.
     fn number(self, name: &str, value: impl Into<i128>) -> Self {
         let value: i128 = value.into();
-        self.some(name, (value != 0).then(|| value.to_string()))
+        self.optional(name, (value != 0).then(|| value.to_string()))
     }
 
     /// Adds an id if it is not zero: as a number, or as a string of hexadecimal digits.
     fn id(self, name: &str, value: u64, hex: bool) -> Self {
         match hex {
-            true => self.some(name, (value != 0).then(|| format!("\"{value:x}\""))),
+            true => self.optional(name, (value != 0).then(|| format!("\"{value:x}\""))),
             false => self.number(name, value),
         }
     }
 
-    fn truth(self, name: &str, value: bool) -> Self {
-        self.some(name, value.then(|| "true".to_owned()))
+    fn boolean(self, name: &str, value: bool) -> Self {
+        self.optional(name, value.then(|| "true".to_owned()))
     }
 
     fn bytes(self, name: &str, value: &[u8]) -> Self {
-        self.some(name, (!value.is_empty()).then(|| base64(value)))
+        self.optional(name, (!value.is_empty()).then(|| base64(value)))
     }
 
     fn string(self, name: &str, value: &str) -> Self {
-        self.some(name, (!value.is_empty()).then(|| string(value)))
+        self.optional(name, (!value.is_empty()).then(|| string(value)))
     }
 
     fn list(self, name: &str, values: impl ExactSizeIterator<Item = String>) -> Self {
-        let some = values.len() > 0;
-        self.some(name, some.then(|| list(values)))
+        let has_items = values.len() > 0;
+        self.optional(name, has_items.then(|| list(values)))
     }
 
-    fn end(self) -> String {
+    fn finish(self) -> String {
         self.0 + "}"
     }
 }
@@ -174,13 +174,13 @@ fn string(text: &str) -> String {
     quoted
 }
 
-fn header_fields(header: Option<&ResponseHeader>) -> Object {
+fn header_fields(header: Option<&ResponseHeader>) -> JsonObject {
     header_fields_with(header, false)
 }
 
-fn header_fields_with(header: Option<&ResponseHeader>, hex: bool) -> Object {
+fn header_fields_with(header: Option<&ResponseHeader>, hex: bool) -> JsonObject {
     let header = header.copied().unwrap_or_default();
-    Object::new()
+    JsonObject::new()
         .id("cluster_id", header.cluster_id, hex)
         .id("member_id", header.member_id, hex)
         .number("revision", header.revision)
@@ -188,81 +188,83 @@ fn header_fields_with(header: Option<&ResponseHeader>, hex: bool) -> Object {
 }
 
 /// The start of a message: its header, if it has one.
-fn headed(header: Option<&ResponseHeader>) -> Object {
-    Object::new().some("header", header.map(|header| header_fields(Some(header)).end()))
+fn with_header(header: Option<&ResponseHeader>) -> JsonObject {
+    JsonObject::new().optional("header", header.map(|header| header_fields(Some(header)).finish()))
 }
 
 fn pair(kv: &KeyValue) -> String {
-    Object::new()
+    JsonObject::new()
         .bytes("key", &kv.key)
         .number("create_revision", kv.create_revision)
         .number("mod_revision", kv.mod_revision)
         .number("version", kv.version)
         .bytes("value", &kv.value)
         .number("lease", kv.lease)
-        .end()
+        .finish()
 }
 
 fn range(response: &RangeResponse) -> String {
-    headed(response.header.as_ref())
+    with_header(response.header.as_ref())
         .list("kvs", response.kvs.iter().map(pair))
-        .truth("more", response.more)
+        .boolean("more", response.more)
         .number("count", response.count)
-        .end()
+        .finish()
 }
 
 fn put(response: &PutResponse) -> String {
-    headed(response.header.as_ref()).some("prev_kv", response.prev_kv.as_ref().map(pair)).end()
+    with_header(response.header.as_ref())
+        .optional("prev_kv", response.prev_kv.as_ref().map(pair))
+        .finish()
 }
 
 fn delete(response: &DeleteRangeResponse) -> String {
-    headed(response.header.as_ref())
+    with_header(response.header.as_ref())
         .number("deleted", response.deleted)
         .list("prev_kvs", response.prev_kvs.iter().map(pair))
-        .end()
+        .finish()
 }
 
 fn txn(response: &TxnResponse) -> String {
     let operation = |ResponseOp { response }: &ResponseOp| {
         let response = match response {
-            Some(Response::ResponseRange(r)) => Object::new().field("response_range", range(r)),
-            Some(Response::ResponsePut(r)) => Object::new().field("response_put", put(r)),
+            Some(Response::ResponseRange(r)) => JsonObject::new().field("response_range", range(r)),
+            Some(Response::ResponsePut(r)) => JsonObject::new().field("response_put", put(r)),
             Some(Response::ResponseDeleteRange(r)) => {
-                Object::new().field("response_delete_range", delete(r))
+                JsonObject::new().field("response_delete_range", delete(r))
             }
-            Some(Response::ResponseTxn(r)) => Object::new().field("response_txn", txn(r)),
-            None => return Object::new().field("Response", "null").end(),
+            Some(Response::ResponseTxn(r)) => JsonObject::new().field("response_txn", txn(r)),
+            None => return JsonObject::new().field("Response", "null").finish(),
         };
-        Object::new().field("Response", response.end()).end()
+        JsonObject::new().field("Response", response.finish()).finish()
     };
-    headed(response.header.as_ref())
-        .truth("succeeded", response.succeeded)
+    with_header(response.header.as_ref())
+        .boolean("succeeded", response.succeeded)
         .list("responses", response.responses.iter().map(operation))
-        .end()
+        .finish()
 }
 
 /// The Go client has its own type for watch responses. It has no JSON names, so the fields have
 /// their Go names and are always present.
 fn watch(response: &WatchResponse) -> String {
     let event = |event: &Event| {
-        Object::new()
+        JsonObject::new()
             .number("type", event.r#type)
-            .some("kv", event.kv.as_ref().map(pair))
-            .some("prev_kv", event.prev_kv.as_ref().map(pair))
-            .end()
+            .optional("kv", event.kv.as_ref().map(pair))
+            .optional("prev_kv", event.prev_kv.as_ref().map(pair))
+            .finish()
     };
     let events = match &response.events[..] {
         [] => "null".to_owned(),
         events => list(events.iter().map(event)),
     };
-    Object::new()
-        .field("Header", header_fields(response.header.as_ref()).end())
+    JsonObject::new()
+        .field("Header", header_fields(response.header.as_ref()).finish())
         .field("Events", events)
         .field("CompactRevision", response.compact_revision.to_string())
         .field("Canceled", response.canceled.to_string())
         .field("Created", response.created.to_string())
         .field("CancelReason", string(&response.cancel_reason))
-        .end()
+        .finish()
 }
 
 /// Also a type of the Go client.
@@ -276,14 +278,14 @@ fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
         .field("ttl", response.ttl.to_string())
         .field("granted-ttl", response.granted_ttl.to_string())
         .field("keys", keys)
-        .end()
+        .finish()
 }
 
 /// Also a type of the Go client.
 fn leases(response: &LeaseLeasesResponse) -> String {
     let leases = response.leases.iter();
-    let leases = leases.map(|lease| Object::new().field("id", lease.id.to_string()).end());
-    header_fields(response.header.as_ref()).field("leases", list(leases)).end()
+    let leases = leases.map(|lease| JsonObject::new().field("id", lease.id.to_string()).finish());
+    header_fields(response.header.as_ref()).field("leases", list(leases)).finish()
 }
 
 fn membership(
@@ -293,65 +295,65 @@ fn membership(
     hex: bool,
 ) -> String {
     let member = |member: &Member| {
-        Object::new()
+        JsonObject::new()
             .id("ID", member.id, hex)
             .string("name", &member.name)
             .list("peerURLs", member.peer_urls.iter().map(|url| string(url)))
             .list("clientURLs", member.client_urls.iter().map(|url| string(url)))
-            .truth("isLearner", member.is_learner)
-            .end()
+            .boolean("isLearner", member.is_learner)
+            .finish()
     };
-    Object::new()
-        .some("header", header.map(|header| header_fields_with(Some(header), hex).end()))
-        .some("member", added.map(member))
+    JsonObject::new()
+        .optional("header", header.map(|header| header_fields_with(Some(header), hex).finish()))
+        .optional("member", added.map(member))
         .list("members", members.iter().map(member))
-        .end()
+        .finish()
 }
 
 /// A response with a list of users or roles.
 fn names(header: Option<&ResponseHeader>, field: &str, names: &[String]) -> String {
-    headed(header).list(field, names.iter().map(|name| string(name))).end()
+    with_header(header).list(field, names.iter().map(|name| string(name))).finish()
 }
 
 fn permission(permission: &Permission) -> String {
-    Object::new()
+    JsonObject::new()
         .number("permType", permission.perm_type)
         .bytes("key", &permission.key)
         .bytes("range_end", &permission.range_end)
-        .end()
+        .finish()
 }
 
 fn alarms(response: &AlarmResponse) -> String {
     let alarms = response.alarms.iter().map(|alarm| {
-        Object::new().number("memberID", alarm.member_id).number("alarm", alarm.alarm).end()
+        JsonObject::new().number("memberID", alarm.member_id).number("alarm", alarm.alarm).finish()
     });
-    headed(response.header.as_ref()).list("alarms", alarms).end()
+    with_header(response.header.as_ref()).list("alarms", alarms).finish()
 }
 
 fn hash_kv(hash: &HashKvResponse) -> String {
-    headed(hash.header.as_ref())
+    with_header(hash.header.as_ref())
         .number("hash", hash.hash)
         .number("compact_revision", hash.compact_revision)
         .number("hash_revision", hash.hash_revision)
-        .end()
+        .finish()
 }
 
-fn health(health: &Health) -> String {
-    let object = Object::new()
+fn health(health: &EndpointHealth) -> String {
+    let object = JsonObject::new()
         .field("endpoint", string(&health.endpoint))
         .field("health", health.error.is_none().to_string())
         .field("took", string(&format_duration(health.took)));
-    object.string("error", health.error.as_deref().unwrap_or_default()).end()
+    object.string("error", health.error.as_deref().unwrap_or_default()).finish()
 }
 
 fn status(status: &StatusResponse) -> String {
     let downgrade = status.downgrade_info.as_ref().map(|downgrade| {
-        Object::new()
-            .truth("enabled", downgrade.enabled)
+        JsonObject::new()
+            .boolean("enabled", downgrade.enabled)
             .string("targetVersion", &downgrade.target_version)
-            .end()
+            .finish()
     });
-    headed(status.header.as_ref())
+    with_header(status.header.as_ref())
         .string("version", &status.version)
         .number("dbSize", status.db_size)
         .number("leader", status.leader)
@@ -360,9 +362,9 @@ fn status(status: &StatusResponse) -> String {
         .number("raftAppliedIndex", status.raft_applied_index)
         .list("errors", status.errors.iter().map(|error| string(error)))
         .number("dbSizeInUse", status.db_size_in_use)
-        .truth("isLearner", status.is_learner)
+        .boolean("isLearner", status.is_learner)
         .string("storageVersion", &status.storage_version)
         .number("dbSizeQuota", status.db_size_quota)
-        .some("downgradeInfo", downgrade)
-        .end()
+        .optional("downgradeInfo", downgrade)
+        .finish()
 }

@@ -4,41 +4,44 @@
 use prost::Message;
 use proto::etcdserverpb::{AuthUserAddResponse, ResponseHeader, WatchResponse};
 
-use crate::print::{Answer, Page};
+use crate::print::{Printable, Rendered};
 
-pub(super) fn page(answer: Answer<'_>) -> Option<Page> {
+pub(super) fn render(printable: Printable<'_>) -> Option<Rendered> {
     let header = |header: &Option<ResponseHeader>| header.unwrap_or_default().encode_to_vec();
-    let bytes = match answer {
-        Answer::Alarms(response) => response.encode_to_vec(),
-        Answer::AuthStatus(response) => response.encode_to_vec(),
+    let bytes = match printable {
+        Printable::Alarms(response) => response.encode_to_vec(),
+        Printable::AuthStatus(response) => response.encode_to_vec(),
         // All responses that consist of a header have the same encoding.
-        Answer::Changed(header, _) => AuthUserAddResponse { header }.encode_to_vec(),
-        Answer::Delete(response) => response.encode_to_vec(),
-        Answer::Downgrade(response, _) => response.encode_to_vec(),
-        Answer::Get(response, _) => response.encode_to_vec(),
-        Answer::Grant(response) => header(&response.header),
-        Answer::KeepAlive(response) => header(&response.header),
-        Answer::Leases(response) => header(&response.header),
-        Answer::MemberAdd(response, _) => response.encode_to_vec(),
-        Answer::MemberPromote(response, _) => response.encode_to_vec(),
-        Answer::MemberRemove(response, _) => response.encode_to_vec(),
-        Answer::MemberUpdate(response, _) => response.encode_to_vec(),
-        Answer::Members(response) => response.encode_to_vec(),
-        Answer::MoveLeader(response, ..) => response.encode_to_vec(),
-        Answer::Put(response) => response.encode_to_vec(),
-        Answer::Role(response, _) => response.encode_to_vec(),
-        Answer::Roles(response) => response.encode_to_vec(),
-        Answer::TimeToLive(response, _) => header(&response.header),
-        Answer::Txn(response) => response.encode_to_vec(),
-        Answer::User(response, _) => response.encode_to_vec(),
-        Answer::Users(response) => response.encode_to_vec(),
+        Printable::Changed(header, _) => AuthUserAddResponse { header }.encode_to_vec(),
+        Printable::Delete(response) => response.encode_to_vec(),
+        Printable::Downgrade(response, _) => response.encode_to_vec(),
+        Printable::Get(response, _) => response.encode_to_vec(),
+        Printable::Grant(response) => header(&response.header),
+        Printable::KeepAlive(response) => header(&response.header),
+        Printable::Leases(response) => header(&response.header),
+        Printable::MemberAdd(response, _) => response.encode_to_vec(),
+        Printable::MemberPromote(response, _) => response.encode_to_vec(),
+        Printable::MemberRemove(response, _) => response.encode_to_vec(),
+        Printable::MemberUpdate(response, _) => response.encode_to_vec(),
+        Printable::Members(response) => response.encode_to_vec(),
+        Printable::MoveLeader(response, ..) => response.encode_to_vec(),
+        Printable::Put(response) => response.encode_to_vec(),
+        Printable::Role(response, _) => response.encode_to_vec(),
+        Printable::Roles(response) => response.encode_to_vec(),
+        Printable::TimeToLive(response, _) => header(&response.header),
+        Printable::Txn(response) => response.encode_to_vec(),
+        Printable::User(response, _) => response.encode_to_vec(),
+        Printable::Users(response) => response.encode_to_vec(),
         // The id of the watch has no meaning outside of its stream.
-        Answer::Watch(response) => {
+        Printable::Watch(response) => {
             WatchResponse { watch_id: 0, ..response.clone() }.encode_to_vec()
         }
-        Answer::Hashes(_) | Answer::Health(_) | Answer::Revoke(..) | Answer::Statuses(_) => {
+        Printable::Hashes(_)
+        | Printable::EndpointHealth(_)
+        | Printable::Revoke(..)
+        | Printable::Statuses(_) => {
             return None;
         }
     };
-    Some(Page::out(bytes))
+    Some(Rendered::out(bytes))
 }

@@ -12,85 +12,87 @@ use proto::mvccpb::event::EventType;
 use proto::mvccpb::{Event, KeyValue};
 
 use crate::print::table::{member_row, status_row};
-use crate::print::{Answer, Health, Keys, Page, Show, alarm_word, interval};
+use crate::print::{
+    AttachedKeys, EndpointHealth, Printable, RangeOutput, Rendered, alarm_name, format_range,
+};
 
-pub(super) fn page(answer: Answer<'_>, hex: bool) -> Option<Page> {
-    let mut lines = Lines { out: Vec::new(), hex };
-    match answer {
-        Answer::Alarms(response) => lines.alarms(response),
-        Answer::AuthStatus(response) => {
+pub(super) fn render(printable: Printable<'_>, hex: bool) -> Option<Rendered> {
+    let mut lines = LineWriter { out: Vec::new(), hex };
+    match printable {
+        Printable::Alarms(response) => lines.alarms(response),
+        Printable::AuthStatus(response) => {
             lines.line(&format!("Authentication Status: {}", response.enabled));
             lines.line(&format!("AuthRevision: {}", response.auth_revision));
         }
-        Answer::Changed(_, line) => lines.raw(line),
-        Answer::Delete(response) => {
+        Printable::Changed(_, line) => lines.raw(line),
+        Printable::Delete(response) => {
             lines.line(&response.deleted.to_string());
             response.prev_kvs.iter().for_each(|kv| lines.pair(kv));
         }
-        Answer::Downgrade(response, action) => {
+        Printable::Downgrade(response, action) => {
             let version = response.version.escape_debug();
             lines.line(&format!("Downgrade {action} success, cluster version {version}"));
         }
-        Answer::Get(response, show) => lines.pairs(response, show),
-        Answer::Grant(response) => {
+        Printable::Get(response, show) => lines.pairs(response, show),
+        Printable::Grant(response) => {
             let id = hex16(response.id);
             lines.line(&format!("lease {id} granted with TTL({}s)", response.ttl));
         }
-        Answer::Hashes(hashes) => hashes.iter().for_each(|(endpoint, hash)| {
+        Printable::Hashes(hashes) => hashes.iter().for_each(|(endpoint, hash)| {
             let HashKvResponse { hash, hash_revision, .. } = hash;
             lines.line(&format!("{endpoint}, {hash}, {hash_revision}"));
         }),
-        Answer::Health(healths) => return Some(health(healths)),
-        Answer::KeepAlive(response) => {
+        Printable::EndpointHealth(healths) => return Some(health(healths)),
+        Printable::KeepAlive(response) => {
             let id = hex16(response.id);
             lines.line(&format!("lease {id} keepalived with TTL({})", response.ttl));
         }
-        Answer::Leases(response) => {
+        Printable::Leases(response) => {
             lines.line(&format!("found {} leases", response.leases.len()));
             response.leases.iter().for_each(|lease| lines.line(&hex16(lease.id)));
         }
-        Answer::MemberAdd(response, name) => lines.member_add(response, name),
-        Answer::MemberPromote(response, id) => {
+        Printable::MemberAdd(response, name) => lines.member_add(response, name),
+        Printable::MemberPromote(response, id) => {
             lines.member(id, "promoted in", response.header.as_ref());
         }
-        Answer::MemberRemove(response, id) => {
+        Printable::MemberRemove(response, id) => {
             lines.member(id, "removed from", response.header.as_ref());
         }
-        Answer::MemberUpdate(response, id) => {
+        Printable::MemberUpdate(response, id) => {
             lines.member(id, "updated in", response.header.as_ref());
         }
-        Answer::Members(response) => {
+        Printable::Members(response) => {
             response.members.iter().for_each(|member| lines.line(&member_row(member).join(", ")));
         }
-        Answer::MoveLeader(_, from, to) => {
+        Printable::MoveLeader(_, from, to) => {
             lines.line(&format!("Leadership transferred from {from:x} to {to:x}"));
         }
-        Answer::Put(response) => lines.put(response),
-        Answer::Revoke(_, id) => lines.line(&format!("lease {} revoked", hex16(id))),
-        Answer::Role(response, name) => lines.role(name, &response.perm),
-        Answer::Roles(response) => response.roles.iter().for_each(|role| lines.line(role)),
-        Answer::Statuses(statuses) => statuses.iter().for_each(|(endpoint, status)| {
+        Printable::Put(response) => lines.put(response),
+        Printable::Revoke(_, id) => lines.line(&format!("lease {} revoked", hex16(id))),
+        Printable::Role(response, name) => lines.role(name, &response.perm),
+        Printable::Roles(response) => response.roles.iter().for_each(|role| lines.line(role)),
+        Printable::Statuses(statuses) => statuses.iter().for_each(|(endpoint, status)| {
             lines.line(&status_row(endpoint, status).join(", "));
         }),
-        Answer::TimeToLive(response, keys) => lines.time_to_live(response, keys),
-        Answer::Txn(response) => lines.txn(response),
-        Answer::User(response, name) => {
+        Printable::TimeToLive(response, keys) => lines.time_to_live(response, keys),
+        Printable::Txn(response) => lines.txn(response),
+        Printable::User(response, name) => {
             lines.line(&format!("User: {name}"));
             let roles = response.roles.iter().map(|role| format!(" {role}"));
             lines.line(&format!("Roles:{}", roles.collect::<String>()));
         }
-        Answer::Users(response) => response.users.iter().for_each(|user| lines.line(user)),
-        Answer::Watch(response) => lines.watch(response),
+        Printable::Users(response) => response.users.iter().for_each(|user| lines.line(user)),
+        Printable::Watch(response) => lines.watch(response),
     }
-    Some(Page::out(lines.out))
+    Some(Rendered::out(lines.out))
 }
 
-struct Lines {
+struct LineWriter {
     out: Vec<u8>,
     hex: bool,
 }
 
-impl Lines {
+impl LineWriter {
     fn line(&mut self, text: &str) {
         self.raw(text.as_bytes());
     }
@@ -114,11 +116,11 @@ impl Lines {
         self.bytes(&kv.value);
     }
 
-    fn pairs(&mut self, response: &RangeResponse, show: Show) {
+    fn pairs(&mut self, response: &RangeResponse, show: RangeOutput) {
         for kv in &response.kvs {
             match show {
-                Show::Pairs => self.pair(kv),
-                Show::Values => self.bytes(&kv.value),
+                RangeOutput::Pairs => self.pair(kv),
+                RangeOutput::Values => self.bytes(&kv.value),
             }
         }
     }
@@ -133,7 +135,7 @@ impl Lines {
         for ResponseOp { response } in &response.responses {
             self.line("");
             match response {
-                Some(Response::ResponseRange(response)) => self.pairs(response, Show::Pairs),
+                Some(Response::ResponseRange(response)) => self.pairs(response, RangeOutput::Pairs),
                 Some(Response::ResponsePut(response)) => self.put(response),
                 Some(Response::ResponseDeleteRange(response)) => {
                     self.line(&response.deleted.to_string());
@@ -147,13 +149,13 @@ impl Lines {
 
     fn watch(&mut self, response: &WatchResponse) {
         for Event { r#type, kv, prev_kv } in &response.events {
-            self.line(EventType::try_from(*r#type).map_or("UNKNOWN", |word| word.as_str_name()));
+            self.line(EventType::try_from(*r#type).map_or("UNKNOWN", |kind| kind.as_str_name()));
             prev_kv.iter().for_each(|kv| self.pair(kv));
             kv.iter().for_each(|kv| self.pair(kv));
         }
     }
 
-    fn time_to_live(&mut self, response: &LeaseTimeToLiveResponse, keys: Keys) {
+    fn time_to_live(&mut self, response: &LeaseTimeToLiveResponse, keys: AttachedKeys) {
         let LeaseTimeToLiveResponse { id, ttl, granted_ttl, keys: attached, .. } = response;
         let id = hex16(*id);
         // Members do not answer with an error if the lease does not exist, but with these numbers.
@@ -162,7 +164,7 @@ impl Lines {
         }
         let line = format!("lease {id} granted with TTL({granted_ttl}s), remaining({ttl}s)");
         self.out.extend(line.as_bytes());
-        if keys == Keys::Asked {
+        if keys == AttachedKeys::Requested {
             self.out.extend(b", attached keys([");
             self.out.extend(attached.join(&b' '));
             self.out.extend(b"])");
@@ -177,7 +179,7 @@ impl Lines {
                 fields.push(format!("memberID:{}", alarm.member_id));
             }
             if alarm.alarm != 0 {
-                fields.push(format!("alarm:{}", alarm_word(alarm.alarm)));
+                fields.push(format!("alarm:{}", alarm_name(alarm.alarm)));
             }
             self.line(&fields.join(" "));
         }
@@ -193,9 +195,9 @@ impl Lines {
         }];
         let permissions =
             if name == "root" && permissions.is_empty() { &all[..] } else { permissions };
-        for (title, other) in [("KV Read:", Access::Write), ("KV Write:", Access::Read)] {
+        for (title, excluded) in [("KV Read:", Access::Write), ("KV Write:", Access::Read)] {
             self.line(title);
-            for permission in permissions.iter().filter(|one| one.perm_type() != other) {
+            for permission in permissions.iter().filter(|granted| granted.perm_type() != excluded) {
                 self.permission(&permission.key, &permission.range_end);
             }
         }
@@ -203,24 +205,24 @@ impl Lines {
 
     fn permission(&mut self, key: &[u8], end: &[u8]) {
         self.out.push(b'\t');
-        self.out.extend(interval(key, end));
+        self.out.extend(format_range(key, end));
         if !key.is_empty() && prefix_end(key) == end {
             self.out.extend([&b" (prefix "[..], key, b")"].concat());
         }
         self.line("");
     }
 
-    fn member(&mut self, id: u64, what: &str, header: Option<&ResponseHeader>) {
+    fn member(&mut self, id: u64, action: &str, header: Option<&ResponseHeader>) {
         let cluster = header.map_or(0, |header| header.cluster_id);
-        self.line(&format!("Member {id:>16x} {what} cluster {cluster:>16x}"));
+        self.line(&format!("Member {id:>16x} {action} cluster {cluster:>16x}"));
     }
 
     /// Adds the result, and the variables with which the new member must be started.
     fn member_add(&mut self, response: &MemberAddResponse, name: &str) {
         let Some(added) = &response.member else { return };
-        let what = if added.is_learner { "added as learner to" } else { "added to" };
-        self.member(added.id, what, response.header.as_ref());
-        let listing: Vec<String> = response
+        let action = if added.is_learner { "added as learner to" } else { "added to" };
+        self.member(added.id, action, response.header.as_ref());
+        let initial_cluster: Vec<String> = response
             .members
             .iter()
             .flat_map(|member| {
@@ -228,35 +230,35 @@ impl Lines {
                 member.peer_urls.iter().map(move |url| format!("{name}={url}"))
             })
             .collect();
-        let set = [
+        let env_vars = [
             ("ETCD_NAME", name.to_owned()),
-            ("ETCD_INITIAL_CLUSTER", listing.join(",")),
+            ("ETCD_INITIAL_CLUSTER", initial_cluster.join(",")),
             ("ETCD_INITIAL_ADVERTISE_PEER_URLS", added.peer_urls.join(",")),
             ("ETCD_INITIAL_CLUSTER_STATE", "existing".to_owned()),
         ];
         self.line("");
-        set.iter().for_each(|(name, value)| {
+        env_vars.iter().for_each(|(name, value)| {
             self.line(&format!("{name}={}", quote(value.as_bytes())));
         });
     }
 }
 
-fn health(healths: &[Health]) -> Page {
-    let mut page = Page::default();
-    for Health { endpoint, took, error } in healths {
+fn health(healths: &[EndpointHealth]) -> Rendered {
+    let mut rendered = Rendered::default();
+    for EndpointHealth { endpoint, took, error } in healths {
         match error {
             None => {
                 let took = format_duration(*took);
                 let line = format!(
                     "{endpoint} is healthy: successfully committed proposal: took = {took}\n"
                 );
-                page.out.extend(line.as_bytes());
+                rendered.out.extend(line.as_bytes());
             }
             Some(error) => {
                 let line = format!("{endpoint} is unhealthy: failed to commit proposal: {error}\n");
-                page.err.extend(line.as_bytes());
+                rendered.err.extend(line.as_bytes());
             }
         }
     }
-    page
+    rendered
 }

@@ -4,13 +4,14 @@ use cmdline::table::draw;
 use go::{format_duration, format_size};
 use proto::etcdserverpb::{HashKvResponse, Member, StatusResponse};
 
-use crate::print::{Answer, Health, Page};
+use crate::print::{EndpointHealth, Printable, Rendered};
 
 /// The columns of the table of members.
-const MEMBER: [&str; 6] = ["ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER"];
+const MEMBER_COLUMNS: [&str; 6] =
+    ["ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER"];
 
 /// The columns of the table of statuses.
-const STATUS: [&str; 16] = [
+const STATUS_COLUMNS: [&str; 16] = [
     "ENDPOINT",
     "ID",
     "VERSION",
@@ -29,16 +30,19 @@ const STATUS: [&str; 16] = [
     "DOWNGRADE ENABLED",
 ];
 
-pub(super) fn page(answer: Answer<'_>) -> Option<Page> {
-    let text = match answer {
-        Answer::Members(response) => draw(MEMBER, response.members.iter().map(member_row)),
-        Answer::Statuses(statuses) => {
-            draw(STATUS, statuses.iter().map(|(endpoint, status)| status_row(endpoint, status)))
+pub(super) fn render(printable: Printable<'_>) -> Option<Rendered> {
+    let text = match printable {
+        Printable::Members(response) => {
+            draw(MEMBER_COLUMNS, response.members.iter().map(member_row))
         }
-        Answer::Health(healths) => {
+        Printable::Statuses(statuses) => draw(
+            STATUS_COLUMNS,
+            statuses.iter().map(|(endpoint, status)| status_row(endpoint, status)),
+        ),
+        Printable::EndpointHealth(healths) => {
             draw(["ENDPOINT", "HEALTH", "TOOK", "ERROR"], healths.iter().map(health_row))
         }
-        Answer::Hashes(hashes) => draw(
+        Printable::Hashes(hashes) => draw(
             ["ENDPOINT", "HASH", "HASH REVISION"],
             hashes.iter().map(|(endpoint, hash)| {
                 let HashKvResponse { hash, hash_revision, .. } = hash;
@@ -47,7 +51,7 @@ pub(super) fn page(answer: Answer<'_>) -> Option<Page> {
         ),
         _ => return None,
     };
-    Some(Page::out(text))
+    Some(Rendered::out(text))
 }
 
 /// The cells of a member. The format `simple` prints them too.
@@ -94,8 +98,8 @@ fn percentage_not_in_use(status: &StatusResponse) -> i64 {
     in_use.checked_div(status.db_size).map_or(0, |percentage| 100 - percentage)
 }
 
-fn health_row(health: &Health) -> [String; 4] {
-    let Health { endpoint, took, error } = health;
+fn health_row(health: &EndpointHealth) -> [String; 4] {
+    let EndpointHealth { endpoint, took, error } = health;
     let error = error.as_deref().unwrap_or_default();
     let healthy = error.is_empty().to_string();
     // A message about alarms ends with a space, which the table leaves out.

@@ -15,13 +15,15 @@ use proto::etcdserverpb::{
 };
 use proto::mvccpb::{Event, KeyValue};
 
-use super::{Answer, Format, Health, Keys, Page, Printer, Show};
-use crate::failure::Exit;
+use super::{
+    AttachedKeys, EndpointHealth, OutputFormat, Printable, Printer, RangeOutput, Rendered,
+};
+use crate::failure::ExitKind;
 
 const HEADER: Option<ResponseHeader> =
     Some(ResponseHeader { cluster_id: 1111, member_id: 2222, revision: 7, raft_term: 2 });
 /// The header of responses about membership.
-const MEMBERSHIP: Option<ResponseHeader> =
+const MEMBERSHIP_HEADER: Option<ResponseHeader> =
     Some(ResponseHeader { cluster_id: 1111, member_id: 2222, revision: 0, raft_term: 2 });
 
 fn pair(key: &'static str, value: &'static str) -> KeyValue {
@@ -35,50 +37,50 @@ fn pair(key: &'static str, value: &'static str) -> KeyValue {
     }
 }
 
-fn page(format: Format, hex: bool, answer: Answer<'_>) -> Page {
-    Printer { format, hex }.page(answer).expect("the format supports this answer")
+fn render(format: OutputFormat, hex: bool, printable: Printable<'_>) -> Rendered {
+    Printer { format, hex }.render(printable).expect("the format supports this answer")
 }
 
-fn text(format: Format, answer: Answer<'_>) -> String {
-    String::from_utf8(page(format, false, answer).out).expect("the output is UTF-8")
+fn text(format: OutputFormat, printable: Printable<'_>) -> String {
+    String::from_utf8(render(format, false, printable).out).expect("the output is UTF-8")
 }
 
-fn hex(format: Format, answer: Answer<'_>) -> String {
-    String::from_utf8(page(format, true, answer).out).expect("the output is UTF-8")
+fn hex(format: OutputFormat, printable: Printable<'_>) -> String {
+    String::from_utf8(render(format, true, printable).out).expect("the output is UTF-8")
 }
 
-fn simple(answer: Answer<'_>) -> String {
-    text(Format::Simple, answer)
+fn simple(printable: Printable<'_>) -> String {
+    text(OutputFormat::Simple, printable)
 }
 
-fn json(answer: Answer<'_>) -> String {
-    text(Format::Json, answer)
+fn json(printable: Printable<'_>) -> String {
+    text(OutputFormat::Json, printable)
 }
 
-fn fields(answer: Answer<'_>) -> String {
-    text(Format::Fields, answer)
+fn fields(printable: Printable<'_>) -> String {
+    text(OutputFormat::Fields, printable)
 }
 
 /// Checks that the format does not support the answer. Returns the message.
 #[track_caller]
-fn refused(format: Format, answer: Answer<'_>) -> String {
-    let failure = Printer { format, hex: false }.page(answer).unwrap_err();
-    assert_eq!(failure.exit, Exit::BadFeature);
+fn assert_unsupported(format: OutputFormat, printable: Printable<'_>) -> String {
+    let failure = Printer { format, hex: false }.render(printable).unwrap_err();
+    assert_eq!(failure.exit, ExitKind::BadFeature);
     failure.message.expect("the failure has a message")
 }
 
 /// The header's lines in format fields.
-const FIELDS: &str =
+const HEADER_FIELDS: &str =
     "\"ClusterID\" : 1111\n\"MemberID\" : 2222\n\"Revision\" : 7\n\"RaftTerm\" : 2\n";
 
 #[test]
-fn get() {
+fn get_output_matches_etcd() {
     let response =
         RangeResponse { header: HEADER, kvs: vec![pair("k1", "v1")], more: false, count: 1 };
-    let get = Answer::Get(&response, Show::Pairs);
+    let get = Printable::Get(&response, RangeOutput::Pairs);
     assert_eq!(simple(get), "k1\nv1\n");
-    assert_eq!(simple(Answer::Get(&response, Show::Values)), "v1\n");
-    assert_eq!(hex(Format::Simple, get), "\\x6b\\x31\n\\x76\\x31\n");
+    assert_eq!(simple(Printable::Get(&response, RangeOutput::Values)), "v1\n");
+    assert_eq!(hex(OutputFormat::Simple, get), "\\x6b\\x31\n\\x76\\x31\n");
     assert_eq!(
         json(get),
         concat!(
@@ -88,10 +90,10 @@ fn get() {
             "\n"
         )
     );
-    assert_eq!(hex(Format::Json, get), json(get));
+    assert_eq!(hex(OutputFormat::Json, get), json(get));
     assert_eq!(
         fields(get),
-        FIELDS.to_owned()
+        HEADER_FIELDS.to_owned()
             + "\"Key\" : \"k1\"\n\"CreateRevision\" : 5\n\"ModRevision\" : 7\n\"Version\" : 3\n\
                \"Value\" : \"v1\"\n\"Lease\" : 0\n\"More\" : false\n\"Count\" : 1\n"
     );
@@ -102,21 +104,21 @@ fn get() {
         count: 3,
     };
     assert_eq!(
-        hex(Format::Fields, Answer::Get(&leased, Show::Pairs)),
+        hex(OutputFormat::Fields, Printable::Get(&leased, RangeOutput::Pairs)),
         "\"ClusterID\" : 457\n\"MemberID\" : 8ae\n\"Revision\" : 7\n\"RaftTerm\" : 2\n\
          \"Key\" : \"k\"\n\"CreateRevision\" : 5\n\"ModRevision\" : 7\n\"Version\" : 3\n\
          \"Value\" : \"a\\nb\\\"é\"\n\"Lease\" : 000000000000abcd\n\"More\" : true\n\"Count\" : 3\n"
     );
-    let json = json(Answer::Get(&leased, Show::Pairs));
+    let json = json(Printable::Get(&leased, RangeOutput::Pairs));
     assert!(json.ends_with(",\"lease\":43981}],\"more\":true,\"count\":3}\n"), "{json}");
 }
 
 #[test]
-fn put_and_delete() {
+fn put_and_delete_output_matches_etcd() {
     let response = PutResponse { header: HEADER, prev_kv: Some(pair("k1", "v0")) };
-    let put = Answer::Put(&response);
+    let put = Printable::Put(&response);
     assert_eq!(simple(put), "OK\nk1\nv0\n");
-    assert_eq!(simple(Answer::Put(&PutResponse::default())), "OK\n");
+    assert_eq!(simple(Printable::Put(&PutResponse::default())), "OK\n");
     assert_eq!(
         json(put),
         concat!(
@@ -128,22 +130,22 @@ fn put_and_delete() {
     );
     let previous = "\"PrevKey\" : \"k1\"\n\"PrevCreateRevision\" : 5\n\"PrevModRevision\" : 7\n\
                     \"PrevVersion\" : 3\n\"PrevValue\" : \"v0\"\n\"PrevLease\" : 0\n";
-    assert_eq!(fields(put), FIELDS.to_owned() + previous);
+    assert_eq!(fields(put), HEADER_FIELDS.to_owned() + previous);
 
     let response =
         DeleteRangeResponse { header: HEADER, deleted: 1, prev_kvs: vec![pair("k1", "v0")] };
-    let delete = Answer::Delete(&response);
+    let delete = Printable::Delete(&response);
     assert_eq!(simple(delete), "1\nk1\nv0\n");
-    assert_eq!(fields(delete), FIELDS.to_owned() + "\"Deleted\" : 1\n" + previous);
+    assert_eq!(fields(delete), HEADER_FIELDS.to_owned() + "\"Deleted\" : 1\n" + previous);
     let response = DeleteRangeResponse { header: HEADER, deleted: 0, prev_kvs: vec![] };
     assert_eq!(
-        json(Answer::Delete(&response)),
+        json(Printable::Delete(&response)),
         "{\"header\":{\"cluster_id\":1111,\"member_id\":2222,\"revision\":7,\"raft_term\":2}}\n"
     );
 }
 
 #[test]
-fn txn() {
+fn txn_output_matches_etcd() {
     let header = Some(ResponseHeader { revision: 7, ..ResponseHeader::default() });
     let put = PutResponse { header, prev_kv: None };
     let range = RangeResponse { header, kvs: vec![pair("k1", "v1")], more: false, count: 1 };
@@ -158,7 +160,7 @@ fn txn() {
             operation(Response::ResponseDeleteRange(delete)),
         ],
     };
-    let txn = Answer::Txn(&response);
+    let txn = Printable::Txn(&response);
     assert_eq!(simple(txn), "SUCCESS\n\nOK\n\nk1\nv1\n\n0\n");
     assert_eq!(
         json(txn),
@@ -177,18 +179,18 @@ fn txn() {
     assert_eq!(
         fields(txn),
         format!(
-            "{FIELDS}\"Succeeded\" : true\n{inner}{inner}\"Key\" : \"k1\"\n\
+            "{HEADER_FIELDS}\"Succeeded\" : true\n{inner}{inner}\"Key\" : \"k1\"\n\
              \"CreateRevision\" : 5\n\"ModRevision\" : 7\n\"Version\" : 3\n\
              \"Value\" : \"v1\"\n\"Lease\" : 0\n\"More\" : false\n\"Count\" : 1\n\
              {inner}\"Deleted\" : 0\n"
         )
     );
     let failed = TxnResponse { header: HEADER, ..TxnResponse::default() };
-    assert_eq!(simple(Answer::Txn(&failed)), "FAILURE\n");
+    assert_eq!(simple(Printable::Txn(&failed)), "FAILURE\n");
 }
 
 #[test]
-fn watch() {
+fn watch_output_matches_etcd() {
     let response = WatchResponse {
         header: HEADER,
         watch_id: 3,
@@ -202,7 +204,7 @@ fn watch() {
         ],
         ..WatchResponse::default()
     };
-    let watch = Answer::Watch(&response);
+    let watch = Printable::Watch(&response);
     assert_eq!(simple(watch), "PUT\nk1\nv0\nk1\nv1\nDELETE\nk1\n\n");
     assert_eq!(
         json(watch),
@@ -218,7 +220,7 @@ fn watch() {
     );
     assert_eq!(
         fields(watch),
-        FIELDS.to_owned()
+        HEADER_FIELDS.to_owned()
             + "\"Type\" : PUT\n\"PrevKey\" : \"k1\"\n\"PrevCreateRevision\" : 5\n\
                \"PrevModRevision\" : 7\n\"PrevVersion\" : 3\n\"PrevValue\" : \"v0\"\n\
                \"PrevLease\" : 0\n\"Key\" : \"k1\"\n\"CreateRevision\" : 5\n\"ModRevision\" : 7\n\
@@ -227,25 +229,25 @@ fn watch() {
                \"Value\" : \"\"\n\"Lease\" : 0\n"
     );
     let progress = WatchResponse { header: HEADER, watch_id: -1, ..WatchResponse::default() };
-    assert_eq!(simple(Answer::Watch(&progress)), "");
-    let json = json(Answer::Watch(&progress));
+    assert_eq!(simple(Printable::Watch(&progress)), "");
+    let json = json(Printable::Watch(&progress));
     assert!(json.contains("\"Events\":null,\"CompactRevision\":0"), "{json}");
 }
 
 #[test]
-fn leases() {
+fn lease_output_matches_etcd() {
     let response = LeaseGrantResponse { header: HEADER, id: 43981, ttl: 60, error: String::new() };
-    let grant = Answer::Grant(&response);
+    let grant = Printable::Grant(&response);
     assert_eq!(simple(grant), "lease 000000000000abcd granted with TTL(60s)\n");
     assert_eq!(
         json(grant),
         "{\"cluster_id\":1111,\"member_id\":2222,\"revision\":7,\"raft_term\":2,\"ID\":43981,\
          \"TTL\":60,\"Error\":\"\"}\n"
     );
-    assert_eq!(fields(grant), FIELDS.to_owned() + "\"ID\" : 43981\n\"TTL\" : 60\n");
+    assert_eq!(fields(grant), HEADER_FIELDS.to_owned() + "\"ID\" : 43981\n\"TTL\" : 60\n");
 
     let response = LeaseKeepAliveResponse { header: HEADER, id: 43981, ttl: 60 };
-    let renewal = Answer::KeepAlive(&response);
+    let renewal = Printable::KeepAlive(&response);
     assert_eq!(simple(renewal), "lease 000000000000abcd keepalived with TTL(60)\n");
     assert_eq!(
         json(renewal),
@@ -255,21 +257,21 @@ fn leases() {
 
     let leases = vec![LeaseStatus { id: 43981 }, LeaseStatus { id: -1 }];
     let response = LeaseLeasesResponse { header: HEADER, leases };
-    let list = Answer::Leases(&response);
+    let list = Printable::Leases(&response);
     assert_eq!(simple(list), "found 2 leases\n000000000000abcd\n-000000000000001\n");
     assert!(json(list).ends_with(",\"leases\":[{\"id\":43981},{\"id\":-1}]}\n"));
-    assert_eq!(fields(list), FIELDS.to_owned() + "\"ID\" : 43981\n\"ID\" : -1\n");
+    assert_eq!(fields(list), HEADER_FIELDS.to_owned() + "\"ID\" : 43981\n\"ID\" : -1\n");
     let none = LeaseLeasesResponse { header: HEADER, leases: vec![] };
-    assert!(json(Answer::Leases(&none)).ends_with("\"raft_term\":2,\"leases\":[]}\n"));
+    assert!(json(Printable::Leases(&none)).ends_with("\"raft_term\":2,\"leases\":[]}\n"));
 
     let response = LeaseRevokeResponse { header: HEADER };
-    let revoke = Answer::Revoke(&response, 43981);
+    let revoke = Printable::Revoke(&response, 43981);
     assert_eq!(simple(revoke), "lease 000000000000abcd revoked\n");
-    assert_eq!(fields(revoke), FIELDS);
+    assert_eq!(fields(revoke), HEADER_FIELDS);
 }
 
 #[test]
-fn time_to_live() {
+fn time_to_live_output_matches_etcd() {
     let mut response = LeaseTimeToLiveResponse {
         header: HEADER,
         id: 43981,
@@ -277,27 +279,27 @@ fn time_to_live() {
         granted_ttl: 60,
         keys: vec!["k1".into(), "k2".into()],
     };
-    let asked = Answer::TimeToLive(&response, Keys::Asked);
+    let with_keys = Printable::TimeToLive(&response, AttachedKeys::Requested);
     let line = "lease 000000000000abcd granted with TTL(60s), remaining(42s)";
-    assert_eq!(simple(asked), format!("{line}, attached keys([k1 k2])\n"));
+    assert_eq!(simple(with_keys), format!("{line}, attached keys([k1 k2])\n"));
     assert!(
-        json(asked).ends_with(
+        json(with_keys).ends_with(
             "\"id\":43981,\"ttl\":42,\"granted-ttl\":60,\"keys\":[\"azE=\",\"azI=\"]}\n"
         )
     );
     assert_eq!(
-        hex(Format::Fields, asked),
+        hex(OutputFormat::Fields, with_keys),
         "\"ClusterID\" : 457\n\"MemberID\" : 8ae\n\"Revision\" : 7\n\"RaftTerm\" : 2\n\
          \"ID\" : 000000000000abcd\n\"TTL\" : 42\n\"GrantedTTL\" : 60\n\"Key\" : \"k1\"\n\
          \"Key\" : \"k2\"\n"
     );
     response.keys.clear();
-    let not_asked = Answer::TimeToLive(&response, Keys::NotAsked);
-    assert_eq!(simple(not_asked), format!("{line}\n"));
-    assert!(json(not_asked).ends_with("\"keys\":null}\n"));
+    let without_keys = Printable::TimeToLive(&response, AttachedKeys::NotRequested);
+    assert_eq!(simple(without_keys), format!("{line}\n"));
+    assert!(json(without_keys).ends_with("\"keys\":null}\n"));
     (response.ttl, response.granted_ttl) = (-1, 0);
-    let ended = Answer::TimeToLive(&response, Keys::Asked);
-    assert_eq!(simple(ended), "lease 000000000000abcd already expired\n");
+    let expired = Printable::TimeToLive(&response, AttachedKeys::Requested);
+    assert_eq!(simple(expired), "lease 000000000000abcd already expired\n");
 }
 
 fn member(name: &str) -> Member {
@@ -321,10 +323,10 @@ fn learner() -> Member {
 }
 
 #[test]
-fn members() {
+fn member_list_output_matches_etcd() {
     let response =
-        MemberListResponse { header: MEMBERSHIP, members: vec![member("a1"), learner()] };
-    let list = Answer::Members(&response);
+        MemberListResponse { header: MEMBERSHIP_HEADER, members: vec![member("a1"), learner()] };
+    let list = Printable::Members(&response);
     assert_eq!(
         simple(list),
         "8ae, started, a1, http://10.0.0.1:2380, http://10.0.0.1:2379, false\n\
@@ -337,7 +339,7 @@ fn members() {
     );
     let header = "{\"header\":{\"cluster_id\":1111,\"member_id\":2222,\"raft_term\":2},";
     assert_eq!(json(list), format!("{header}{members}\n"));
-    let in_hex = hex(Format::Json, list);
+    let in_hex = hex(OutputFormat::Json, list);
     let header = "{\"header\":{\"cluster_id\":\"457\",\"member_id\":\"8ae\",\"raft_term\":2},";
     assert!(in_hex.starts_with(&format!("{header}\"members\":[{{\"ID\":\"8ae\",")), "{in_hex}");
     assert_eq!(
@@ -348,9 +350,9 @@ fn members() {
          \"Name\" : \"\"\n\"PeerURL\" : \"http://10.0.0.2:2380\"\n\
          \"PeerURL\" : \"http://10.0.0.3:2380\"\n\"IsLearner\" : true\n\n"
     );
-    let response = MemberListResponse { header: MEMBERSHIP, members: vec![member("a1")] };
+    let response = MemberListResponse { header: MEMBERSHIP_HEADER, members: vec![member("a1")] };
     assert_eq!(
-        text(Format::Table, Answer::Members(&response)),
+        text(OutputFormat::Table, Printable::Members(&response)),
         "\
 ┌─────┬─────────┬──────┬──────────────────────┬──────────────────────┬────────────┐
 │ ID  │ STATUS  │ NAME │      PEER ADDRS      │     CLIENT ADDRS     │ IS LEARNER │
@@ -362,13 +364,13 @@ fn members() {
 }
 
 #[test]
-fn changes_of_membership() {
+fn membership_change_output_matches_etcd() {
     let response = MemberAddResponse {
-        header: MEMBERSHIP,
+        header: MEMBERSHIP_HEADER,
         member: Some(learner()),
         members: vec![member("a1"), learner()],
     };
-    let add = Answer::MemberAdd(&response, "b1");
+    let add = Printable::MemberAdd(&response, "b1");
     assert_eq!(
         simple(add),
         "Member              8af added as learner to cluster              457\n\n\
@@ -383,49 +385,55 @@ fn changes_of_membership() {
     assert!(json_text.contains("\"isLearner\":true},\"members\":[{\"ID\":2222,"), "{json_text}");
 
     let members = vec![member("a1")];
-    let response = MemberRemoveResponse { header: MEMBERSHIP, members: members.clone() };
+    let response = MemberRemoveResponse { header: MEMBERSHIP_HEADER, members: members.clone() };
     let id = 0x5e5a_3cd1_5d81_0041;
     let line = "Member 5e5a3cd15d810041 WHAT cluster              457\n";
-    assert_eq!(simple(Answer::MemberRemove(&response, id)), line.replace("WHAT", "removed from"));
-    let response = MemberUpdateResponse { header: MEMBERSHIP, members: members.clone() };
-    assert_eq!(simple(Answer::MemberUpdate(&response, id)), line.replace("WHAT", "updated in"));
-    let response = MemberPromoteResponse { header: MEMBERSHIP, members };
-    assert_eq!(simple(Answer::MemberPromote(&response, id)), line.replace("WHAT", "promoted in"));
-    let moved = Answer::MoveLeader(&MoveLeaderResponse { header: None }, 0x8ae, 0x8af);
+    assert_eq!(
+        simple(Printable::MemberRemove(&response, id)),
+        line.replace("WHAT", "removed from")
+    );
+    let response = MemberUpdateResponse { header: MEMBERSHIP_HEADER, members: members.clone() };
+    assert_eq!(simple(Printable::MemberUpdate(&response, id)), line.replace("WHAT", "updated in"));
+    let response = MemberPromoteResponse { header: MEMBERSHIP_HEADER, members };
+    assert_eq!(
+        simple(Printable::MemberPromote(&response, id)),
+        line.replace("WHAT", "promoted in")
+    );
+    let moved = Printable::MoveLeader(&MoveLeaderResponse { header: None }, 0x8ae, 0x8af);
     assert_eq!(json(moved), "{}\n");
     assert_eq!(simple(moved), "Leadership transferred from 8ae to 8af\n");
 }
 
 #[test]
-fn alarms() {
+fn alarm_output_matches_etcd() {
     let alarms =
         vec![AlarmMember { member_id: 2222, alarm: 1 }, AlarmMember { member_id: 4660, alarm: 2 }];
     let response = AlarmResponse { header: HEADER, alarms };
-    let list = Answer::Alarms(&response);
+    let list = Printable::Alarms(&response);
     assert_eq!(simple(list), "memberID:2222 alarm:NOSPACE\nmemberID:4660 alarm:CORRUPT\n");
     assert!(json(list).ends_with(
         ",\"alarms\":[{\"memberID\":2222,\"alarm\":1},{\"memberID\":4660,\"alarm\":2}]}\n"
     ));
     assert_eq!(
         fields(list),
-        FIELDS.to_owned()
+        HEADER_FIELDS.to_owned()
             + "\"MemberID\" : 2222\n\"AlarmType\" : NOSPACE\n\n\"MemberID\" : 4660\n\
                \"AlarmType\" : CORRUPT\n\n"
     );
     let none = AlarmResponse::default();
-    assert_eq!(json(Answer::Alarms(&none)), "{}\n");
+    assert_eq!(json(Printable::Alarms(&none)), "{}\n");
     let zeros = "\"ClusterID\" : 0\n\"MemberID\" : 0\n\"RaftTerm\" : 0\n";
-    assert_eq!(fields(Answer::Alarms(&none)), zeros);
+    assert_eq!(fields(Printable::Alarms(&none)), zeros);
 }
 
 #[test]
-fn hashes() {
+fn hashkv_output_matches_etcd() {
     let hash = HashKvResponse { header: HEADER, hash: 99, compact_revision: -1, hash_revision: 7 };
     let hashes = [("10.0.0.1:2379".to_owned(), hash)];
-    let answer = Answer::Hashes(&hashes);
-    assert_eq!(simple(answer), "10.0.0.1:2379, 99, 7\n");
+    let printable = Printable::Hashes(&hashes);
+    assert_eq!(simple(printable), "10.0.0.1:2379, 99, 7\n");
     assert_eq!(
-        json(answer),
+        json(printable),
         concat!(
             r#"[{"Endpoint":"10.0.0.1:2379","HashKV":{"header":{"cluster_id":1111,"#,
             r#""member_id":2222,"revision":7,"raft_term":2},"hash":99,"compact_revision":-1,"#,
@@ -434,12 +442,12 @@ fn hashes() {
         )
     );
     assert_eq!(
-        fields(answer),
-        FIELDS.to_owned()
+        fields(printable),
+        HEADER_FIELDS.to_owned()
             + "\"Endpoint\" : \"10.0.0.1:2379\"\n\"Hash\" : 99\n\"HashRevision\" : 7\n\n"
     );
     assert_eq!(
-        text(Format::Table, answer),
+        text(OutputFormat::Table, printable),
         "\
 ┌───────────────┬──────┬───────────────┐
 │   ENDPOINT    │ HASH │ HASH REVISION │
@@ -451,23 +459,23 @@ fn hashes() {
 }
 
 #[test]
-fn health() {
-    let well = |error: Option<&str>| {
-        [Health {
+fn health_output_matches_etcd() {
+    let checks = |error: Option<&str>| {
+        [EndpointHealth {
             endpoint: "10.0.0.1:2379".to_owned(),
             took: Duration::from_micros(2_100),
             error: error.map(str::to_owned),
         }]
     };
-    let good = well(None);
-    let bad = well(Some("Active Alarm(s): NOSPACE "));
+    let good = checks(None);
+    let bad = checks(Some("Active Alarm(s): NOSPACE "));
     assert_eq!(
-        simple(Answer::Health(&good)),
+        simple(Printable::EndpointHealth(&good)),
         "10.0.0.1:2379 is healthy: successfully committed proposal: took = 2.1ms\n"
     );
     assert_eq!(
-        page(Format::Simple, false, Answer::Health(&bad)),
-        Page {
+        render(OutputFormat::Simple, false, Printable::EndpointHealth(&bad)),
+        Rendered {
             out: vec![],
             err:
                 "10.0.0.1:2379 is unhealthy: failed to commit proposal: Active Alarm(s): NOSPACE \n"
@@ -475,20 +483,20 @@ fn health() {
         }
     );
     assert_eq!(
-        json(Answer::Health(&good)),
+        json(Printable::EndpointHealth(&good)),
         "[{\"endpoint\":\"10.0.0.1:2379\",\"health\":true,\"took\":\"2.1ms\"}]\n"
     );
     assert_eq!(
-        json(Answer::Health(&bad)),
+        json(Printable::EndpointHealth(&bad)),
         "[{\"endpoint\":\"10.0.0.1:2379\",\"health\":false,\"took\":\"2.1ms\",\
          \"error\":\"Active Alarm(s): NOSPACE \"}]\n"
     );
     assert_eq!(
-        fields(Answer::Health(&good)),
+        fields(Printable::EndpointHealth(&good)),
         "\"Endpoint\" : \"10.0.0.1:2379\"\n\"Health\" : true\n\"Took\" : 2.1ms\n\"Error\" : \n\n"
     );
     assert_eq!(
-        text(Format::Table, Answer::Health(&bad)),
+        text(OutputFormat::Table, Printable::EndpointHealth(&bad)),
         "\
 ┌───────────────┬────────┬───────┬──────────────────────────┐
 │   ENDPOINT    │ HEALTH │ TOOK  │          ERROR           │
@@ -500,7 +508,7 @@ fn health() {
 }
 
 #[test]
-fn statuses() {
+fn status_output_matches_etcd() {
     let status = StatusResponse {
         header: HEADER,
         version: "3.7.1".to_owned(),
@@ -517,14 +525,14 @@ fn statuses() {
         downgrade_info: Some(DowngradeInfo::default()),
     };
     let statuses = [("10.0.0.1:2379".to_owned(), status.clone())];
-    let answer = Answer::Statuses(&statuses);
+    let printable = Printable::Statuses(&statuses);
     assert_eq!(
-        simple(answer),
+        simple(printable),
         "10.0.0.1:2379, 8ae, 3.7.1, 3.7.0, 41 kB, 20 kB, 50%, 2.1 GB, true, false, 2, 9, 9, , , \
          false\n"
     );
     assert_eq!(
-        json(answer),
+        json(printable),
         concat!(
             r#"[{"Endpoint":"10.0.0.1:2379","Status":{"header":{"cluster_id":1111,"#,
             r#""member_id":2222,"revision":7,"raft_term":2},"version":"3.7.1","dbSize":40960,"#,
@@ -535,21 +543,21 @@ fn statuses() {
         )
     );
     assert_eq!(
-        fields(answer),
-        FIELDS.to_owned()
+        fields(printable),
+        HEADER_FIELDS.to_owned()
             + "\"Version\" : \"3.7.1\"\n\"StorageVersion\" : \"3.7.0\"\n\"DBSize\" : 40960\n\
                \"DBSizeInUse\" : 20480\n\"DBSizeQuota\" : 2147483648\n\"Leader\" : 2222\n\
                \"IsLearner\" : false\n\"RaftIndex\" : 9\n\"RaftAppliedIndex\" : 9\n\
                \"Errors\" : []\n\"Endpoint\" : \"10.0.0.1:2379\"\n\
                \"DowngradeTargetVersion\" : \"\"\n\"DowngradeEnabled\" : false\n\n"
     );
-    let troubled =
+    let unhealthy =
         StatusResponse { db_size: 0, errors: vec!["a".to_owned(), "b".to_owned()], ..status };
-    let statuses = [("e".to_owned(), troubled)];
-    assert!(simple(Answer::Statuses(&statuses)).contains(", 0 B, 20 kB, 0%, 2.1 GB, true, "));
-    assert!(simple(Answer::Statuses(&statuses)).contains(", 9, 9, a, b, , false\n"));
-    assert!(fields(Answer::Statuses(&statuses)).contains("\"Errors\" : [a b]\n"));
-    let table = text(Format::Table, answer);
+    let statuses = [("e".to_owned(), unhealthy)];
+    assert!(simple(Printable::Statuses(&statuses)).contains(", 0 B, 20 kB, 0%, 2.1 GB, true, "));
+    assert!(simple(Printable::Statuses(&statuses)).contains(", 9, 9, a, b, , false\n"));
+    assert!(fields(Printable::Statuses(&statuses)).contains("\"Errors\" : [a b]\n"));
+    let table = text(OutputFormat::Table, printable);
     let widths: Vec<usize> = table.lines().map(|line| line.chars().count()).collect();
     assert_eq!(widths, [widths[0]; 5], "{table}");
     assert!(table.contains("│ PERCENTAGE NOT IN USE │ QUOTA  │ IS LEADER │"), "{table}");
@@ -557,35 +565,38 @@ fn statuses() {
 }
 
 #[test]
-fn protobuf_is_the_message() {
+fn protobuf_output_is_the_encoded_message() {
     let put = PutResponse { header: HEADER, prev_kv: None };
-    let bytes = |answer| page(Format::Protobuf, false, answer).out;
-    assert_eq!(bytes(Answer::Put(&put)), [10, 10, 8, 215, 8, 16, 174, 17, 24, 7, 32, 2]);
+    let bytes = |printable| render(OutputFormat::Protobuf, false, printable).out;
+    assert_eq!(bytes(Printable::Put(&put)), [10, 10, 8, 215, 8, 16, 174, 17, 24, 7, 32, 2]);
     let grant = LeaseGrantResponse { header: HEADER, id: 1, ttl: 2, error: String::new() };
-    assert_eq!(bytes(Answer::Grant(&grant)), [8, 215, 8, 16, 174, 17, 24, 7, 32, 2]);
+    assert_eq!(bytes(Printable::Grant(&grant)), [8, 215, 8, 16, 174, 17, 24, 7, 32, 2]);
 }
 
 #[test]
-fn an_output_format_that_a_command_does_not_support_is_refused() {
+fn an_unsupported_output_format_is_rejected() {
     let put = PutResponse::default();
-    assert_eq!(refused(Format::Table, Answer::Put(&put)), "table not supported as output format");
     assert_eq!(
-        refused(Format::Protobuf, Answer::Statuses(&[])),
+        assert_unsupported(OutputFormat::Table, Printable::Put(&put)),
+        "table not supported as output format"
+    );
+    assert_eq!(
+        assert_unsupported(OutputFormat::Protobuf, Printable::Statuses(&[])),
         "protobuf not supported as output format"
     );
     let moved = MoveLeaderResponse::default();
     assert_eq!(
-        refused(Format::Fields, Answer::MoveLeader(&moved, 1, 2)),
+        assert_unsupported(OutputFormat::Fields, Printable::MoveLeader(&moved, 1, 2)),
         "fields not supported as output format"
     );
     assert_eq!(
-        Format::parse("xml").unwrap_err().message.as_deref(),
+        OutputFormat::parse("xml").unwrap_err().message.as_deref(),
         Some("unsupported output format")
     );
 }
 
 #[test]
-fn json_escapes_what_go_escapes() {
+fn json_strings_are_escaped_as_in_go() {
     let names = MemberListResponse {
         header: None,
         members: vec![Member {
@@ -594,7 +605,7 @@ fn json_escapes_what_go_escapes() {
         }],
     };
     assert_eq!(
-        json(Answer::Members(&names)),
+        json(Printable::Members(&names)),
         "{\"members\":[{\"name\":\"a\\\"\\\\\\u003c\\u0026\\u003e\\n\\t\\u0001\\u2028é\x7f\"}]}\n"
     );
 }

@@ -9,31 +9,32 @@ use tokio::runtime::{Builder, Runtime};
 use tools::probe::{V2Support, v2_support};
 use v2client::{Client, Error, Members, Options};
 
-use super::failure::{Exit, Failure, print};
-use super::flags::Parsed;
-use crate::global::look_up;
-use crate::signals::Signals;
+use super::failure::{V2Exit, V2Failure, print};
+use super::flags::V2Args;
+use crate::global::lookup_srv;
+use crate::signals::ShutdownSignals;
 
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 
 /// The function of a command.
-pub(super) type Run = fn(&Call) -> Result<(), Failure>;
+pub(super) type V2CommandFn = fn(&V2CommandCall) -> Result<(), V2Failure>;
 
 /// What a command needs to run.
-pub(super) struct Call {
-    global: Parsed,
+pub(super) struct V2CommandCall {
+    global: V2Args,
     /// The flags and the arguments of the command itself.
-    pub(super) flags: Parsed,
+    pub(super) flags: V2Args,
     runtime: Runtime,
 }
 
-impl Call {
-    pub(super) fn new(global: Parsed, flags: Parsed) -> Result<Self, Failure> {
-        let runtime = Builder::new_current_thread().enable_all().build().map_err(Failure::plain)?;
+impl V2CommandCall {
+    pub(super) fn new(global: V2Args, flags: V2Args) -> Result<Self, V2Failure> {
+        let runtime =
+            Builder::new_current_thread().enable_all().build().map_err(V2Failure::plain)?;
         Ok(Self { global, flags, runtime })
     }
 
-    pub(super) fn run(self, command: Run) -> Result<(), Failure> {
+    pub(super) fn run(self, command: V2CommandFn) -> Result<(), V2Failure> {
         let result = command(&self);
         // The program does not wait for name lookups, or for the children of `exec-watch`.
         self.runtime.shutdown_background();
@@ -41,8 +42,8 @@ impl Call {
     }
 
     /// Whether the endpoints serve the v2 API.
-    pub(super) fn support(self, within: Duration) -> Result<V2Support, Failure> {
-        let support = self.wait(v2_support(&self.endpoints()?, self.tls()?.as_ref(), within));
+    pub(super) fn probe_support(self, timeout: Duration) -> Result<V2Support, V2Failure> {
+        let support = self.wait(v2_support(&self.endpoints()?, self.tls()?.as_ref(), timeout));
         self.runtime.shutdown_background();
         Ok(support)
     }
@@ -55,11 +56,11 @@ impl Call {
     /// Runs a future to its end, or until a signal arrives. A signal is no failure.
     pub(super) fn until_signal(
         &self,
-        work: impl Future<Output = Result<(), Failure>>,
-    ) -> Result<(), Failure> {
+        work: impl Future<Output = Result<(), V2Failure>>,
+    ) -> Result<(), V2Failure> {
         self.wait(async {
-            let mut signals = Signals::new().map_err(Failure::plain)?;
-            signals.or(work).await.unwrap_or(Ok(()))
+            let mut signals = ShutdownSignals::new().map_err(V2Failure::plain)?;
+            signals.run_until_signal(work).await.unwrap_or(Ok(()))
         })
     }
 
@@ -68,20 +69,23 @@ impl Call {
         self.global.text("output").unwrap_or_else(|| "simple".to_owned())
     }
 
-    /// The arguments as text, if there are exactly `N`. Otherwise the failure is `complaint`.
-    pub(super) fn exactly<const N: usize>(&self, complaint: &str) -> Result<[String; N], Failure> {
+    /// The arguments as text, if there are exactly `N`. Otherwise the failure is `message`.
+    pub(super) fn exact_arguments<const N: usize>(
+        &self,
+        message: &str,
+    ) -> Result<[String; N], V2Failure> {
         let texts = self.flags.arguments.iter().map(|word| String::from_utf8(word.clone()));
         let texts = texts.collect::<Result<Vec<_>, _>>();
-        let texts = texts.map_err(|_| Failure::plain("an argument is not valid UTF-8"))?;
-        <[String; N]>::try_from(texts).map_err(|_| Failure::plain(complaint))
+        let texts = texts.map_err(|_| V2Failure::plain("an argument is not valid UTF-8"))?;
+        <[String; N]>::try_from(texts).map_err(|_| V2Failure::plain(message))
     }
 
-    pub(super) fn no_arguments(&self) -> Result<(), Failure> {
-        self.exactly::<0>("No arguments accepted").map(drop)
+    pub(super) fn no_arguments(&self) -> Result<(), V2Failure> {
+        self.exact_arguments::<0>("No arguments accepted").map(drop)
     }
 
     /// A client of the URLs that the members advertise, or with `--no-sync` of the endpoints.
-    pub(super) fn client(&self) -> Result<Client, Failure> {
+    pub(super) fn client(&self) -> Result<Client, V2Failure> {
         let mut client = self.new_client()?;
         if !self.global.is_on("no-sync") {
             self.sync(&mut client)?;
@@ -91,27 +95,27 @@ impl Call {
     }
 
     /// A client of the given endpoints.
-    pub(super) fn client_without_sync(&self) -> Result<Client, Failure> {
+    pub(super) fn client_without_sync(&self) -> Result<Client, V2Failure> {
         let client = self.new_client()?;
         self.debug(&format!("Cluster-Endpoints: {}", client.endpoints().join(", ")));
         Ok(client)
     }
 
-    fn sync(&self, client: &mut Client) -> Result<(), Failure> {
-        let given = client.endpoints().join(",");
-        self.debug(&format!("start to sync cluster using endpoints({given})"));
+    fn sync(&self, client: &mut Client) -> Result<(), V2Failure> {
+        let configured = client.endpoints().join(",");
+        self.debug(&format!("start to sync cluster using endpoints({configured})"));
         let urls = self.wait(Members::new(client).client_urls());
         match urls.and_then(|urls| client.set_endpoints(&urls)) {
             Ok(()) => {}
             Err(error @ Error::NoEndpoints) => {
                 eprintln!("etcd cluster has no published client endpoints.");
                 eprintln!(
-                    "Try '--no-sync' if you want to access non-published client endpoints({given})."
+                    "Try '--no-sync' if you want to access non-published client endpoints({configured})."
                 );
-                return Err(Failure::detailed(Exit::Server, &error));
+                return Err(V2Failure::detailed(V2Exit::Server, &error));
             }
             Err(error) if is_connection_error(&error) => {
-                return Err(Failure::detailed(Exit::BadConnection, &error));
+                return Err(V2Failure::detailed(V2Exit::BadConnection, &error));
             }
             // The endpoints can still serve the command, for example if a proxy only passes keys.
             Err(error) => self.debug(&format!("failed to sync cluster: {error}")),
@@ -120,7 +124,7 @@ impl Call {
         Ok(())
     }
 
-    fn new_client(&self) -> Result<Client, Failure> {
+    fn new_client(&self) -> Result<Client, V2Failure> {
         let mut options = Options::default();
         if let Some(timeout) = self.global.duration("timeout") {
             options.header_timeout = (!timeout.is_zero()).then_some(timeout);
@@ -131,48 +135,49 @@ impl Call {
         }
         options.tls = self.tls()?;
         if let Some(user) = self.setting("username") {
-            options.user = Some(with_password(&user, "Password: ")?);
+            options.user = Some(parse_user(&user, "Password: ")?);
         }
-        Client::new(&self.endpoints()?, options).map_err(Failure::plain)
+        Client::new(&self.endpoints()?, options).map_err(V2Failure::plain)
     }
 
-    fn endpoints(&self) -> Result<Vec<String>, Failure> {
-        let discovered = self.discovered()?;
+    fn endpoints(&self) -> Result<Vec<String>, V2Failure> {
+        let discovered = self.discover_endpoints()?;
         if !discovered.is_empty() {
             return Ok(discovered);
         }
-        let given = ["endpoints", "endpoint", "peers"].iter().find_map(|name| self.setting(name));
-        let list = given.as_deref().unwrap_or(DEFAULT_ENDPOINTS).split(',').map(str::trim);
+        let configured =
+            ["endpoints", "endpoint", "peers"].iter().find_map(|name| self.setting(name));
+        let list = configured.as_deref().unwrap_or(DEFAULT_ENDPOINTS).split(',').map(str::trim);
         Ok(list.filter(|endpoint| !endpoint.is_empty()).map(str::to_owned).collect())
     }
 
     /// The endpoints in the SRV records of `--discovery-srv`.
-    fn discovered(&self) -> Result<Vec<String>, Failure> {
+    fn discover_endpoints(&self) -> Result<Vec<String>, V2Failure> {
         let Some(name) = self.setting("discovery-srv") else { return Ok(Vec::new()) };
         let suffix = self.setting("discovery-srv-name").unwrap_or_default();
-        let mut remarks = Vec::new();
+        let mut diagnostics = Vec::new();
         let found =
-            look_up(&Domain { name, suffix }, self.accepts_insecure_records(), &mut remarks);
-        remarks.iter().for_each(|remark| eprintln!("{remark}"));
-        found.map_err(Failure::plain)
+            lookup_srv(&Domain { name, suffix }, self.accepts_insecure_records(), &mut diagnostics);
+        diagnostics.iter().for_each(|line| eprintln!("{line}"));
+        found.map_err(V2Failure::plain)
     }
 
     fn accepts_insecure_records(&self) -> bool {
         self.global.is_on("insecure-discovery") || self.setting("insecure-discovery").is_some()
     }
 
-    fn tls(&self) -> Result<Option<tls::Settings>, Failure> {
+    fn tls(&self) -> Result<Option<tls::Settings>, V2Failure> {
         let [certificate, key] =
             ["cert-file", "key-file"].map(|name| self.setting(name).unwrap_or_default());
-        let own = tls::Pair::of(&certificate, &key).map_err(Failure::plain)?;
+        let own = tls::Pair::of(&certificate, &key).map_err(V2Failure::plain)?;
         let trusted = self.setting("ca-file").map(Into::into);
         // Only a certificate for the domain proves that the SRV records are not forged.
         let server_name =
             self.setting("discovery-srv").filter(|_| !self.accepts_insecure_records());
         let settings = tls::Settings { own, trusted, server_name, ..tls::Settings::default() };
-        let is_wanted =
+        let needs_tls =
             settings.own.is_some() || settings.trusted.is_some() || settings.server_name.is_some();
-        Ok(is_wanted.then_some(settings))
+        Ok(needs_tls.then_some(settings))
     }
 
     /// The text of a global flag, or else of its variable. An empty text counts as absent.
@@ -192,17 +197,17 @@ impl Call {
 }
 
 /// Splits `name:password`. If there is only a name, this function asks for the password.
-pub(super) fn with_password(user: &str, prompt: &str) -> Result<(String, String), Failure> {
+pub(super) fn parse_user(user: &str, prompt: &str) -> Result<(String, String), V2Failure> {
     match user.split_once(':') {
         Some((name, password)) => Ok((name.to_owned(), password.to_owned())),
-        None => Ok((user.to_owned(), ask_password(prompt)?)),
+        None => Ok((user.to_owned(), prompt_password(prompt)?)),
     }
 }
 
 /// Reads a password from the terminal or from a pipe. Unlike in the commands for the v3 API, spaces
 /// around it belong to it.
-pub(super) fn ask_password(prompt: &str) -> Result<String, Failure> {
-    let failure = |error: io::Error| Failure::plain(format!("Error reading password: {error}"));
+pub(super) fn prompt_password(prompt: &str) -> Result<String, V2Failure> {
+    let failure = |error: io::Error| V2Failure::plain(format!("Error reading password: {error}"));
     if stdin().is_terminal() {
         return rpassword::prompt_password(prompt).map_err(failure);
     }

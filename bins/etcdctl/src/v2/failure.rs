@@ -3,12 +3,12 @@
 use std::fmt::Display;
 use std::process::ExitCode;
 
-use cmdline::failure::write_out;
+use cmdline::failure::write_stdout;
 use v2client::Error;
 
 /// The exit codes of etcd's commands for the v2 API.
 #[derive(Clone, Copy)]
-pub(super) enum Exit {
+pub(super) enum V2Exit {
     /// Wrong arguments, and every failure of a command about members, users or roles.
     Error = 1,
     /// No endpoint accepts a connection.
@@ -22,32 +22,32 @@ pub(super) enum Exit {
 }
 
 /// What the program prints to standard error before it exits.
-pub(super) struct Failure {
-    exit: Exit,
+pub(super) struct V2Failure {
+    exit: V2Exit,
     text: Option<String>,
 }
 
-impl Failure {
-    pub(super) fn new(exit: Exit, text: impl Display) -> Self {
+impl V2Failure {
+    pub(super) fn new(exit: V2Exit, text: impl Display) -> Self {
         Self { exit, text: Some(text.to_string()) }
     }
 
-    pub(super) fn silent(exit: Exit) -> Self {
+    pub(super) fn silent(exit: V2Exit) -> Self {
         Self { exit, text: None }
     }
 
     /// A message without a label, and the exit code 1.
     pub(super) fn plain(text: impl Display) -> Self {
-        Self::new(Exit::Error, text)
+        Self::new(V2Exit::Error, text)
     }
 
     /// A message after the label `Error:`. etcd prints two spaces between them.
-    pub(super) fn labeled(exit: Exit, text: impl Display) -> Self {
+    pub(super) fn labeled(exit: V2Exit, text: impl Display) -> Self {
         Self::new(exit, format!("Error:  {text}"))
     }
 
     /// A labeled error of the client. As in etcd, the attempts are listed a second time.
-    pub(super) fn detailed(exit: Exit, error: &Error) -> Self {
+    pub(super) fn detailed(exit: V2Exit, error: &Error) -> Self {
         let mut text = error.to_string();
         if let Error::Unavailable(attempts) = error {
             text.push('\n');
@@ -67,6 +67,6 @@ impl Failure {
 }
 
 /// Writes to standard output. A failure has no message, because the usual reason is a closed pipe.
-pub(super) fn print(text: impl AsRef<str>) -> Result<(), Failure> {
-    write_out(text.as_ref().as_bytes()).map_err(|_| Failure::silent(Exit::Error))
+pub(super) fn print(text: impl AsRef<str>) -> Result<(), V2Failure> {
+    write_stdout(text.as_ref().as_bytes()).map_err(|_| V2Failure::silent(V2Exit::Error))
 }

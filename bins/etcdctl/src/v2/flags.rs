@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use go::{Base, parse_bool, parse_duration, parse_int, quote};
+use go::{NumberBase, parse_bool, parse_duration, parse_int, quote};
 
 /// A flag of a command.
-pub(super) struct Flag {
+pub(super) struct V2Flag {
     /// The name and its aliases.
     pub(super) names: &'static [&'static str],
-    pub(super) kind: Kind,
+    pub(super) kind: V2FlagType,
     pub(super) help: &'static str,
 }
 
 /// The type of a flag's value.
 #[derive(Clone, Copy, Eq, PartialEq)]
-pub(super) enum Kind {
+pub(super) enum V2FlagType {
     Switch,
     Number,
     Duration,
@@ -22,11 +22,12 @@ pub(super) enum Kind {
 }
 
 /// The flag that every command has.
-pub(super) const HELP: Flag = Flag { names: &["help", "h"], kind: Kind::Switch, help: "show help" };
+pub(super) const HELP: V2Flag =
+    V2Flag { names: &["help", "h"], kind: V2FlagType::Switch, help: "show help" };
 
 /// Where the flags of a command can stand.
 #[derive(Clone, Copy, Eq, PartialEq)]
-pub(super) enum Layout {
+pub(super) enum FlagPlacement {
     /// Only before the first argument, which is the name of a command.
     FlagsFirst,
     /// Anywhere before `--`. After the first argument, a word that is not a flag of the command is
@@ -35,7 +36,7 @@ pub(super) enum Layout {
 }
 
 #[derive(Clone)]
-enum Value {
+enum V2FlagValue {
     Switch(bool),
     Number(i64),
     Duration(Duration),
@@ -44,16 +45,20 @@ enum Value {
 
 /// The flags and the arguments of a command.
 #[derive(Clone, Default)]
-pub(super) struct Parsed {
-    values: Vec<(&'static str, Value)>,
+pub(super) struct V2Args {
+    values: Vec<(&'static str, V2FlagValue)>,
     pub(super) arguments: Vec<Vec<u8>>,
     /// How many arguments stand before `--`, if the command line has it.
     pub(super) separator: Option<usize>,
 }
 
-impl Parsed {
+impl V2Args {
     /// Reads a command line. An error has Go's words.
-    pub(super) fn new(flags: &[Flag], layout: Layout, words: &[Vec<u8>]) -> Result<Self, String> {
+    pub(super) fn new(
+        flags: &[V2Flag],
+        placement: FlagPlacement,
+        words: &[Vec<u8>],
+    ) -> Result<Self, String> {
         let mut parsed = Self::default();
         let mut words = words.iter();
         while let Some(word) = words.next() {
@@ -61,18 +66,18 @@ impl Parsed {
                 parsed.separator = Some(parsed.arguments.len());
                 break;
             }
-            if let Some((name, attached)) = split(word) {
+            if let Some((name, inline_value)) = split_flag(word) {
                 let mut known = flags.iter().chain([&HELP]);
                 if let Some(flag) = known.find(|flag| flag.names.contains(&name.as_str())) {
-                    let text = match attached {
+                    let text = match inline_value {
                         Some(text) => text,
-                        None if flag.kind == Kind::Switch => b"true".as_slice(),
+                        None if flag.kind == V2FlagType::Switch => b"true".as_slice(),
                         None => words
                             .next()
                             .map(Vec::as_slice)
                             .ok_or_else(|| format!("flag needs an argument: -{name}"))?,
                     };
-                    parsed.values.push((flag.names[0], value_of(flag.kind, &name, text)?));
+                    parsed.values.push((flag.names[0], parse_value(flag.kind, &name, text)?));
                     continue;
                 }
                 if parsed.arguments.is_empty() {
@@ -80,7 +85,7 @@ impl Parsed {
                 }
             }
             parsed.arguments.push(word.clone());
-            if layout == Layout::FlagsFirst {
+            if placement == FlagPlacement::FlagsFirst {
                 break;
             }
         }
@@ -91,29 +96,33 @@ impl Parsed {
     /// Fails if a word after the first `used` arguments looks like a flag.
     pub(super) fn reject_unknown_flags(&self, used: usize) -> Result<(), String> {
         let before_separator = self.arguments.iter().take(self.separator.unwrap_or(usize::MAX));
-        match before_separator.skip(used).find_map(|word| split(word)) {
+        match before_separator.skip(used).find_map(|word| split_flag(word)) {
             Some((name, _)) => Err(not_defined(&name)),
             None => Ok(()),
         }
     }
 
     pub(super) fn is_on(&self, name: &str) -> bool {
-        matches!(self.last(name), Some(Value::Switch(true)))
+        matches!(self.last(name), Some(V2FlagValue::Switch(true)))
     }
 
     /// The value of a flag, or 0.
     pub(super) fn number(&self, name: &str) -> i64 {
-        if let Some(Value::Number(number)) = self.last(name) { *number } else { 0 }
+        if let Some(V2FlagValue::Number(number)) = self.last(name) { *number } else { 0 }
     }
 
     pub(super) fn duration(&self, name: &str) -> Option<Duration> {
-        if let Some(Value::Duration(duration)) = self.last(name) { Some(*duration) } else { None }
+        if let Some(V2FlagValue::Duration(duration)) = self.last(name) {
+            Some(*duration)
+        } else {
+            None
+        }
     }
 
     /// The value of a flag. An empty one counts as absent.
     pub(super) fn bytes(&self, name: &str) -> Option<&[u8]> {
         match self.last(name) {
-            Some(Value::Text(text)) if !text.is_empty() => Some(text.as_slice()),
+            Some(V2FlagValue::Text(text)) if !text.is_empty() => Some(text.as_slice()),
             _ => None,
         }
     }
@@ -126,39 +135,41 @@ impl Parsed {
     /// All values of a flag that can be repeated.
     pub(super) fn texts(&self, name: &str) -> Vec<String> {
         let texts = self.values.iter().filter_map(|(flag, value)| match value {
-            Value::Text(text) if *flag == name => Some(String::from_utf8_lossy(text).into_owned()),
+            V2FlagValue::Text(text) if *flag == name => {
+                Some(String::from_utf8_lossy(text).into_owned())
+            }
             _ => None,
         });
         texts.collect()
     }
 
-    fn last(&self, name: &str) -> Option<&Value> {
+    fn last(&self, name: &str) -> Option<&V2FlagValue> {
         self.values.iter().rfind(|(flag, _)| *flag == name).map(|(_, value)| value)
     }
 }
 
 /// The name and the attached value of a word that looks like a flag.
-fn split(word: &[u8]) -> Option<(String, Option<&[u8]>)> {
+fn split_flag(word: &[u8]) -> Option<(String, Option<&[u8]>)> {
     let rest = word.strip_prefix(b"--").or_else(|| word.strip_prefix(b"-"));
     let mut parts = rest.filter(|rest| !rest.is_empty())?.splitn(2, |byte| *byte == b'=');
     let name = String::from_utf8_lossy(parts.next()?).into_owned();
     Some((name, parts.next()))
 }
 
-fn value_of(kind: Kind, name: &str, bytes: &[u8]) -> Result<Value, String> {
+fn parse_value(kind: V2FlagType, name: &str, bytes: &[u8]) -> Result<V2FlagValue, String> {
     let (text, quoted) = (String::from_utf8_lossy(bytes), quote(bytes));
     let invalid = |why: &str| format!("invalid value {quoted} for flag -{name}: {why}");
     match kind {
-        Kind::Switch => parse_bool(&text)
-            .map(Value::Switch)
+        V2FlagType::Switch => parse_bool(&text)
+            .map(V2FlagValue::Switch)
             .map_err(|_| format!("invalid boolean value {quoted} for -{name}: parse error")),
-        Kind::Number => parse_int(&text, Base::AsWritten)
-            .map(Value::Number)
-            .map_err(|error| invalid(error.of_flag())),
-        Kind::Duration => {
-            parse_duration(&text).map(Value::Duration).map_err(|_| invalid("parse error"))
+        V2FlagType::Number => parse_int(&text, NumberBase::FromPrefix)
+            .map(V2FlagValue::Number)
+            .map_err(|error| invalid(error.flag_message())),
+        V2FlagType::Duration => {
+            parse_duration(&text).map(V2FlagValue::Duration).map_err(|_| invalid("parse error"))
         }
-        Kind::Text => Ok(Value::Text(bytes.to_vec())),
+        V2FlagType::Text => Ok(V2FlagValue::Text(bytes.to_vec())),
     }
 }
 

@@ -2,28 +2,30 @@
 
 use proto::ETCD_VERSION;
 
-use super::flags::{Flag, HELP, Kind};
-use super::table::{Action, Command, ROOT};
+use super::flags::{HELP, V2Flag, V2FlagType};
+use super::table::{ROOT, V2Action, V2Command};
 
 /// The help of a command. Its path is the program's name and the words that select the command.
-pub(super) fn text(command: &Command, path: &str) -> String {
+pub(super) fn text(command: &V2Command, path: &str) -> String {
     let mut sections = vec![("NAME", format!("   {path} - {}\n", command.summary))];
     let mut flags: Vec<_> = command.flags.iter().map(row).collect();
     let is_root = path == ROOT.name;
     match command.action {
-        Action::Run(_) => {
+        V2Action::Run(_) => {
             let options = if flags.is_empty() { "" } else { " [command options]" };
             sections.push(("USAGE", format!("   {path}{options} {}\n", command.arguments)));
             if !command.description.is_empty() {
                 sections.push(("DESCRIPTION", command.description.to_owned()));
             }
         }
-        Action::Choose(commands) => {
+        V2Action::Subcommands(commands) => {
             let options = if is_root { " [global options]" } else { "" };
             let usage = format!("   {path}{options} command [command options] [arguments...]\n");
             sections.push(("USAGE", usage));
-            let mut rows: Vec<_> =
-                commands.iter().map(|one| (one.name.to_owned(), one.summary.to_owned())).collect();
+            let mut rows: Vec<_> = commands
+                .iter()
+                .map(|subcommand| (subcommand.name.to_owned(), subcommand.summary.to_owned()))
+                .collect();
             if is_root {
                 sections.push(("VERSION", format!("   {ETCD_VERSION}\n")));
                 let summary = "Shows a list of commands or help for one command";
@@ -42,16 +44,16 @@ pub(super) fn text(command: &Command, path: &str) -> String {
     sections.iter().map(|(title, body)| format!("{title}:\n{body}")).collect::<Vec<_>>().join("\n")
 }
 
-fn row(flag: &Flag) -> (String, String) {
+fn row(flag: &V2Flag) -> (String, String) {
     let value = match flag.kind {
-        Kind::Switch => "",
+        V2FlagType::Switch => "",
         _ if flag.names[0] == "output" => " simple",
         _ => " value",
     };
     let dashes = |name: &str| if name.len() == 1 { "-" } else { "--" };
     let forms: Vec<_> =
         flag.names.iter().map(|name| format!("{}{name}{value}", dashes(name))).collect();
-    let default = if flag.kind == Kind::Number { " (default: 0)" } else { "" };
+    let default = if flag.kind == V2FlagType::Number { " (default: 0)" } else { "" };
     (forms.join(", "), format!("{}{default}", flag.help))
 }
 

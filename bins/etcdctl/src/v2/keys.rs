@@ -9,8 +9,8 @@ use v2client::{
     Condition, DeleteOptions, Error, GetOptions, Keys, Node, Response, SetOptions, WatchOptions,
 };
 
-use super::call::Call;
-use super::failure::{Exit, Failure, print};
+use super::call::V2CommandCall;
+use super::failure::{V2Exit, V2Failure, print};
 use crate::child;
 
 /// etcd reads at most 10 MiB of a form, so it cannot store a longer value.
@@ -19,15 +19,15 @@ const VALUE_BYTES_MAX: usize = 10 << 20;
 /// How many commands `exec-watch` runs at the same time. Each has a thread that waits for it.
 const CHILDREN_MAX: usize = 256;
 
-pub(super) fn get(call: &Call) -> Result<(), Failure> {
-    let response = read(call, key_of(call)?)?;
+pub(super) fn get(call: &V2CommandCall) -> Result<(), V2Failure> {
+    let response = read(call, key_argument(call)?)?;
     if response.node.dir {
-        return Err(Failure::plain(format!("{}: is a directory", response.node.key)));
+        return Err(V2Failure::plain(format!("{}: is a directory", response.node.key)));
     }
     show(call, &response)
 }
 
-pub(super) fn ls(call: &Call) -> Result<(), Failure> {
+pub(super) fn ls(call: &V2CommandCall) -> Result<(), V2Failure> {
     let response = read(call, call.flags.arguments.first().map_or(b"/".as_slice(), Vec::as_slice))?;
     if call.format() != "simple" {
         return show(call, &response);
@@ -36,55 +36,59 @@ pub(super) fn ls(call: &Call) -> Result<(), Failure> {
         return print(format!("{}\n", response.node.key));
     }
     let mut listing = String::new();
-    list(&response.node, if call.flags.is_on("p") { "/\n" } else { "\n" }, &mut listing);
+    list_recursively(
+        &response.node,
+        if call.flags.is_on("p") { "/\n" } else { "\n" },
+        &mut listing,
+    );
     print(listing)
 }
 
-pub(super) fn set(call: &Call) -> Result<(), Failure> {
+pub(super) fn set(call: &V2CommandCall) -> Result<(), V2Failure> {
     write(call, None)
 }
 
-pub(super) fn mk(call: &Call) -> Result<(), Failure> {
+pub(super) fn mk(call: &V2CommandCall) -> Result<(), V2Failure> {
     write(call, Some(false))
 }
 
-pub(super) fn update(call: &Call) -> Result<(), Failure> {
+pub(super) fn update(call: &V2CommandCall) -> Result<(), V2Failure> {
     write(call, Some(true))
 }
 
-pub(super) fn setdir(call: &Call) -> Result<(), Failure> {
+pub(super) fn setdir(call: &V2CommandCall) -> Result<(), V2Failure> {
     write_directory(call, None)
 }
 
-pub(super) fn mkdir(call: &Call) -> Result<(), Failure> {
+pub(super) fn mkdir(call: &V2CommandCall) -> Result<(), V2Failure> {
     write_directory(call, Some(false))
 }
 
-pub(super) fn updatedir(call: &Call) -> Result<(), Failure> {
+pub(super) fn updatedir(call: &V2CommandCall) -> Result<(), V2Failure> {
     write_directory(call, Some(true))
 }
 
-pub(super) fn rm(call: &Call) -> Result<(), Failure> {
+pub(super) fn rm(call: &V2CommandCall) -> Result<(), V2Failure> {
     let mut options = DeleteOptions::default();
     options.dir = call.flags.is_on("dir");
     options.recursive = call.flags.is_on("recursive");
-    options.condition = condition_of(call, "with-value", "with-index");
+    options.condition = parse_condition(call, "with-value", "with-index");
     delete(call, &options)
 }
 
-pub(super) fn rmdir(call: &Call) -> Result<(), Failure> {
+pub(super) fn rmdir(call: &V2CommandCall) -> Result<(), V2Failure> {
     let mut options = DeleteOptions::default();
     options.dir = true;
     delete(call, &options)
 }
 
-pub(super) fn watch(call: &Call) -> Result<(), Failure> {
-    let key = key_of(call)?;
+pub(super) fn watch(call: &V2CommandCall) -> Result<(), V2Failure> {
+    let key = key_argument(call)?;
     let client = call.client()?;
     let mut watcher = Keys::new(&client).watch(key, &watch_options(call));
     call.until_signal(async {
         loop {
-            let event = watcher.event().await.map_err(failed)?;
+            let event = watcher.event().await.map_err(server_failure)?;
             if event.node.dir {
                 continue;
             }
@@ -100,24 +104,24 @@ pub(super) fn watch(call: &Call) -> Result<(), Failure> {
 }
 
 /// Takes `KEY -- COMMAND...`, or `COMMAND... KEY` as the first releases of etcd did.
-pub(super) fn exec_watch(call: &Call) -> Result<(), Failure> {
+pub(super) fn exec_watch(call: &V2CommandCall) -> Result<(), V2Failure> {
     let words = &call.flags.arguments;
-    let parts =
+    let key_and_command =
         if call.flags.separator == Some(1) { words.split_first() } else { words.split_last() };
-    let Some((key, command)) = parts.filter(|(_, command)| !command.is_empty()) else {
-        return Err(Failure::labeled(Exit::Error, "key and command to exec required"));
+    let Some((key, command)) = key_and_command.filter(|(_, command)| !command.is_empty()) else {
+        return Err(V2Failure::labeled(V2Exit::Error, "key and command to exec required"));
     };
     let client = call.client()?;
     let mut watcher = Keys::new(&client).watch(key, &watch_options(call));
     call.until_signal(async {
-        let mut children = JoinSet::<Result<(), Failure>>::new();
+        let mut children = JoinSet::<Result<(), V2Failure>>::new();
         loop {
             let mut next = pin!(watcher.event());
             let event = loop {
-                let has_room = children.len() < CHILDREN_MAX;
+                let has_capacity = children.len() < CHILDREN_MAX;
                 tokio::select! {
-                    Some(end) = children.join_next() => end.map_err(Failure::plain)??,
-                    event = &mut next, if has_room => break event.map_err(failed)?,
+                    Some(result) = children.join_next() => result.map_err(V2Failure::plain)??,
+                    event = &mut next, if has_capacity => break event.map_err(server_failure)?,
                 }
             };
             if event.node.dir {
@@ -130,7 +134,7 @@ pub(super) fn exec_watch(call: &Call) -> Result<(), Failure> {
 }
 
 /// Runs the command of `exec-watch` for an event. It only fails if the command cannot be started.
-async fn run_child(command: Vec<Vec<u8>>, event: Response) -> Result<(), Failure> {
+async fn run_child(command: Vec<Vec<u8>>, event: Response) -> Result<(), V2Failure> {
     let variables = [
         ("ETCD_WATCH_ACTION", event.action),
         ("ETCD_WATCH_MODIFIED_INDEX", event.node.modified_index.to_string()),
@@ -138,61 +142,62 @@ async fn run_child(command: Vec<Vec<u8>>, event: Response) -> Result<(), Failure
         ("ETCD_WATCH_VALUE", event.node.value),
     ];
     match child::run(&command, variables).await {
-        Err(end) if !end.has_started => Err(Failure::plain(end.why)),
+        Err(failure) if !failure.has_started => Err(V2Failure::plain(failure.reason)),
         _ => Ok(()),
     }
 }
 
-fn read(call: &Call, key: &[u8]) -> Result<Response, Failure> {
+fn read(call: &V2CommandCall, key: &[u8]) -> Result<Response, V2Failure> {
     let mut options = GetOptions::default();
     options.recursive = call.flags.is_on("recursive");
     options.sorted = call.flags.is_on("sort");
     options.quorum = call.flags.is_on("quorum");
     let client = call.client()?;
-    call.wait(Keys::new(&client).get(key, &options)).map_err(failed)
+    call.wait(Keys::new(&client).get(key, &options)).map_err(server_failure)
 }
 
-fn write(call: &Call, exists: Option<bool>) -> Result<(), Failure> {
+fn write(call: &V2CommandCall, exists: Option<bool>) -> Result<(), V2Failure> {
     let key = key_to_change(call, 2)?;
     // The client comes first, because a password precedes the value on standard input.
     let client = call.client()?;
-    let (keys, value, options) = (Keys::new(&client), value_of(call)?, set_options(call, exists));
+    let (keys, value, options) = (Keys::new(&client), read_value(call)?, set_options(call, exists));
     let response = if call.flags.is_on("in-order") {
         call.wait(keys.append(key, &value, options.ttl))
     } else {
         call.wait(keys.set(key, &value, &options))
     };
-    show(call, &response.map_err(failed)?)
+    show(call, &response.map_err(server_failure)?)
 }
 
-fn write_directory(call: &Call, exists: Option<bool>) -> Result<(), Failure> {
+fn write_directory(call: &V2CommandCall, exists: Option<bool>) -> Result<(), V2Failure> {
     let key = key_to_change(call, 1)?;
     let (client, options) = (call.client()?, set_options(call, exists));
-    let response = call.wait(Keys::new(&client).set_directory(key, &options)).map_err(failed)?;
+    let response =
+        call.wait(Keys::new(&client).set_directory(key, &options)).map_err(server_failure)?;
     show_change(call, &response)
 }
 
-fn delete(call: &Call, options: &DeleteOptions) -> Result<(), Failure> {
+fn delete(call: &V2CommandCall, options: &DeleteOptions) -> Result<(), V2Failure> {
     let key = key_to_change(call, 1)?;
     let client = call.client()?;
-    let response = call.wait(Keys::new(&client).delete(key, options)).map_err(failed)?;
+    let response = call.wait(Keys::new(&client).delete(key, options)).map_err(server_failure)?;
     show_change(call, &response)
 }
 
-fn key_of(call: &Call) -> Result<&[u8], Failure> {
+fn key_argument(call: &V2CommandCall) -> Result<&[u8], V2Failure> {
     let key = call.flags.arguments.first().map(Vec::as_slice);
-    key.ok_or_else(|| Failure::labeled(Exit::Error, "key required"))
+    key.ok_or_else(|| V2Failure::labeled(V2Exit::Error, "key required"))
 }
 
 /// The key of a write that takes `used` arguments. Unlike etcd, this function rejects unknown flags
 /// after them, because a misspelled condition would make the write unconditional.
-fn key_to_change(call: &Call, used: usize) -> Result<&[u8], Failure> {
-    call.flags.reject_unknown_flags(used).map_err(Failure::plain)?;
-    key_of(call)
+fn key_to_change(call: &V2CommandCall, used: usize) -> Result<&[u8], V2Failure> {
+    call.flags.reject_unknown_flags(used).map_err(V2Failure::plain)?;
+    key_argument(call)
 }
 
 /// The second argument, or else all of standard input.
-fn value_of(call: &Call) -> Result<Vec<u8>, Failure> {
+fn read_value(call: &V2CommandCall) -> Result<Vec<u8>, V2Failure> {
     if let Some(value) = call.flags.arguments.get(1) {
         return Ok(value.clone());
     }
@@ -203,18 +208,18 @@ fn value_of(call: &Call) -> Result<Vec<u8>, Failure> {
         Ok(_) => format!("the value is longer than {VALUE_BYTES_MAX} bytes"),
         Err(error) => format!("failed to read the value: {error}"),
     };
-    Err(Failure::labeled(Exit::Error, why))
+    Err(V2Failure::labeled(V2Exit::Error, why))
 }
 
-fn set_options(call: &Call, exists: Option<bool>) -> SetOptions {
+fn set_options(call: &V2CommandCall, exists: Option<bool>) -> SetOptions {
     let mut options = SetOptions::default();
     options.ttl = u64::try_from(call.flags.number("ttl")).ok().and_then(NonZeroU64::new);
     options.exists = exists;
-    options.condition = condition_of(call, "swap-with-value", "swap-with-index");
+    options.condition = parse_condition(call, "swap-with-value", "swap-with-index");
     options
 }
 
-fn watch_options(call: &Call) -> WatchOptions {
+fn watch_options(call: &V2CommandCall) -> WatchOptions {
     let mut options = WatchOptions::default();
     options.recursive = call.flags.is_on("recursive");
     options.after_index =
@@ -222,7 +227,7 @@ fn watch_options(call: &Call) -> WatchOptions {
     options
 }
 
-fn condition_of(call: &Call, value_flag: &str, index_flag: &str) -> Condition {
+fn parse_condition(call: &V2CommandCall, value_flag: &str, index_flag: &str) -> Condition {
     let mut condition = Condition::default();
     condition.value = call.flags.bytes(value_flag).map(<[u8]>::to_vec);
     // As in etcd, a negative index becomes one that no key has.
@@ -230,25 +235,25 @@ fn condition_of(call: &Call, value_flag: &str, index_flag: &str) -> Condition {
     condition
 }
 
-fn failed(error: Error) -> Failure {
-    Failure::detailed(Exit::Server, &error)
+fn server_failure(error: Error) -> V2Failure {
+    V2Failure::detailed(V2Exit::Server, &error)
 }
 
 /// Adds a line for everything below a directory. The JSON parser limits the depth.
-fn list(directory: &Node, after_directories: &str, listing: &mut String) {
+fn list_recursively(directory: &Node, directory_suffix: &str, listing: &mut String) {
     for node in directory.nodes.iter().flatten() {
         listing.push_str(&node.key);
-        listing.push_str(if node.dir { after_directories } else { "\n" });
-        list(node, after_directories, listing);
+        listing.push_str(if node.dir { directory_suffix } else { "\n" });
+        list_recursively(node, directory_suffix, listing);
     }
 }
 
 /// As [`show`], but the format `simple` prints nothing for a directory.
-fn show_change(call: &Call, response: &Response) -> Result<(), Failure> {
+fn show_change(call: &V2CommandCall, response: &Response) -> Result<(), V2Failure> {
     if response.node.dir && call.format() == "simple" { Ok(()) } else { show(call, response) }
 }
 
-fn show(call: &Call, response: &Response) -> Result<(), Failure> {
+fn show(call: &V2CommandCall, response: &Response) -> Result<(), V2Failure> {
     let node = &response.node;
     let previous = response.prev_node.as_ref();
     let previous = previous.map(|node| format!("PrevNode.Value: {}\n", node.value));
@@ -266,7 +271,7 @@ fn show(call: &Call, response: &Response) -> Result<(), Failure> {
             value.map(|value| format!("\n{value}")).unwrap_or_default(),
         )),
         "json" => {
-            let mut json = serde_json::to_string(response).map_err(Failure::plain)?;
+            let mut json = serde_json::to_string(response).map_err(V2Failure::plain)?;
             // Go escapes these characters. JSON has them only in strings.
             for character in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
                 json = json.replace(character, &format!("\\u{:04x}", u32::from(character)));

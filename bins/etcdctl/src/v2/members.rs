@@ -5,41 +5,43 @@ use std::time::Duration;
 use go::quote;
 use v2client::{Member, Members};
 
-use super::call::Call;
-use super::failure::{Exit, Failure, print};
+use super::call::V2CommandCall;
+use super::failure::{V2Exit, V2Failure, print};
 
 /// The pause between the checks of `cluster-health --forever`, as in etcd.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-pub(super) fn list(call: &Call) -> Result<(), Failure> {
+pub(super) fn list(call: &V2CommandCall) -> Result<(), V2Failure> {
     call.no_arguments()?;
     let client = call.client()?;
-    let members = call.wait(Members::new(&client).list()).map_err(Failure::plain)?;
+    let members = call.wait(Members::new(&client).list()).map_err(V2Failure::plain)?;
     let leader = call.wait(Members::new(&client).leader());
     let leader =
-        leader.map_err(|error| Failure::plain(format!("Failed to get leader:  {error}")))?;
+        leader.map_err(|error| V2Failure::plain(format!("Failed to get leader:  {error}")))?;
     for Member { id, name, peer_urls, client_urls, .. } in members {
         let (peers, clients) = (peer_urls.join(","), client_urls.join(","));
-        let leads = id == leader.id;
+        let is_leader = id == leader.id;
         print(if name.is_empty() {
             format!("{id}[unstarted]: peerURLs={peers}\n")
         } else {
-            format!("{id}: name={name} peerURLs={peers} clientURLs={clients} isLeader={leads}\n")
+            format!(
+                "{id}: name={name} peerURLs={peers} clientURLs={clients} isLeader={is_leader}\n"
+            )
         })?;
     }
     Ok(())
 }
 
-pub(super) fn add(call: &Call) -> Result<(), Failure> {
-    let [name, url] = call.exactly::<2>("Provide a name and a single member peerURL")?;
+pub(super) fn add(call: &V2CommandCall) -> Result<(), V2Failure> {
+    let [name, url] = call.exact_arguments::<2>("Provide a name and a single member peerURL")?;
     let client = call.client()?;
     let members = Members::new(&client);
-    let added = call.wait(members.add(&[url.as_str()])).map_err(Failure::plain)?;
+    let added = call.wait(members.add(&[url.as_str()])).map_err(V2Failure::plain)?;
     print(format!("Added member named {name} with ID {} to cluster\n", added.id))?;
     let mut cluster = Vec::new();
-    for member in call.wait(members.list()).map_err(Failure::plain)? {
-        let listed = if member.id == added.id { &name } else { &member.name };
-        cluster.extend(member.peer_urls.iter().map(|url| format!("{listed}={url}")));
+    for member in call.wait(members.list()).map_err(V2Failure::plain)? {
+        let member_name = if member.id == added.id { &name } else { &member.name };
+        cluster.extend(member.peer_urls.iter().map(|url| format!("{member_name}={url}")));
     }
     print(format!(
         "\nETCD_NAME={}\nETCD_INITIAL_CLUSTER={}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n",
@@ -48,11 +50,11 @@ pub(super) fn add(call: &Call) -> Result<(), Failure> {
     ))
 }
 
-pub(super) fn remove(call: &Call) -> Result<(), Failure> {
-    let [id] = call.exactly::<1>("Provide a single member ID")?;
+pub(super) fn remove(call: &V2CommandCall) -> Result<(), V2Failure> {
+    let [id] = call.exact_arguments::<1>("Provide a single member ID")?;
     let client = call.client()?;
     let members = call.wait(Members::new(&client).list()).map_err(|error| {
-        Failure::plain(format!("Error while verifying ID against known members: {error}"))
+        V2Failure::plain(format!("Error while verifying ID against known members: {error}"))
     })?;
     if !members.iter().any(|member| member.id == id) {
         for named in members.iter().filter(|member| member.name == id) {
@@ -60,38 +62,38 @@ pub(super) fn remove(call: &Call) -> Result<(), Failure> {
             eprintln!("\tetcdctl member remove {}", named.id);
         }
         let message = format!("Couldn't find a member in the cluster with an ID of {id}.");
-        return Err(Failure::plain(message));
+        return Err(V2Failure::plain(message));
     }
     call.wait(Members::new(&client).remove(&id)).map_err(|error| {
-        Failure::plain(format!("Received an error trying to remove member {id}: {error}"))
+        V2Failure::plain(format!("Received an error trying to remove member {id}: {error}"))
     })?;
     print(format!("Removed member {id} from cluster\n"))
 }
 
-pub(super) fn update(call: &Call) -> Result<(), Failure> {
-    let [id, urls] = call.exactly::<2>(
+pub(super) fn update(call: &V2CommandCall) -> Result<(), V2Failure> {
+    let [id, urls] = call.exact_arguments::<2>(
         "Provide an ID and a list of comma separated peerURL \
          (0xabcd http://example.com,http://example1.com)",
     )?;
     let urls: Vec<&str> = urls.split(',').collect();
     let client = call.client()?;
-    call.wait(Members::new(&client).update(&id, &urls)).map_err(Failure::plain)?;
+    call.wait(Members::new(&client).update(&id, &urls)).map_err(V2Failure::plain)?;
     print(format!("Updated member with ID {id} in cluster\n"))
 }
 
-pub(super) fn cluster_health(call: &Call) -> Result<(), Failure> {
+pub(super) fn cluster_health(call: &V2CommandCall) -> Result<(), V2Failure> {
     let client = call.client_without_sync()?;
     let cluster = Members::new(&client);
     let members = match call.wait(cluster.list()) {
         Ok(members) => members,
         Err(error) => {
             print("cluster may be unhealthy: failed to list members\n")?;
-            return Err(Failure::detailed(Exit::Server, &error));
+            return Err(V2Failure::detailed(V2Exit::Server, &error));
         }
     };
     if !call.flags.is_on("forever") {
         let is_healthy = call.wait(check_all(cluster, &members))?;
-        return if is_healthy { Ok(()) } else { Err(Failure::silent(Exit::NotHealthy)) };
+        return if is_healthy { Ok(()) } else { Err(V2Failure::silent(V2Exit::NotHealthy)) };
     }
     call.until_signal(async {
         loop {
@@ -102,16 +104,16 @@ pub(super) fn cluster_health(call: &Call) -> Result<(), Failure> {
     })
 }
 
-pub(super) fn backup(_: &Call) -> Result<(), Failure> {
-    Err(Failure::labeled(
-        Exit::Error,
+pub(super) fn backup(_: &V2CommandCall) -> Result<(), V2Failure> {
+    Err(V2Failure::labeled(
+        V2Exit::Error,
         "backup is not supported, because it rewrites the files of an etcd data directory; \
          use `ETCDCTL_API=3 etcdctl snapshot save FILE`",
     ))
 }
 
 /// Prints the health of each member and of the cluster. Returns whether all members are healthy.
-async fn check_all(cluster: Members<'_>, members: &[Member]) -> Result<bool, Failure> {
+async fn check_all(cluster: Members<'_>, members: &[Member]) -> Result<bool, V2Failure> {
     let mut healthy = 0;
     for member in members {
         healthy += usize::from(check(cluster, member).await?);
@@ -125,7 +127,7 @@ async fn check_all(cluster: Members<'_>, members: &[Member]) -> Result<bool, Fai
 }
 
 /// Prints the health of a member, from the first of its URLs that answers.
-async fn check(cluster: Members<'_>, member: &Member) -> Result<bool, Failure> {
+async fn check(cluster: Members<'_>, member: &Member) -> Result<bool, V2Failure> {
     let Member { id, client_urls, .. } = member;
     for url in client_urls {
         match cluster.is_healthy(url).await {

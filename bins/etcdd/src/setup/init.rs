@@ -18,28 +18,28 @@ use pki::{
 use proto::autopilotpb::TokenCreateRequest;
 use services::{Autopilot, Caller, Status};
 
-use super::launch::{self, quoted};
-use super::restore::{self, Source};
-use super::site::{self, MemberFlags, Site, say};
+use super::context::{self, MemberFlags, SetupContext, print_line};
+use super::launch::{self, shell_quote};
+use super::restore::{self, RestoreSource};
 
 pub(super) static FLAGS: [Flag; 18] = [
-    site::ADDRESS,
+    context::ADDRESS,
     Flag::new(
         "authority-cert",
         FlagType::String,
         "PEM file of an existing CA for clients, with its chain",
     ),
     Flag::new("authority-key", FlagType::String, "PEM file with its key"),
-    site::DATA_DIR,
-    site::DIR,
+    context::DATA_DIR,
+    context::DIR,
     Flag::new(
         "identity-file",
         FlagType::String,
         "file with the age key of the backups; it is not stored",
     ),
-    site::NAME,
+    context::NAME,
     Flag::new("number", FlagType::Int, "restore the backup with this number"),
-    site::PORT,
+    context::PORT,
     Flag::new(
         "restore",
         FlagType::String,
@@ -48,17 +48,17 @@ pub(super) static FLAGS: [Flag; 18] = [
     Flag::new("rev", FlagType::Int, "restore exactly this revision"),
     Flag::new("skip-hash-check", FlagType::Bool, "accept data that does not match the saved hash"),
     Flag::new(
-        restore::SKIP_KEY,
+        restore::SKIP_KEY_FLAG,
         FlagType::Bool,
         "restore without the key of the newest backup; this can undo a CA rotation",
     ),
-    site::START,
+    context::START,
     Flag::new(
         "time",
         FlagType::String,
         "restore the state at this time: 10m (ago), 15:04 or a timestamp",
     ),
-    site::TLS_SAN,
+    context::TLS_SAN,
     Flag::new(
         "token-file",
         FlagType::String,
@@ -68,96 +68,103 @@ pub(super) static FLAGS: [Flag; 18] = [
 ];
 
 /// This file names the target from which the machine was restored.
-const RESTORED: &str = "restored";
+const RESTORED_MARKER: &str = "restored";
 
 /// The life of the first token. It covers a working day with a break.
-const TOKEN_LIFE: Duration = Duration::from_secs(24 * 3_600);
+const TOKEN_TTL: Duration = Duration::from_secs(24 * 3_600);
 
 /// The flags that only a restore uses.
-const RESTORE_FLAGS: [&str; 7] =
-    ["identity-file", "number", "restore", "rev", "skip-hash-check", restore::SKIP_KEY, "time"];
+const RESTORE_FLAGS: [&str; 7] = [
+    "identity-file",
+    "number",
+    "restore",
+    "rev",
+    "skip-hash-check",
+    restore::SKIP_KEY_FLAG,
+    "time",
+];
 
-pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
+pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     let (directory, target) =
-        (&site.directory, site::absolute_target(site.flags.string("restore"))?);
-    check_arguments(site)?;
-    let note = restore_note(site, &target);
-    let is_noted = |file| pki::read(&directory.file(file)).is_ok_and(|noted| noted == note);
+        (&ctx.directory, context::absolute_target(ctx.flags.string("restore"))?);
+    check_arguments(ctx)?;
+    let marker = restore_marker(ctx, &target);
+    let has_marker = |file| pki::read(&directory.file(file)).is_ok_and(|text| text == marker);
     // After a failed restore, the operator may have put the former data back.
-    let is_resumed = is_noted(MachineDir::UNFINISHED) && !lineage::has_served(&site.data_dir);
+    let is_resumed = has_marker(MachineDir::UNFINISHED) && !lineage::has_served(&ctx.data_dir);
     // The data of a drill must not pass for the result of a later, real restore.
-    let is_drill = site.given.get("backup-target").is_some_and(|own| *own != target);
-    let result = if is_drill { format!("{note}\ndrill") } else { note.clone() };
-    let is_restored =
-        pki::read(&directory.file(RESTORED)).is_ok_and(|it| it == note || it == result);
+    let is_drill = ctx.extra_flags.get("backup-target").is_some_and(|own| *own != target);
+    let done_marker = if is_drill { format!("{marker}\ndrill") } else { marker.clone() };
+    let is_restored = pki::read(&directory.file(RESTORED_MARKER))
+        .is_ok_and(|it| it == marker || it == done_marker);
     // A command without a point may be left over in a container's configuration. With a point, the
     // present data is not what the operator asks for.
     let is_snapshot = backups::is_snapshot(&target);
-    let is_newest = note == target && !is_snapshot;
-    let is_done = target.is_empty() || is_newest && is_restored && site.has_data();
-    if site.configuration().exists() && !is_resumed && is_done {
-        return repeat(site);
+    let is_newest = marker == target && !is_snapshot;
+    let is_done = target.is_empty() || is_newest && is_restored && ctx.has_data();
+    if ctx.config_path().exists() && !is_resumed && is_done {
+        return handle_rerun(ctx);
     }
     // An interrupted restore can leave a log in `--wal-dir`.
-    if !is_resumed || !target.is_empty() && !site.data_dir.join("member").exists() {
-        site.check_no_data()?;
+    if !is_resumed || !target.is_empty() && !ctx.data_dir.join("member").exists() {
+        ctx.check_no_data()?;
     }
-    let (mut credential, mut shared) = (site.credential(None)?, site.shared());
+    let (mut credential, mut shared) = (ctx.credential(None)?, ctx.shared_flags());
     if !target.is_empty() && !is_snapshot {
         shared.entry("backup-target".into()).or_insert(target.clone());
     }
     let mut overrides = directory.cache().settings;
     overrides.retain(|name, value| {
-        name == "backup-target" && !value.is_empty() && !site.given.contains_key(name)
+        name == "backup-target" && !value.is_empty() && !ctx.extra_flags.contains_key(name)
     });
-    let config = site.loader.config(&site.member_flags(&credential, &shared)?)?;
+    let config = ctx.loader.config_with(&ctx.member_flags(&credential, &shared)?)?;
     let config = config.with_live_settings(&overrides).map_err(|error| error.to_string())?;
-    let source = restore::examine_backups(site, &config, &target).await?;
-    let keyring = choose_authorities(site, source.as_ref()).await?;
+    let source = restore::select_backup(ctx, &config, &target).await?;
+    let keyring = choose_cas(ctx, source.as_ref()).await?;
     // A machine that was removed can restore, but its former certificates stay revoked.
-    let (hash, heritage) =
-        (pki::hash(&credential.secret), source.as_ref().and_then(|it| it.heritage.as_ref()));
+    let (hash, secrets) =
+        (pki::hash(&credential.secret), source.as_ref().and_then(|it| it.secrets.as_ref()));
     if keyring.state.excludes(&hash)
-        || heritage.is_some_and(|it| it.revoked_machines.contains(&hash))
+        || secrets.is_some_and(|it| it.revoked_machines.contains(&hash))
     {
         credential.secret = pki::new_secret();
     }
     let profile = autopilot::profile(&config, &credential)?;
     keyring.check_can_issue(&credential, &profile)?;
-    match launch::check_target(site, &config).await {
+    match launch::check_backup_target(ctx, &config).await {
         Err(why) if source.is_some() => eprintln!("Warning: {why}"),
         checked => checked?,
     }
     if let Some(source) = &source {
         source.check_recipients(&keyring.state)?;
-        restore::check_takeover(site, source, &credential)?;
+        restore::check_takeover(ctx, source, &credential)?;
         // A member that waits keeps running if another machine restores, and then joins that one.
-        if !launch::has_unit(site) || !site.configuration().exists() {
-            site::check_reachable(&credential).await?;
+        if !launch::has_systemd_unit(ctx) || !ctx.config_path().exists() {
+            context::check_reachable(&credential).await?;
         }
         restore::reserve(&config, source, &credential).await?;
     }
-    if site.configuration().exists() {
-        launch::stop_unit(site)?;
+    if ctx.config_path().exists() {
+        launch::stop_unit(ctx)?;
     }
-    site::check_reachable(&credential).await?;
+    context::check_reachable(&credential).await?;
 
     pki::make_directory(&directory.0)?;
-    directory.set(MachineDir::UNFINISHED, Some(&note))?;
+    directory.set(MachineDir::UNFINISHED, Some(&marker))?;
     directory.set_credential(Some(&credential))?;
     directory.renew(&keyring, &profile)?;
-    if !site.configuration().exists() {
+    if !ctx.config_path().exists() {
         directory.set_peers(std::slice::from_ref(&credential.peer_url))?;
     }
-    bootstrap(site, &config, &shared, source.as_ref()).await?;
-    directory.set(RESTORED, source.is_some().then_some(&result))?;
+    bootstrap(ctx, &config, &shared, source.as_ref()).await?;
+    directory.set(RESTORED_MARKER, source.is_some().then_some(&done_marker))?;
     Ok(directory.set(MachineDir::UNFINISHED, None)?)
 }
 
 /// Identifies a restore. Another point in the same target is another restore.
-fn restore_note(site: &Site<'_>, target: &str) -> String {
-    let point = ["number", "rev"].map(|name| site.flags.int(name));
-    match (point, site.flags.string("time")) {
+fn restore_marker(ctx: &SetupContext<'_>, target: &str) -> String {
+    let point = ["number", "rev"].map(|name| ctx.flags.int(name));
+    match (point, ctx.flags.string("time")) {
         ([0, 0], "") => target.to_owned(),
         ([number, revision], time) => format!("{target}\n{number} {revision} {time}"),
     }
@@ -165,74 +172,80 @@ fn restore_note(site: &Site<'_>, target: &str) -> String {
 
 /// On a machine that is set up, only an expired client CA is replaced. No client can connect then
 /// to start a rotation. The member passes the new CA on to the others.
-fn repeat(site: &Site<'_>) -> Result<(), String> {
-    let directory = &site.directory;
-    if site.flags.given("authority-cert")
+fn handle_rerun(ctx: &SetupContext<'_>) -> Result<(), String> {
+    let directory = &ctx.directory;
+    if ctx.flags.is_set("authority-cert")
         && directory.can_sign()
         && directory.ca_state().is_ok_and(|it| it.has_expired())
     {
         // The member must start even so, to get the new CA from another machine.
-        let Ok(ca) = given_ca(site).inspect_err(|why| eprintln!("Warning: {why}")) else {
-            return site.report_set_up();
+        let Ok(ca) = ca_from_flags(ctx).inspect_err(|why| eprintln!("Warning: {why}")) else {
+            return ctx.report_already_set_up();
         };
         let mut keyring = directory.keyring()?.with_client_ca(ca)?;
         keyring.state.version += 1;
-        let profile = certificates::required_profile(directory, &site.loader.stored_config()?);
+        let profile = certificates::required_profile(directory, &ctx.loader.stored_config()?);
         directory.renew(&keyring, &profile.map_err(|error| error.to_string())?)?;
-        return say("Replaced the expired CA. Run `etcdctl cert issue --renew` for each client.");
+        return print_line(
+            "Replaced the expired CA. Run `etcdctl cert issue --renew` for each client.",
+        );
     }
-    launch::verify_if_new(site).and_then(|()| site.report_set_up())
+    launch::verify_if_new(ctx).and_then(|()| ctx.report_already_set_up())
 }
 
-fn given_ca(site: &Site<'_>) -> Result<CertificateAuthority, pki::Error> {
-    let file = |flag| pki::read(Path::new(site.flags.string(flag)));
+fn ca_from_flags(ctx: &SetupContext<'_>) -> Result<CertificateAuthority, pki::Error> {
+    let file = |flag| pki::read(Path::new(ctx.flags.string(flag)));
     CertificateAuthority::import(&file("authority-cert")?, &file("authority-key")?)
 }
 
 /// Creates the member's data and its configuration.
 async fn bootstrap(
-    site: &Site<'_>,
+    ctx: &SetupContext<'_>,
     config: &Config,
     shared: &MemberFlags,
-    source: Option<&Source>,
+    source: Option<&RestoreSource>,
 ) -> Result<(), String> {
     launch::make_directories(config)?;
-    let member = launch::start_here(as_founder(config, source)).await?;
-    let (pilot, credential) = (Pilot::new(member.handle(), config), site.directory.credential()?);
-    secure(&member).await?;
-    let (shared, settings) = register(site, &pilot, (&credential, config, shared), source).await?;
+    let member = launch::start_in_process(bootstrap_config(config, source)).await?;
+    let (pilot, credential) = (Pilot::new(member.handle(), config), ctx.directory.credential()?);
+    enable_features_and_auth(&member).await?;
+    let (shared, settings) = register(ctx, &pilot, (&credential, config, shared), source).await?;
     let request =
-        proto::message!(TokenCreateRequest { life_seconds: TOKEN_LIFE.as_secs().cast_signed() });
+        proto::message!(TokenCreateRequest { life_seconds: TOKEN_TTL.as_secs().cast_signed() });
     let token = pilot.token_create(&Caller::default(), request).await;
     let token = token.map_err(|status| status.message().to_owned())?.token;
     member.stop().await.map_err(|error| error.to_string())?;
 
-    let flags = site.member_flags(&credential, &shared)?;
-    site.directory.set_cache(&ClusterCache { settings, has_unique_serials: true })?;
+    let flags = ctx.member_flags(&credential, &shared)?;
+    ctx.directory.set_cache(&ClusterCache { settings, has_unique_serials: true })?;
     // A restore brings further SANs.
-    certificates::renew_if_due(&site.directory, &site.loader.config(&flags)?)
+    certificates::renew_if_due(&ctx.directory, &ctx.loader.config_with(&flags)?)
         .await
         .map_err(|error| error.to_string())?;
-    site.loader.write(&flags)?;
-    launch::verify_if_new(site)?;
+    ctx.loader.write(&flags)?;
+    launch::verify_if_new(ctx)?;
     if let Some(source) = source {
-        restore::report_consequences(source, config)?;
+        restore::print_advice(source, config)?;
     }
-    report(site, &flags, source, &token)
+    print_summary(ctx, &flags, source, &token)
 }
 
-fn check_arguments(Site { flags, arguments, given, .. }: &Site<'_>) -> Result<(), String> {
+fn check_arguments(
+    SetupContext { flags, arguments, extra_flags, .. }: &SetupContext<'_>,
+) -> Result<(), String> {
     Err(if !arguments.is_empty() {
         "init takes no arguments before `--`".into()
     } else if !(1..=VOTERS_MAX.into()).contains(&flags.int("voters")) {
         format!("--voters must be 1 to {VOTERS_MAX}")
-    } else if flags.given("authority-cert") != flags.given("authority-key") {
+    } else if flags.is_set("authority-cert") != flags.is_set("authority-key") {
         "--authority-cert and --authority-key need each other".into()
-    } else if RESTORE_FLAGS.iter().any(|name| flags.given(name))
+    } else if RESTORE_FLAGS.iter().any(|name| flags.is_set(name))
         && flags.string("restore").is_empty()
     {
         "--restore must name the backups".into()
-    } else if flags.bool(restore::SKIP_KEY) && !given.contains_key(config::RECIPIENTS_FLAG) {
+    } else if flags.bool(restore::SKIP_KEY_FLAG)
+        && !extra_flags.contains_key(config::RECIPIENTS_FLAG)
+    {
         "without the newest key, new backups need one; add `-- --backup-encrypt-to=KEY`".into()
     } else {
         return Ok(());
@@ -240,11 +253,14 @@ fn check_arguments(Site { flags, arguments, given, .. }: &Site<'_>) -> Result<()
 }
 
 /// The newest CAs of the backups and of this machine, or new ones. Fails if their cluster works.
-async fn choose_authorities(site: &Site<'_>, source: Option<&Source>) -> Result<Keyring, String> {
-    let (directory, heritage) = (&site.directory, source.and_then(|it| it.heritage.as_ref()));
+async fn choose_cas(
+    ctx: &SetupContext<'_>,
+    source: Option<&RestoreSource>,
+) -> Result<Keyring, String> {
+    let (directory, secrets) = (&ctx.directory, source.and_then(|it| it.secrets.as_ref()));
     let own = directory.ca_state().ok();
-    let given = site.flags.given("authority-cert").then(|| given_ca(site)).transpose()?;
-    let mut keyring = match heritage.map(autopilot::BackupSecrets::keyring) {
+    let custom_ca = ctx.flags.is_set("authority-cert").then(|| ca_from_flags(ctx)).transpose()?;
+    let mut keyring = match secrets.map(autopilot::BackupSecrets::keyring) {
         Some(saved) if own.as_ref().is_none_or(|own| !own.is_successor_of(&saved.state)) => saved,
         saved if directory.can_sign() => {
             if saved.is_some() {
@@ -265,23 +281,25 @@ async fn choose_authorities(site: &Site<'_>, source: Option<&Source>) -> Result<
         }
         None => {
             if source.is_some() {
-                say("The backup has no authorities, so all certificates must be issued again.")?;
+                print_line(
+                    "The backup has no authorities, so all certificates must be issued again.",
+                )?;
             }
-            SigningCas::generate(given.clone())?.into()
+            SigningCas::generate(custom_ca.clone())?.into()
         }
     };
-    if let Some(ca) = given {
+    if let Some(ca) = custom_ca {
         keyring = keyring.with_client_ca(ca)?;
     }
     let mut fingerprints = keyring.state.fingerprints();
     // Machines may have joined after the restored point.
-    let later = source.iter().flat_map(|it| it.newest.peer_urls());
-    let peers = heritage.iter().flat_map(|it| &it.peers).chain(later);
+    let newest_peers = source.iter().flat_map(|it| it.newest.peer_urls());
+    let peers = secrets.iter().flat_map(|it| &it.peers).chain(newest_peers);
     let mut peers = Vec::from_iter(peers.filter_map(|url| url.parse().ok()));
-    if let Some(own) = own.filter(|_| {
-        site.configuration().exists() || !directory.file(MachineDir::UNFINISHED).exists()
-    }) {
-        if heritage.is_some() && !fingerprints.contains(&own.fingerprint()?) {
+    if let Some(own) = own
+        .filter(|_| ctx.config_path().exists() || !directory.file(MachineDir::UNFINISHED).exists())
+    {
+        if secrets.is_some() && !fingerprints.contains(&own.fingerprint()?) {
             return Err(format!(
                 "{} belongs to another cluster than the backup",
                 directory.0.display()
@@ -291,20 +309,22 @@ async fn choose_authorities(site: &Site<'_>, source: Option<&Source>) -> Result<
         peers.extend(directory.peers()?);
     }
     match enrolment::find_cluster(&peers, &fingerprints).await {
-        Ok((url, greeting)) if greeting.has_quorum => Err(format!(
+        Ok((url, info)) if info.has_quorum => Err(format!(
             "the cluster still works at {url}; use `etcdd join`, or stop all its members first"
         )),
         // The command may be left over in a container's configuration.
-        Ok((url, _)) if source.is_some() && directory.file(RESTORED).exists() => Err(format!(
-            "this machine was restored before, and {url} still has data; use `etcdd join`, or \
+        Ok((url, _)) if source.is_some() && directory.file(RESTORED_MARKER).exists() => {
+            Err(format!(
+                "this machine was restored before, and {url} still has data; use `etcdd join`, or \
              stop that member first"
-        )),
+            ))
+        }
         _ => Ok(keyring),
     }
 }
 
 /// The configuration of a member that founds alone, and takes in no other machine.
-fn as_founder(config: &Config, source: Option<&Source>) -> Config {
+fn bootstrap_config(config: &Config, source: Option<&RestoreSource>) -> Config {
     let mut config = config.clone();
     let settings = &mut config.cluster.autopilot;
     settings.founders = config.advertise_peer_urls.iter().cloned().collect();
@@ -321,34 +341,34 @@ fn as_founder(config: &Config, source: Option<&Source>) -> Config {
 }
 
 /// Enables all features and authentication. The user `root` has certificates and no password.
-async fn secure(member: &Member) -> Result<(), String> {
-    let raised = member.handle().upgrade(member::UpgradeAction::Finish).await;
-    raised.map_err(|error| error.to_string())?;
+async fn enable_features_and_auth(member: &Member) -> Result<(), String> {
+    let upgraded = member.handle().upgrade(member::UpgradeAction::Finish).await;
+    upgraded.map_err(|error| error.to_string())?;
     if member.handle().published().auth.is_enabled() {
         return Ok(());
     }
     let client = Client::over(member.services());
-    let unless_present = |error: client::Error| match error.reason() {
+    let ignore_exists = |error: client::Error| match error.reason() {
         Reason::UserAlreadyExists | Reason::RoleAlreadyExists => Ok(()),
         _ => Err(format!("cannot enable authentication: {error}")),
     };
-    client.user_add("root", None).await.map(drop).or_else(unless_present)?;
-    client.role_add("root").await.map(drop).or_else(unless_present)?;
-    client.user_grant_role("root", "root").await.map(drop).or_else(unless_present)?;
-    client.auth_enable().await.map(drop).or_else(unless_present)
+    client.user_add("root", None).await.map(drop).or_else(ignore_exists)?;
+    client.role_add("root").await.map(drop).or_else(ignore_exists)?;
+    client.user_grant_role("root", "root").await.map(drop).or_else(ignore_exists)?;
+    client.auth_enable().await.map(drop).or_else(ignore_exists)
 }
 
 /// Stores this machine and the settings. Returns the inherited flags and the shared settings.
 async fn register(
-    site: &Site<'_>,
+    ctx: &SetupContext<'_>,
     pilot: &Pilot,
     (credential, config, shared): (&MachineCredential, &Config, &MemberFlags),
-    source: Option<&Source>,
+    source: Option<&RestoreSource>,
 ) -> Result<(MemberFlags, MemberFlags), String> {
-    let voters = u32::try_from(site.flags.int("voters")).expect("the number is checked");
-    let own = site.directory.ca_state()?;
+    let voters = u32::try_from(ctx.flags.int("voters")).expect("the number is checked");
+    let own = ctx.directory.ca_state()?;
     let registered = pilot.update_registry(|registry, _| {
-        if site.flags.given("voters") || registry.machines.is_empty() {
+        if ctx.flags.is_set("voters") || registry.machines.is_empty() {
             registry.voters = voters;
         }
         registry.names.clear();
@@ -360,7 +380,7 @@ async fn register(
         if let Some(source) = source {
             // Only the restored data may know of a leak. The operator then repeats the command.
             source.check_recipients(&stored).map_err(Status::failed_precondition)?;
-            let restored = restore::update_registry(site, source, config, registry);
+            let restored = restore::update_registry(ctx, source, config, registry);
             settings::store(registry, config, restored)?;
         }
         machines::adopt_ca_state(registry, &own);
@@ -370,45 +390,47 @@ async fn register(
     registered.await.map_err(|status| status.message().to_owned())
 }
 
-fn report(
-    site: &Site<'_>,
+fn print_summary(
+    ctx: &SetupContext<'_>,
     flags: &MemberFlags,
-    source: Option<&Source>,
+    source: Option<&RestoreSource>,
     token: &str,
 ) -> Result<(), String> {
-    let what = match source {
-        Some(Source { revision, is_snapshot: true, .. }) => {
+    let summary = match source {
+        Some(RestoreSource { revision, is_snapshot: true, .. }) => {
             format!("Restored revision {revision} of the snapshot")
         }
-        Some(Source { backup, revision, restore, .. })
+        Some(RestoreSource { backup, revision, restore, .. })
             if restore.revision.is_some() || restore.time.is_some() =>
         {
             format!("Restored revision {revision} from backup {}", backup.number)
         }
         // The backup itself may be from after that time.
-        Some(Source { backup, revision, .. }) if site.flags.given("time") => {
+        Some(RestoreSource { backup, revision, .. }) if ctx.flags.is_set("time") => {
             format!("Restored backup {}, with revision {revision}", backup.number)
         }
-        Some(Source { backup: Manifest { number, time, .. }, .. }) => {
+        Some(RestoreSource { backup: Manifest { number, time, .. }, .. }) => {
             format!("Restored backup {number} of {time:.0}")
         }
         None => "Founded a cluster".to_owned(),
     };
-    for (name, _) in site.given.iter().filter(|(name, value)| !config::is_inherited(name, value)) {
+    for (name, _) in
+        ctx.extra_flags.iter().filter(|(name, value)| !config::is_inherited(name, value))
+    {
         eprintln!("Note: --{name} applies only to this machine.");
     }
-    let argument = match site.flags.string("token-file") {
-        "" => quoted(token)?,
+    let argument = match ctx.flags.string("token-file") {
+        "" => shell_quote(token)?,
         path => {
             pki::write(Path::new(path), &format!("{token}\n"))?;
-            format!("--token-file {}", quoted(path)?)
+            format!("--token-file {}", shell_quote(path)?)
         }
     };
-    say(&format!(
-        "{what}, with the member {} at {}.\nOn each further machine, run this within {} \
+    print_line(&format!(
+        "{summary}, with the member {} at {}.\nOn each further machine, run this within {} \
          hours:\n\n    etcdd join {argument}\n",
         flags["name"],
         flags["advertise-client-urls"],
-        TOKEN_LIFE.as_secs() / 3_600
+        TOKEN_TTL.as_secs() / 3_600
     ))
 }

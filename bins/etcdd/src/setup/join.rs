@@ -12,21 +12,21 @@ use pki::{CaPair, CertificateAuthority, JoinToken, MachineCredential, MachineDir
 use tokio::time::Instant;
 use urls::Url;
 
+use super::context::{self, MemberFlags, SetupContext, print_line};
 use super::launch;
-use super::relocate::{self, Quorum};
-use super::retry::patiently;
-use super::site::{self, MemberFlags, Site, say};
+use super::relocate::{self, MoveQuorum};
+use super::retry::retry_until;
 
 pub(super) static FLAGS: [Flag; 10] = [
-    site::ADDRESS,
-    site::DATA_DIR,
-    site::DIR,
-    site::NAME,
-    site::PORT,
+    context::ADDRESS,
+    context::DATA_DIR,
+    context::DIR,
+    context::NAME,
+    context::PORT,
     Flag::new("replace", FlagType::Bool, "remove a stopped machine that has the same name"),
-    site::START,
-    site::TIMEOUT,
-    site::TLS_SAN,
+    context::START,
+    context::TIMEOUT,
+    context::TLS_SAN,
     Flag::new(
         "token-file",
         FlagType::String,
@@ -34,52 +34,53 @@ pub(super) static FLAGS: [Flag; 10] = [
     ),
 ];
 
-pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
-    let (directory, deadline) = (&site.directory, Instant::now() + site.flags.duration("timeout"));
-    let file = Path::new(site.flags.string("token-file"));
-    let is_set_up = site.configuration().exists();
-    if is_set_up && site.arguments.is_empty() && !file.exists() {
-        return launch::verify_if_new(site).and_then(|()| site.report_set_up());
+pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
+    let (directory, deadline) = (&ctx.directory, Instant::now() + ctx.flags.duration("timeout"));
+    let file = Path::new(ctx.flags.string("token-file"));
+    let is_set_up = ctx.config_path().exists();
+    if is_set_up && ctx.arguments.is_empty() && !file.exists() {
+        return launch::verify_if_new(ctx).and_then(|()| ctx.report_already_set_up());
     }
-    let token: JoinToken = match (&site.arguments[..], site.flags.given("token-file")) {
+    let token: JoinToken = match (&ctx.arguments[..], ctx.flags.is_set("token-file")) {
         ([text], false) => text.parse()?,
-        ([], true) => {
-            patiently(deadline, async || Ok(pki::read(file)?)).await.map_err(described)?.parse()?
-        }
+        ([], true) => retry_until(deadline, async || Ok(pki::read(file)?))
+            .await
+            .map_err(join_error)?
+            .parse()?,
         _ => {
             let why = "join needs one token or --token-file; see `etcdctl token create`";
-            return Err(site.loader.lost_file_advice().unwrap_or(why.to_owned()));
+            return Err(ctx.loader.lost_file_advice().unwrap_or(why.to_owned()));
         }
     };
-    let has_missed_rotation = check_cluster(site, &token, deadline).await?;
+    let has_missed_rotation = check_cluster(ctx, &token, deadline).await?;
     if is_set_up {
         // The command may be left over in a container's configuration.
-        let names = |[_, peers]: &CaPair| {
+        let matches_token_ca = |[_, peers]: &CaPair| {
             CertificateAuthority::fingerprint(peers).is_ok_and(|it| it == token.ca_fingerprint)
         };
-        if has_missed_rotation || directory.ca_state()?.trusted().any(names) {
-            lineage::check_same_cluster(directory, &site.data_dir, &token.peers)
+        if has_missed_rotation || directory.ca_state()?.trusted().any(matches_token_ca) {
+            lineage::check_same_cluster(directory, &ctx.data_dir, &token.peers)
                 .await
                 .map_err(|error| error.to_string())?;
-            let moved = moved_credential(site)?;
+            let moved = moved_credential(ctx)?;
             // It may have missed only the last steps of a rotation, or of undoing one.
             let is_behind =
                 has_missed_rotation || directory.ca_state()?.fingerprint()? != token.ca_fingerprint;
-            let mut is_refreshed = false;
+            let mut is_renewed = false;
             if is_behind
-                || !site.has_data()
+                || !ctx.has_data()
                 || moved.is_some()
-                || site::bind(&site.credential(None)?).is_ok()
+                || context::bind(&ctx.credential(None)?).is_ok()
             {
-                is_refreshed = refresh(site, &token).await?;
+                is_renewed = refresh_enrollment(ctx, &token).await?;
             }
             // The machine has just learned where its peers are.
             if let Some(moved) = moved {
-                return relocate::move_to(site, moved, Quorum::Required).await;
+                return relocate::move_to(ctx, moved, MoveQuorum::Required).await;
             }
-            if is_behind && is_refreshed {
-                return launch::verify_if_new(site)
-                    .and_then(|()| say("This machine has new certificates."));
+            if is_behind && is_renewed {
+                return launch::verify_if_new(ctx)
+                    .and_then(|()| print_line("This machine has new certificates."));
             }
         } else {
             eprintln!(
@@ -88,62 +89,66 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
                 directory.0.display()
             );
         }
-        return launch::verify_if_new(site).and_then(|()| site.report_set_up());
+        return launch::verify_if_new(ctx).and_then(|()| ctx.report_already_set_up());
     }
-    site.check_no_data()?;
-    enroll(site, &token, deadline).await
+    ctx.check_no_data()?;
+    enroll(ctx, &token, deadline).await
 }
 
 /// The machine at another address. Another name or port would rather mean a second member.
-fn moved_credential(site: &Site<'_>) -> Result<Option<MachineCredential>, String> {
-    let (former, flags) = (site.directory.credential()?, site.flags);
-    if flags.string(site::ADDRESS.name).is_empty()
-        || !["", &former.name].contains(&flags.string(site::NAME.name))
+fn moved_credential(ctx: &SetupContext<'_>) -> Result<Option<MachineCredential>, String> {
+    let (current, flags) = (ctx.directory.credential()?, ctx.flags);
+    if flags.string(context::ADDRESS.name).is_empty()
+        || !["", &current.name].contains(&flags.string(context::NAME.name))
     {
         return Ok(None);
     }
-    let moved = relocate::moved_credential(site, &former)?;
-    let (old, new) = (site::url_of(&former)?, site::url_of(&moved)?);
+    let moved = relocate::moved_credential(ctx, &current)?;
+    let (old, new) = (context::parse_peer_url(&current)?, context::parse_peer_url(&moved)?);
     Ok((old.host() != new.host() && old.port() == new.port()).then_some(moved))
 }
 
-async fn enroll(site: &Site<'_>, token: &JoinToken, deadline: Instant) -> Result<(), String> {
-    let (directory, (peer, greeting)) = (&site.directory, greet(token, deadline).await?);
-    let credential = site.credential(Some(&peer))?;
-    site::check_reachable(&credential).await?;
+async fn enroll(
+    ctx: &SetupContext<'_>,
+    token: &JoinToken,
+    deadline: Instant,
+) -> Result<(), String> {
+    let (directory, (peer, info)) = (&ctx.directory, find_member(token, deadline).await?);
+    let credential = ctx.credential(Some(&peer))?;
+    context::check_reachable(&credential).await?;
     // Check the flags before --replace removes a member. Only the cluster may know the target.
-    let mut own = site.member_flags(&credential, &MemberFlags::new())?;
-    own.entry("backup-target".into()).or_insert("/".into());
-    let sans = site.loader.config(&own)?.cluster.autopilot.sans;
+    let mut local_flags = ctx.member_flags(&credential, &MemberFlags::new())?;
+    local_flags.entry("backup-target".into()).or_insert("/".into());
+    let sans = ctx.loader.config_with(&local_flags)?.cluster.autopilot.sans;
 
     // The credential is stored before it is sent, so the cluster recognizes a repeated attempt.
     let is_new = !directory.0.exists();
     pki::make_directory(&directory.0)?;
-    directory.set(MachineDir::PEER_CA, Some(&greeting.authority))?;
+    directory.set(MachineDir::PEER_CA, Some(&info.authority))?;
     directory.set_credential(Some(&credential))?;
     let peers = [&[peer], &token.peers[..]].concat();
-    let facts = patiently(deadline, async || {
-        let (token_secret, replaces) = (Some(token.secret.clone()), site.flags.bool("replace"));
+    let response = retry_until(deadline, async || {
+        let (token_secret, replaces) = (Some(token.secret.clone()), ctx.flags.bool("replace"));
         let options = EnrolmentOptions { token_secret, replaces, sans: sans.clone() };
-        enrolment::request_certificates(directory, &site.data_dir, &peers, options).await
+        enrolment::request_certificates(directory, &ctx.data_dir, &peers, options).await
     })
     .await;
-    if matches!(facts, Err(EnrolmentError::Refused(_) | EnrolmentError::Revoked)) {
+    if matches!(response, Err(EnrolmentError::Refused(_) | EnrolmentError::Revoked)) {
         directory.set_credential(None)?;
         directory.set(MachineDir::PEER_CA, None)?;
         if is_new {
             fs::remove_dir(&directory.0).map_err(|error| error.to_string())?;
         }
     }
-    let facts = facts.map_err(described)?;
-    let flags = site.member_flags(&credential, &facts.flags)?;
-    let (config, settings) = (site.loader.config(&flags)?, directory.cache().settings);
-    for name in site.given.keys().filter(|name| settings.contains_key(*name)) {
+    let response = response.map_err(join_error)?;
+    let flags = ctx.member_flags(&credential, &response.flags)?;
+    let (config, settings) = (ctx.loader.config_with(&flags)?, directory.cache().settings);
+    for name in ctx.extra_flags.keys().filter(|name| settings.contains_key(*name)) {
         eprintln!("Warning: a value from `etcdctl config set` overrides --{name}");
     }
     // The cluster may need this member while the target is down.
-    if let Err(why) = launch::check_target(
-        site,
+    if let Err(why) = launch::check_backup_target(
+        ctx,
         &config.with_live_settings(&settings).map_err(|error| error.to_string())?,
     )
     .await
@@ -151,40 +156,43 @@ async fn enroll(site: &Site<'_>, token: &JoinToken, deadline: Instant) -> Result
         eprintln!("Warning: {why}");
     }
     // The first certificates lack the SANs that the machine has just inherited.
-    patiently(deadline, async || certificates::renew_if_due(directory, &config).await)
+    retry_until(deadline, async || certificates::renew_if_due(directory, &config).await)
         .await
-        .map_err(described)?;
-    site.loader.write(&flags)?;
-    launch::verify_if_new(site)?;
-    say(&format!(
+        .map_err(join_error)?;
+    ctx.loader.write(&flags)?;
+    launch::verify_if_new(ctx)?;
+    print_line(&format!(
         "This machine joins as {} at {}. `etcdctl autopilot status` shows when it votes.",
         credential.name, flags["advertise-client-urls"]
     ))?;
-    if facts.peers.len() == 2 && facts.voters > 1 {
-        say("Two voters tolerate no failure, so join a third machine soon.")?;
+    if response.peers.len() == 2 && response.voters > 1 {
+        print_line("Two voters tolerate no failure, so join a third machine soon.")?;
     }
     Ok(())
 }
 
 /// Finds a member whose CA the token names.
-async fn greet(token: &JoinToken, deadline: Instant) -> Result<(Url, PublicClusterInfo), String> {
+async fn find_member(
+    token: &JoinToken,
+    deadline: Instant,
+) -> Result<(Url, PublicClusterInfo), String> {
     let attempt = async || {
         enrolment::find_cluster(&token.peers, slice::from_ref(&token.ca_fingerprint)).await
     };
-    let (peer, greeting) = patiently(deadline, attempt).await.map_err(described)?;
+    let (peer, info) = retry_until(deadline, attempt).await.map_err(join_error)?;
     let why = "cannot join: the token is from before a CA rotation; `etcdctl token create` prints \
                a new one";
-    greeting.is_pinned_by(&token.ca_fingerprint).then_some((peer, greeting)).ok_or(why.to_owned())
+    info.is_pinned_by(&token.ca_fingerprint).then_some((peer, info)).ok_or(why.to_owned())
 }
 
 /// Fails if the directory belongs to another cluster. If the machine has missed a CA rotation, it
 /// trusts the token's CA from here on, and the result is true.
 async fn check_cluster(
-    site: &Site<'_>,
+    ctx: &SetupContext<'_>,
     token: &JoinToken,
     deadline: Instant,
 ) -> Result<bool, String> {
-    let (directory, pinned) = (&site.directory, site.directory.file(MachineDir::PEER_CA));
+    let (directory, pinned) = (&ctx.directory, ctx.directory.file(MachineDir::PEER_CA));
     if !directory.has_credential() || !pinned.exists() {
         return Ok(false);
     }
@@ -196,38 +204,39 @@ async fn check_cluster(
     if known.contains(&token.ca_fingerprint) {
         return Ok(false);
     }
-    let (_, greeting) = greet(token, deadline).await?;
-    if !known.iter().any(|own| greeting.fingerprints.contains(own)) {
+    let (_, info) = find_member(token, deadline).await?;
+    if !known.iter().any(|own| info.fingerprints.contains(own)) {
         let path = directory.0.display();
         return Err(format!(
             "{path} belongs to another cluster than the token; move it away first"
         ));
     }
-    pki::replace(&pinned, &greeting.authority)?;
-    say("This machine has missed a CA rotation, and asks for new certificates.").map(|()| true)
+    pki::replace(&pinned, &info.authority)?;
+    print_line("This machine has missed a CA rotation, and asks for new certificates.")
+        .map(|()| true)
 }
 
 /// A restored cluster can have other addresses, and may not know this machine. The member starts
 /// even if no other one answers, because they may need its vote. Returns whether the machine has
 /// got new certificates.
-async fn refresh(site: &Site<'_>, token: &JoinToken) -> Result<bool, String> {
-    let (token_secret, sans) = (Some(token.secret.clone()), site.directory.sans());
+async fn refresh_enrollment(ctx: &SetupContext<'_>, token: &JoinToken) -> Result<bool, String> {
+    let (token_secret, sans) = (Some(token.secret.clone()), ctx.directory.sans());
     let options = EnrolmentOptions { token_secret, sans, replaces: false };
-    match enrolment::request_certificates(&site.directory, &site.data_dir, &token.peers, options)
+    match enrolment::request_certificates(&ctx.directory, &ctx.data_dir, &token.peers, options)
         .await
     {
         Ok(_) => return Ok(true),
-        Err(EnrolmentError::Unavailable(why)) => say(&format!("No member answers: {why}"))?,
-        Err(EnrolmentError::Refused(why)) if site.has_data() => eprintln!("Warning: {why}"),
-        Err(refused) => {
-            let paths = [&site.directory.0, &site.data_dir].map(|it| it.display().to_string());
+        Err(EnrolmentError::Unavailable(why)) => print_line(&format!("No member answers: {why}"))?,
+        Err(EnrolmentError::Refused(why)) if ctx.has_data() => eprintln!("Warning: {why}"),
+        Err(error) => {
+            let paths = [&ctx.directory.0, &ctx.data_dir].map(|it| it.display().to_string());
             let paths = paths.join(" and ");
-            return Err(format!("{refused}; to join anew, stop the member, and move {paths} away"));
+            return Err(format!("{error}; to join anew, stop the member, and move {paths} away"));
         }
     }
     Ok(false)
 }
 
-fn described(error: EnrolmentError) -> String {
+fn join_error(error: EnrolmentError) -> String {
     format!("cannot join: {error}")
 }

@@ -13,8 +13,8 @@ use member::{Config, Member};
 use nix::libc::O_NOFOLLOW;
 use nix::unistd::{Gid, Group, User, geteuid};
 
-use super::configuration::UNVERIFIED;
-use super::site::{self, START, Site, say};
+use super::configuration::UNVERIFIED_MARKER;
+use super::context::{self, START, SetupContext, print_line};
 use super::unit::{self, SERVICE, systemctl};
 
 /// Creates the member's directories. A member would create parents that no other user can enter.
@@ -26,89 +26,93 @@ pub(super) fn make_directories(config: &Config) -> Result<(), String> {
 }
 
 /// Starts a member in this process. It writes no audit log, whose file would belong to root.
-pub(super) async fn start_here(mut config: Config) -> Result<Member, String> {
+pub(super) async fn start_in_process(mut config: Config) -> Result<Member, String> {
     config.cluster.audit.outputs.clear();
     Member::start(config).await.map_err(|error| error.to_string())
 }
 
 /// Checks a configuration that has just been written, or whose check has failed before.
-pub(super) fn verify_if_new(site: &Site<'_>) -> Result<(), String> {
-    if !site.directory.file(UNVERIFIED).exists() {
+pub(super) fn verify_if_new(ctx: &SetupContext<'_>) -> Result<(), String> {
+    if !ctx.directory.file(UNVERIFIED_MARKER).exists() {
         return Ok(());
     }
-    make_directories(&site.loader.stored_config()?)?;
-    hand_over(site)?;
-    verify(site).map_err(|why| format!("{why}; fix that, and repeat this command"))?;
-    Ok(site.directory.set(UNVERIFIED, None)?)
+    make_directories(&ctx.loader.stored_config()?)?;
+    chown_to_service_user(ctx)?;
+    verify(ctx).map_err(|why| format!("{why}; fix that, and repeat this command"))?;
+    Ok(ctx.directory.set(UNVERIFIED_MARKER, None)?)
 }
 
 /// This needs a process of its own, because `etcdd verify` gives up root.
-fn verify(site: &Site<'_>) -> Result<(), String> {
-    let run =
-        |program| Command::new(program).args(["verify", "--dir"]).arg(&site.directory.0).output();
-    let ran = env::current_exe()
+fn verify(ctx: &SetupContext<'_>) -> Result<(), String> {
+    let run = |executable| {
+        Command::new(executable).args(["verify", "--dir"]).arg(&ctx.directory.0).output()
+    };
+    let output = env::current_exe()
         .and_then(run)
         .map_err(|error| format!("cannot run `etcdd verify`: {error}"))?;
     let why =
-        || String::from_utf8_lossy(&ran.stderr).trim().trim_start_matches("Error: ").to_owned();
-    ran.status.success().then_some(()).ok_or_else(why)
+        || String::from_utf8_lossy(&output.stderr).trim().trim_start_matches("Error: ").to_owned();
+    output.status.success().then_some(()).ok_or_else(why)
 }
 
 /// Starts the unit, or replaces this process with the member. Its arguments have no token then.
-pub(super) fn start(site: &Site<'_>) -> Result<(), String> {
-    let owner = hand_over(site)?;
-    settings::ignored_lines(&site.directory).iter().for_each(|line| eprintln!("Warning: {line}"));
-    if !site.is_of_system() && site.flags.given(site::DIR.name) {
-        let path = site.directory.0.to_string_lossy();
-        say(&format!("For etcdctl, run: export ETCDD_DIR={}", quoted(&path)?))?;
+pub(super) fn start(ctx: &SetupContext<'_>) -> Result<(), String> {
+    let owner = chown_to_service_user(ctx)?;
+    settings::ignored_lines(&ctx.directory).iter().for_each(|line| eprintln!("Warning: {line}"));
+    if !ctx.is_system_dir() && ctx.flags.is_set(context::DIR.name) {
+        let path = ctx.directory.0.to_string_lossy();
+        print_line(&format!("For etcdctl, run: export ETCDD_DIR={}", shell_quote(&path)?))?;
     }
-    if !site.flags.bool(START.name) {
+    if !ctx.flags.bool(START.name) {
         return Ok(());
     }
-    if has_unit(site) {
-        say("Starting the member; `journalctl -u etcdd` shows its log.")?;
+    if has_systemd_unit(ctx) {
+        print_line("Starting the member; `journalctl -u etcdd` shows its log.")?;
         // The unit's start ends when the member serves clients.
         systemctl(&["enable", "--now", "--quiet"])?;
-        verify(site)?;
-        return say("The member serves clients.");
+        verify(ctx)?;
+        return print_line("The member serves clients.");
     }
-    site::bind(&site.directory.credential()?)
+    context::bind(&ctx.directory.credential()?)
         .map_err(|why| format!("the member may run already: {why}"))?;
     let mut member = Command::new(env::current_exe().map_err(|error| error.to_string())?);
-    member.envs(site.loader.variables()?).env_remove("ETCD_CONFIG_FILE");
+    member.envs(ctx.loader.env_vars()?).env_remove("ETCD_CONFIG_FILE");
     if let Some(owner) = owner {
         member.uid(owner.uid.as_raw()).gid(owner.gid.as_raw());
     }
     // The log would push the lines for the operator off the screen.
     if io::stderr().is_terminal() {
-        let path = site.directory.file("etcdd.log");
+        let path = ctx.directory.file("etcdd.log");
         let log = File::options().create(true).append(true).custom_flags(O_NOFOLLOW).open(&path);
         member.stderr(log.map_err(|error| format!("cannot open {}: {error}", path.display()))?);
-        say(&format!("The member runs until you stop it. Its log is {}.", path.display()))?;
+        print_line(&format!("The member runs until you stop it. Its log is {}.", path.display()))?;
     }
     Err(format!("cannot start the member: {}", member.exec()))
 }
 
 /// Stops the unit, if the machine has one.
-pub(super) fn stop_unit(site: &Site<'_>) -> Result<(), String> {
-    if has_unit(site) { systemctl(&["stop"]) } else { Ok(()) }
+pub(super) fn stop_unit(ctx: &SetupContext<'_>) -> Result<(), String> {
+    if has_systemd_unit(ctx) { systemctl(&["stop"]) } else { Ok(()) }
 }
 
 /// Undoes [`stop_unit`], without waiting for the member.
-pub(super) fn resume_unit(site: &Site<'_>) -> Result<(), String> {
-    if has_unit(site) { systemctl(&["start", "--no-block"]) } else { Ok(()) }
+pub(super) fn resume_unit(ctx: &SetupContext<'_>) -> Result<(), String> {
+    if has_systemd_unit(ctx) { systemctl(&["start", "--no-block"]) } else { Ok(()) }
 }
 
 /// Checks that the member will be able to save backups, if its target is a directory.
-pub(super) async fn check_target(site: &Site<'_>, config: &Config) -> Result<(), String> {
+pub(super) async fn check_backup_target(
+    ctx: &SetupContext<'_>,
+    config: &Config,
+) -> Result<(), String> {
     let backups = config.cluster.autopilot.backups.as_ref();
     let Some(backups) = backups.filter(|it| !it.target.contains("://")) else { return Ok(()) };
     let (target, unusable) =
         (&backups.target, |why: String| format!("--backup-target is unusable: {why}"));
     backups::has_backup(backups).await.map_err(|error| unusable(error.to_string()))?;
     let (mut probe, mut uid) = (Command::new("test"), geteuid());
-    if let (Some(user), Ok(about)) = (service_user(site)?, fs::metadata(target)) {
-        let group = Group::from_gid(Gid::from_raw(about.gid())).ok().flatten();
+    if let (Some(user), Ok(metadata)) = (service_user(ctx)?, fs::metadata(target)) {
+        let group = Group::from_gid(Gid::from_raw(metadata.gid())).ok().flatten();
         let gid = group.filter(|it| it.mem.contains(&user.name)).map_or(user.gid, |it| it.gid);
         uid = user.uid;
         probe.uid(uid.as_raw()).gid(gid.as_raw());
@@ -124,45 +128,45 @@ pub(super) async fn check_target(site: &Site<'_>, config: &Config) -> Result<(),
 }
 
 /// A word for a command that the operator pastes.
-pub(super) fn quoted(word: &str) -> Result<String, String> {
+pub(super) fn shell_quote(word: &str) -> Result<String, String> {
     Ok(shlex::try_quote(word).map_err(|error| error.to_string())?.into_owned())
 }
 
-pub(super) fn has_unit(site: &Site<'_>) -> bool {
-    unit::runs(&site.directory)
+pub(super) fn has_systemd_unit(ctx: &SetupContext<'_>) -> bool {
+    unit::runs_member(&ctx.directory)
 }
 
 /// The user as which the member runs, if that is not the present one.
-pub(super) fn service_user(site: &Site<'_>) -> Result<Option<User>, String> {
-    if !site.is_of_system() || !geteuid().is_root() {
+pub(super) fn service_user(ctx: &SetupContext<'_>) -> Result<Option<User>, String> {
+    if !ctx.is_system_dir() || !geteuid().is_root() {
         return Ok(None);
     }
     User::from_name(SERVICE).map_err(|error| format!("cannot read users: {error}"))
 }
 
 /// Gives the files to the user of the unit, if that exists. Its member renews the certificates.
-fn hand_over(site: &Site<'_>) -> Result<Option<User>, String> {
-    let Some(user) = service_user(site)? else { return Ok(None) };
-    pki::make_directory(&site.data_dir)?;
+fn chown_to_service_user(ctx: &SetupContext<'_>) -> Result<Option<User>, String> {
+    let Some(user) = service_user(ctx)? else { return Ok(None) };
+    pki::make_directory(&ctx.data_dir)?;
     // Only the member's folder is handed over as a whole, because the disk may have other files.
-    let given = chown(&site.data_dir, Some(user.uid.as_raw()), Some(user.gid.as_raw()));
-    given.map_err(|error| format!("cannot give the data directory to {SERVICE}: {error}"))?;
-    let wal_dir = site.loader.setting("wal-dir")?.map(|it| PathBuf::from(it).join("."));
-    for path in [site.directory.file("."), site.data_dir.join("member")].into_iter().chain(wal_dir)
-    {
-        let given = give(&path, &user);
-        given.map_err(|error| format!("cannot give {} to {SERVICE}: {error}", path.display()))?;
+    let result = chown(&ctx.data_dir, Some(user.uid.as_raw()), Some(user.gid.as_raw()));
+    result.map_err(|error| format!("cannot give the data directory to {SERVICE}: {error}"))?;
+    let wal_dir = ctx.loader.setting("wal-dir")?.map(|it| PathBuf::from(it).join("."));
+    for path in [ctx.directory.file("."), ctx.data_dir.join("member")].into_iter().chain(wal_dir) {
+        let result = chown_recursive(&path, &user);
+        result.map_err(|error| format!("cannot give {} to {SERVICE}: {error}", path.display()))?;
     }
     Ok(Some(user))
 }
 
 /// Follows no link, and skips the files that a running member removes meanwhile.
-fn give(path: &Path, user: &User) -> io::Result<()> {
-    let given = path.symlink_metadata().and_then(|about| {
-        if about.is_dir() {
-            fs::read_dir(path)?.try_for_each(|entry| give(&entry?.path(), user))?;
+fn chown_recursive(path: &Path, user: &User) -> io::Result<()> {
+    let result = path.symlink_metadata().and_then(|metadata| {
+        if metadata.is_dir() {
+            fs::read_dir(path)?.try_for_each(|entry| chown_recursive(&entry?.path(), user))?;
         }
         lchown(path, Some(user.uid.as_raw()), Some(user.gid.as_raw()))
     });
-    given.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    result
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }

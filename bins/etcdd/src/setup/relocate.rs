@@ -12,62 +12,62 @@ use pki::{MachineCredential, MachineDir};
 use tokio::time::Instant;
 use urls::Url;
 
+use super::context::{self, MemberFlags, SetupContext, print_line};
 use super::launch;
-use super::retry::patiently;
-use super::site::{self, MemberFlags, Site, say};
+use super::retry::retry_until;
 
 pub(super) static FLAGS: [Flag; 6] = [
     Flag::new("address", FlagType::String, "new IP address or name of this machine"),
-    site::DIR,
+    context::DIR,
     Flag::new(
         "force",
         FlagType::Bool,
         "move a voter although the others have no quorum without it",
     ),
     Flag::new("port", FlagType::Int, "new port for clients; peers use the next one"),
-    site::START,
-    site::TIMEOUT,
+    context::START,
+    context::TIMEOUT,
 ];
 
 /// Whether the other voters must record a move first.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Quorum {
+pub(super) enum MoveQuorum {
     Required,
     Skipped,
 }
 
-pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
-    let quorum = if site.flags.bool("force") { Quorum::Skipped } else { Quorum::Required };
-    move_to(site, moved_credential(site, &site.directory.credential()?)?, quorum).await
+pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
+    let quorum = if ctx.flags.bool("force") { MoveQuorum::Skipped } else { MoveQuorum::Required };
+    move_to(ctx, moved_credential(ctx, &ctx.directory.credential()?)?, quorum).await
 }
 
 pub(super) async fn move_to(
-    site: &Site<'_>,
+    ctx: &SetupContext<'_>,
     moved: MachineCredential,
-    quorum: Quorum,
+    quorum: MoveQuorum,
 ) -> Result<(), String> {
-    let (directory, deadline) = (&site.directory, Instant::now() + site.flags.duration("timeout"));
-    let (former, mut peers) = (directory.credential()?, directory.peers()?);
-    peers.retain(|url| url.as_str() != former.peer_url);
+    let (directory, deadline) = (&ctx.directory, Instant::now() + ctx.flags.duration("timeout"));
+    let (old_credential, mut peers) = (directory.credential()?, directory.peers()?);
+    peers.retain(|url| url.as_str() != old_credential.peer_url);
     if is_loopback(&moved.host()?) && peers.iter().any(|url| !is_loopback(url.host())) {
         return Err("the other machines cannot reach a loopback address".to_owned());
     }
-    let flags = moved_flags(site.loader.stored()?, &moved)?;
-    let config = site.loader.config(&flags)?;
+    let flags = moved_flags(ctx.loader.stored_flags()?, &moved)?;
+    let config = ctx.loader.config_with(&flags)?;
     if let Some(keyring) = directory.keyring().ok().filter(pki::Keyring::is_complete) {
         keyring.check_can_issue(&moved, &autopilot::profile(&config, &moved)?)?;
     }
-    if quorum == Quorum::Skipped {
+    if quorum == MoveQuorum::Skipped {
         check_forced_move(directory, &peers, &moved)?;
     }
-    let is_alone = peers.is_empty() || quorum == Quorum::Skipped;
+    let skips_peers = peers.is_empty() || quorum == MoveQuorum::Skipped;
     let request = async |step: MoveStep| {
-        if is_alone {
+        if skips_peers {
             return Ok(());
         }
         let attempt =
-            async || enrolment::request_move(directory, &site.data_dir, &peers, &moved, step).await;
-        patiently(deadline, attempt).await.map_err(|error| match error {
+            async || enrolment::request_move(directory, &ctx.data_dir, &peers, &moved, step).await;
+        retry_until(deadline, attempt).await.map_err(|error| match error {
             EnrolmentError::Unavailable(why) => format!(
                 "cannot move: {why}; if the others have no quorum without this voter, use `etcdd \
                  move` and add --force; if they have moved, use `etcdd join` with a token \
@@ -77,35 +77,40 @@ pub(super) async fn move_to(
         })
     };
     request(MoveStep::Check).await?;
-    launch::stop_unit(site)?;
+    launch::stop_unit(ctx)?;
     let moving = async {
         // No peer checks this for a forced move.
-        if is_alone && is_serving(directory, &former).await? {
+        if skips_peers && is_serving(directory, &old_credential).await? {
             return Err("this machine's member still runs; stop it first".to_owned());
         }
-        site::check_reachable(&moved).await?;
-        check_with_peers(directory, &peers, (&former, &moved), quorum).await?;
+        context::check_reachable(&moved).await?;
+        check_reachable_from_peers(directory, &peers, (&old_credential, &moved), quorum).await?;
         request(MoveStep::Commit).await
     };
     // A mistyped address must not leave the member stopped.
-    moving.await.or_else(|why| launch::resume_unit(site).and(Err(why)))?;
+    moving.await.or_else(|why| launch::resume_unit(ctx).and(Err(why)))?;
 
     directory.set_peers(&Vec::from_iter(peers.iter().map(Url::to_string)))?;
     directory.set_credential(Some(&moved))?;
     // The member then records the move itself, when it has a leader.
-    directory.set(MachineDir::MOVING, is_alone.then_some(""))?;
+    directory.set(MachineDir::MOVING, skips_peers.then_some(""))?;
     let renewed =
-        patiently(deadline, async || certificates::renew_if_due(directory, &config).await);
+        retry_until(deadline, async || certificates::renew_if_due(directory, &config).await);
     renewed.await.map_err(|error| format!("{error}; repeat this command"))?;
-    site.loader.write(&flags)?;
-    launch::verify_if_new(site)?;
+    ctx.loader.write(&flags)?;
+    launch::verify_if_new(ctx)?;
     let (name, url) = (moved.name, &flags["advertise-client-urls"]);
-    say(&format!("{name} has moved to {url}. Update the clients and load balancers that list it."))
+    print_line(&format!(
+        "{name} has moved to {url}. Update the clients and load balancers that list it."
+    ))
 }
 
 /// Whether a member of this cluster responds at this machine's former address, which is local.
-async fn is_serving(directory: &MachineDir, former: &MachineCredential) -> Result<bool, String> {
-    let url = site::url_of(former)?;
+async fn is_serving(
+    directory: &MachineDir,
+    old_credential: &MachineCredential,
+) -> Result<bool, String> {
+    let url = context::parse_peer_url(old_credential)?;
     if TcpListener::bind((url.host(), 0)).is_err() {
         return Ok(false);
     }
@@ -113,46 +118,46 @@ async fn is_serving(directory: &MachineDir, former: &MachineCredential) -> Resul
 }
 
 /// A firewall can block the new address, although it works on the machine itself.
-async fn check_with_peers(
+async fn check_reachable_from_peers(
     directory: &MachineDir,
     peers: &[Url],
-    (former, moved): (&MachineCredential, &MachineCredential),
-    quorum: Quorum,
+    (old, moved): (&MachineCredential, &MachineCredential),
+    quorum: MoveQuorum,
 ) -> Result<(), String> {
-    let mut listeners = site::bind(moved)?;
+    let mut listeners = context::bind(moved)?;
     // This fails if the ports stay, or if the former address is gone.
-    listeners.extend(site::bind(former).into_iter().flatten());
+    listeners.extend(context::bind(old).into_iter().flatten());
     let results = reachability::request_probes(directory, peers, moved, listeners).await;
-    let (url, mut is_reached, mut obstacles) = (site::url_of(moved)?, false, Vec::new());
+    let (url, mut is_reached, mut failures) = (context::parse_peer_url(moved)?, false, Vec::new());
     let (host, port) = (url.host(), url.port());
     // A peer has just responded, unless the move is forced. An older release cannot try.
-    let mut needs_proof = quorum == Quorum::Required && !peers.is_empty();
+    let mut needs_confirmation = quorum == MoveQuorum::Required && !peers.is_empty();
     for (peer, result) in peers.iter().zip(results.map_err(|error| error.to_string())?) {
-        let obstacle =
+        let failure =
             |port: u16, why: String| format!("{peer} cannot reach {host} at port {port}: {why}");
         match result.map(|it| (it.peer_port, it.client_port, it.former_client_port)) {
-            Ok((Some(why), ..)) => obstacles.push(obstacle(port, why)),
-            Ok((None, Some(why), None)) => obstacles.push(obstacle(port - 1, why)),
+            Ok((Some(why), ..)) => failures.push(failure(port, why)),
+            Ok((None, Some(why), None)) => failures.push(failure(port - 1, why)),
             Ok((None, client_port, _)) => {
                 is_reached = true;
                 client_port
                     .into_iter()
-                    .for_each(|why| eprintln!("Warning: {}", obstacle(port - 1, why)));
+                    .for_each(|why| eprintln!("Warning: {}", failure(port - 1, why)));
             }
             Err(why @ ReachabilityError::Revoked) => return Err(format!("cannot move: {why}")),
             Err(why) => {
-                needs_proof &= !matches!(why, ReachabilityError::Unsupported);
+                needs_confirmation &= !matches!(why, ReachabilityError::Unsupported);
                 eprintln!("Warning: {peer} has not tried the new address: {why}");
             }
         }
     }
-    if !is_reached && !obstacles.is_empty() {
-        return Err(format!("nothing was changed: {}; check the firewall", obstacles.join("; ")));
+    if !is_reached && !failures.is_empty() {
+        return Err(format!("nothing was changed: {}; check the firewall", failures.join("; ")));
     }
-    if !is_reached && needs_proof {
+    if !is_reached && needs_confirmation {
         return Err("nothing was changed: no peer has tried the new address; repeat this".into());
     }
-    obstacles.iter().for_each(|obstacle| eprintln!("Warning: {obstacle}"));
+    failures.iter().for_each(|failure| eprintln!("Warning: {failure}"));
     Ok(())
 }
 
@@ -175,32 +180,32 @@ fn check_forced_move(
 }
 
 pub(super) fn moved_credential(
-    site: &Site<'_>,
-    former: &MachineCredential,
+    ctx: &SetupContext<'_>,
+    old_credential: &MachineCredential,
 ) -> Result<MachineCredential, String> {
-    let (flags, url) = (site.flags, site::url_of(former)?);
-    let port = if flags.given("port") { flags.int("port") } else { i64::from(url.port()) - 1 };
+    let (flags, url) = (ctx.flags, context::parse_peer_url(old_credential)?);
+    let port = if flags.is_set("port") { flags.int("port") } else { i64::from(url.port()) - 1 };
     let host = match flags.string("address").trim_matches(['[', ']']) {
-        "" if flags.given("port") => url.host(),
+        "" if flags.is_set("port") => url.host(),
         "" => return Err("move needs --address or --port".to_owned()),
         host => host,
     };
-    Ok(MachineCredential { peer_url: site::peer_url(host, port)?, ..former.clone() })
+    Ok(MachineCredential { peer_url: context::peer_url(host, port)?, ..old_credential.clone() })
 }
 
 /// Keeps the URLs that an operator has added, such as that of a load balancer or for metrics.
 fn moved_flags(mut flags: MemberFlags, moved: &MachineCredential) -> Result<MemberFlags, String> {
     let peer_url = flags.get("initial-advertise-peer-urls").unwrap_or(&moved.peer_url).clone();
-    let former = MachineCredential { peer_url, ..moved.clone() };
+    let old_credential = MachineCredential { peer_url, ..moved.clone() };
     for ((name, old), (_, new)) in
-        site::address_flags(&former)?.into_iter().zip(site::address_flags(moved)?)
+        context::address_flags(&old_credential)?.into_iter().zip(context::address_flags(moved)?)
     {
         let list = flags.entry(name.to_owned()).or_insert(old.clone());
         *list = Vec::from_iter(list.split(',').map(|url| if url == old { &*new } else { url }))
             .join(",");
     }
-    let [old, new] =
-        [former.host()?, moved.host()?].map(|host| format!("//{}:", site::bracketed(&host)));
+    let [old, new] = [old_credential.host()?, moved.host()?]
+        .map(|host| format!("//{}:", context::bracket_ipv6(&host)));
     for (_, list) in
         flags.iter_mut().filter(|(name, _)| name.ends_with("-urls") && old != "//127.0.0.1:")
     {

@@ -7,14 +7,14 @@ use member::{BackupConfig, Config, RestoreConfig};
 use pki::{CaState, MachineCredential};
 use proto::autopilotpb::Registry;
 
-use super::launch::quoted;
-use super::site::{MemberFlags, Site, say};
+use super::context::{MemberFlags, SetupContext, print_line};
+use super::launch::shell_quote;
 
 /// The flag that restores without the key of the newest backup.
-pub(super) const SKIP_KEY: &str = "skip-newest-key";
+pub(super) const SKIP_KEY_FLAG: &str = "skip-newest-key";
 
 /// The backup that is restored.
-pub(super) struct Source {
+pub(super) struct RestoreSource {
     pub(super) config: BackupConfig,
     pub(super) backup: Manifest,
     /// The revision that is restored from that backup.
@@ -24,13 +24,13 @@ pub(super) struct Source {
     /// Whether it is a snapshot file. That says nothing about where the backups go.
     pub(super) is_snapshot: bool,
     /// From the newest backup that has the CAs, so that an earlier point undoes no CA rotation.
-    pub(super) heritage: Option<BackupSecrets>,
+    pub(super) secrets: Option<BackupSecrets>,
     /// The recipients of new backups: the given ones, or those of the newest backup that this
     /// restore has decrypted. So the operator has one of their keys.
     recipients: String,
 }
 
-impl Source {
+impl RestoreSource {
     /// Fails if this state knows that a recipient of the new backups has leaked.
     pub(super) fn check_recipients(&self, state: &CaState) -> Result<(), String> {
         let has_leaked = |key: &&str| state.leaked_recipients.contains(&key.trim().to_lowercase());
@@ -44,11 +44,11 @@ impl Source {
 }
 
 /// Finds the backup to restore, and tries the key. Without a restore, there must be no backup.
-pub(super) async fn examine_backups(
-    site: &Site<'_>,
+pub(super) async fn select_backup(
+    ctx: &SetupContext<'_>,
     config: &Config,
     target: &str,
-) -> Result<Option<Source>, String> {
+) -> Result<Option<RestoreSource>, String> {
     let is_snapshot = backups::is_snapshot(target);
     let overrides = is_snapshot.then(|| ("backup-target".into(), target.into())).into_iter();
     let config = config.with_live_settings(&overrides.collect()).map_err(|why| why.to_string())?;
@@ -57,7 +57,7 @@ pub(super) async fn examine_backups(
     };
     let unusable = |why| format!("{why}; to use another target, add `-- --backup-target=TARGET`");
     if config.target != target
-        && !site.has_data()
+        && !ctx.has_data()
         && backups::has_backup(&config).await.map_err(unusable)?
     {
         let advice = match target {
@@ -73,11 +73,11 @@ pub(super) async fn examine_backups(
         return Ok(None);
     }
     let continues_source = config.target == target;
-    let identity_file = Some(site.flags.string("identity-file")).filter(|path| !path.is_empty());
+    let identity_file = Some(ctx.flags.string("identity-file")).filter(|path| !path.is_empty());
     (config.target, config.identity_file) = (target.to_owned(), identity_file.map(Into::into));
     config.saves = false;
     let store = backups::open_to_restore(&config).map_err(|error| error.to_string())?;
-    let mut restore = requested_restore(site);
+    let mut restore = requested_restore(ctx);
     let point = backups::restore_point(&restore).map_err(|error| error.to_string())?;
     let selection = backup::select(&store, point).await?;
     let (backup, revision) = (selection.backup.clone(), selection.revision);
@@ -99,42 +99,42 @@ pub(super) async fn examine_backups(
             newest.number
         );
     }
-    let (heritage, recipients) = read_heritage(site, &store, &backup, &newest).await?;
-    let recipients = given_recipients_or(site, recipients);
-    Ok(Some(Source {
+    let (secrets, recipients) = read_secrets(ctx, &store, &backup, &newest).await?;
+    let recipients = given_recipients_or(ctx, recipients);
+    Ok(Some(RestoreSource {
         config,
         backup,
         revision,
         newest,
         restore,
         is_snapshot,
-        heritage,
+        secrets,
         recipients,
     }))
 }
 
-fn given_recipients_or(site: &Site<'_>, former: String) -> String {
-    let Some(given) = site.given.get(RECIPIENTS_FLAG) else { return former };
+fn given_recipients_or(ctx: &SetupContext<'_>, previous: String) -> String {
+    let Some(given) = ctx.extra_flags.get(RECIPIENTS_FLAG) else { return previous };
     // An unset shell variable looks the same.
-    if given.is_empty() && !former.is_empty() {
+    if given.is_empty() && !previous.is_empty() {
         eprintln!("Warning: --{RECIPIENTS_FLAG} is empty, so new backups are not encrypted");
     }
     given.clone()
 }
 
-fn requested_restore(Site { flags, .. }: &Site<'_>) -> RestoreConfig {
+fn requested_restore(SetupContext { flags, .. }: &SetupContext<'_>) -> RestoreConfig {
     let mut restore = RestoreConfig::default();
     [restore.number, restore.revision] =
-        ["number", "rev"].map(|name| flags.given(name).then(|| flags.int(name)));
-    restore.time = flags.given("time").then(|| flags.string("time").to_owned());
+        ["number", "rev"].map(|name| flags.is_set(name).then(|| flags.int(name)));
+    restore.time = flags.is_set("time").then(|| flags.string("time").to_owned());
     (restore.skips_hash_check, restore.is_interactive) = (flags.bool("skip-hash-check"), true);
     restore
 }
 
 /// The CAs and the revocations of the newest backup that has any, and the recipients to continue
 /// with. Those of an earlier backup may have leaked, and may have been replaced since.
-async fn read_heritage(
-    site: &Site<'_>,
+async fn read_secrets(
+    ctx: &SetupContext<'_>,
     store: &BackupStore,
     restored: &Manifest,
     newest: &Manifest,
@@ -151,11 +151,11 @@ async fn read_heritage(
         match store.decrypt_cas(backup) {
             Ok(text) if text.is_empty() => continue,
             Ok(text) => found = Some((text, backup)),
-            Err(_) if backup.number < restored.number || site.flags.bool(SKIP_KEY) => continue,
+            Err(_) if backup.number < restored.number || ctx.flags.bool(SKIP_KEY_FLAG) => continue,
             Err(error) => {
                 return Err(format!(
                     "{error}; that backup may have newer CAs, so add its key to the identity \
-                     file; if the key is lost, pass --{SKIP_KEY}"
+                     file; if the key is lost, pass --{SKIP_KEY_FLAG}"
                 ));
             }
         }
@@ -168,77 +168,79 @@ async fn read_heritage(
         );
     }
     let Some((text, backup)) = found else { return Ok((None, restored.recipients().join(","))) };
-    let mut heritage: BackupSecrets =
+    let mut secrets: BackupSecrets =
         serde_json::from_str(&text).map_err(|_| "the CAs in the backup are malformed")?;
     let is_older = backup.number < restored.number;
-    heritage.configuration.take_if(|_| is_older);
+    secrets.configuration.take_if(|_| is_older);
     let newer = if is_older && !restored.recipients().is_empty() { restored } else { backup };
-    Ok((Some(heritage), newer.recipients().join(",")))
+    Ok((Some(secrets), newer.recipients().join(",")))
 }
 
 /// A rehearsal on a foreign machine must not take the target from a cluster that it cannot reach.
 pub(super) fn check_takeover(
-    site: &Site<'_>,
-    source: &Source,
-    own: &MachineCredential,
+    ctx: &SetupContext<'_>,
+    source: &RestoreSource,
+    credential: &MachineCredential,
 ) -> Result<(), String> {
-    let is_former = site.configuration().exists()
-        || source.heritage.iter().any(|it| it.peers.contains(&own.peer_url));
-    if is_former || source.is_snapshot || site.given.contains_key("backup-target") {
+    let is_known_machine = ctx.config_path().exists()
+        || source.secrets.iter().any(|it| it.peers.contains(&credential.peer_url));
+    if is_known_machine || source.is_snapshot || ctx.extra_flags.contains_key("backup-target") {
         return Ok(());
     }
     Err(format!(
         "this is a new machine, so the saved cluster may still run; if that is lost, add `-- \
          --backup-target={}` to continue its backups; for a rehearsal, name another target",
-        quoted(&source.config.target)?
+        shell_quote(&source.config.target)?
     ))
 }
 
 /// Lets only one machine restore a backup. Each one would found a cluster of its own.
 pub(super) async fn reserve(
     config: &Config,
-    source: &Source,
-    own: &MachineCredential,
+    source: &RestoreSource,
+    credential: &MachineCredential,
 ) -> Result<(), String> {
     let Some(target) = &config.cluster.autopilot.backups else {
-        return say("This cluster saves no backups until you set backup-target.");
+        return print_line("This cluster saves no backups until you set backup-target.");
     };
     let store = backups::open(target).map_err(|error| error.to_string())?;
     let reserve = async {
         let in_target =
             if source.is_snapshot { backup::newest_readable(&store).await? } else { None };
-        store.reserve_restore(in_target.as_ref().unwrap_or(&source.newest), &own.peer_url).await
+        store
+            .reserve_restore(in_target.as_ref().unwrap_or(&source.newest), &credential.peer_url)
+            .await
     };
     match reserve.await {
         Ok(None) => Ok(()),
-        Ok(Some((first, file))) => Err(format!(
-            "{first} restores this backup, and only one machine may; run `etcdd join` here, or \
+        Ok(Some((owner, file))) => Err(format!(
+            "{owner} restores this backup, and only one machine may; run `etcdd join` here, or \
              delete {file} if that machine is gone for good"
         )),
         // A target that is full or read-only must not prevent a restore.
-        Err(error) => say(&format!("Make sure that no other machine restores: {error}")),
+        Err(error) => print_line(&format!("Make sure that no other machine restores: {error}")),
     }
 }
 
 /// Gives a restored registry the newest flags, recipients and revocations. Returns its settings.
 pub(super) fn update_registry(
-    site: &Site<'_>,
-    source: &Source,
+    ctx: &SetupContext<'_>,
+    source: &RestoreSource,
     config: &Config,
     registry: &mut Registry,
 ) -> MemberFlags {
-    let (Source { backup, newest, heritage, .. }, mut settings) =
+    let (RestoreSource { backup, newest, secrets, .. }, mut settings) =
         (source, registry.settings.clone());
     // This fences the members of an earlier restore, whose timeline is no ancestor.
     if !source.is_snapshot {
         newest.history().clone_into(&mut registry.restored_from);
     }
-    match heritage.as_ref().and_then(|it| it.configuration.clone()) {
+    match secrets.as_ref().and_then(|it| it.configuration.clone()) {
         Some(current) => (registry.flags, settings) = current,
-        None if backup.number != newest.number => settings.extend(site.directory.cache().settings),
+        None if backup.number != newest.number => settings.extend(ctx.directory.cache().settings),
         None => {}
     }
-    heritage.iter().for_each(|heritage| heritage.apply_revocations(registry));
+    secrets.iter().for_each(|secrets| secrets.apply_revocations(registry));
     if backup.number != newest.number {
         registry.tokens.clear();
     }
@@ -261,7 +263,7 @@ pub(super) fn update_registry(
         let is_replaced = match &*name {
             // Former machines have the former target in their flags.
             "backup-target" => settings.get(&name).or(registry.flags.get(&name)) != Some(&value),
-            _ => settings.contains_key(&name) && site.given.keys().any(is_given),
+            _ => settings.contains_key(&name) && ctx.extra_flags.keys().any(is_given),
         };
         if is_replaced {
             settings.insert(name, value);
@@ -270,14 +272,18 @@ pub(super) fn update_registry(
     settings
 }
 
-pub(super) fn report_consequences(source: &Source, config: &Config) -> Result<(), String> {
+pub(super) fn print_advice(source: &RestoreSource, config: &Config) -> Result<(), String> {
     if config.cluster.autopilot.backups.is_some() && !source.recipients.is_empty() {
         eprintln!("New backups are encrypted to {}.", source.recipients);
     }
-    say("Former machines may have newer data. Before one joins, stop its member, and move its \
-         data directory away.")?;
+    print_line(
+        "Former machines may have newer data. Before one joins, stop its member, and move its \
+         data directory away.",
+    )?;
     if source.backup.number != source.newest.number || source.restore.time.is_some() {
-        return say("Warning: later revocations, and changes to users and roles, may be undone.");
+        return print_line(
+            "Warning: later revocations, and changes to users and roles, may be undone.",
+        );
     }
-    say("Repeat the revocations and member removals from after this backup.")
+    print_line("Repeat the revocations and member removals from after this backup.")
 }

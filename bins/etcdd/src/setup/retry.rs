@@ -6,21 +6,21 @@ use autopilot::enrolment::EnrolmentError;
 use tokio::time::{Instant, sleep};
 
 /// The pause between two attempts. The first member may still be starting.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Repeats an attempt until the deadline, unless it is refused.
-pub(super) async fn patiently<T>(
+pub(super) async fn retry_until<T>(
     deadline: Instant,
     attempt: impl AsyncFn() -> Result<T, EnrolmentError>,
 ) -> Result<T, EnrolmentError> {
-    let mut report_at = Some(Instant::now() + 6 * PAUSE);
+    let mut report_at = Some(Instant::now() + 6 * RETRY_DELAY);
     loop {
         match attempt().await {
             Err(EnrolmentError::Unavailable(why)) if Instant::now() < deadline => {
                 if report_at.take_if(|time| *time <= Instant::now()).is_some() {
                     eprintln!("Waiting: {why}");
                 }
-                sleep(PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
             outcome => return outcome,
         }

@@ -9,17 +9,23 @@ use pki::MachineDir;
 pub(super) const SERVICE: &str = "etcdd";
 
 /// Whether the unit reads this directory.
-pub(super) fn reads(directory: &MachineDir) -> bool {
+pub(super) fn uses_directory(directory: &MachineDir) -> bool {
     directory.0.as_os_str() == MachineDir::SYSTEM_PATH
 }
 
 /// Whether systemd has the unit, and so runs the member of this directory.
-pub(super) fn runs(directory: &MachineDir) -> bool {
-    reads(directory) && Path::new("/run/systemd/system").exists() && systemctl(&["cat"]).is_ok()
+pub(super) fn runs_member(directory: &MachineDir) -> bool {
+    uses_directory(directory)
+        && Path::new("/run/systemd/system").exists()
+        && systemctl(&["cat"]).is_ok()
 }
 
 pub(super) fn systemctl(arguments: &[&str]) -> Result<(), String> {
-    let ran = Command::new("systemctl").args(arguments).arg(SERVICE).output();
-    let ran = ran.map_err(|error| format!("cannot run systemctl: {error}"))?;
-    ran.status.success().then_some(()).ok_or_else(|| String::from_utf8_lossy(&ran.stderr).into())
+    let output = Command::new("systemctl").args(arguments).arg(SERVICE).output();
+    let output = output.map_err(|error| format!("cannot run systemctl: {error}"))?;
+    output
+        .status
+        .success()
+        .then_some(())
+        .ok_or_else(|| String::from_utf8_lossy(&output.stderr).into())
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use client::{Client, Consistency};
-use cmdline::flags::Parsed;
+use cmdline::flags::ParsedArgs;
 use nix::unistd::{User, initgroups, setgid, setuid};
 use pki::MachineDir;
 use tls::{Acceptor, Connector};
@@ -13,20 +13,22 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::context::{self, SetupContext, print_line};
 use super::launch;
-use super::site::{self, Site, say};
 
-const PROTOCOL: &[u8] = b"etcdd-verify";
+const ALPN_PROTOCOL: &[u8] = b"etcdd-verify";
 
-pub(super) fn run(flags: &Parsed) -> Result<(), String> {
-    let site = Site::existing(flags)?;
-    let user = launch::service_user(&site)?;
+pub(super) fn run(flags: &ParsedArgs) -> Result<(), String> {
+    let ctx = SetupContext::existing(flags)?;
+    let user = launch::service_user(&ctx)?;
     user.iter().try_for_each(switch_to)?;
     let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
-    let who = user.map(|user| format!(" as the user {}", user.name)).unwrap_or_default();
-    say(runtime
-        .block_on(check(&site))
-        .map_err(|why| format!("the member cannot work{who}: {why}"))?)
+    let user_suffix = user.map(|user| format!(" as the user {}", user.name)).unwrap_or_default();
+    print_line(
+        runtime
+            .block_on(check(&ctx))
+            .map_err(|why| format!("the member cannot work{user_suffix}: {why}"))?,
+    )
 }
 
 fn switch_to(user: &User) -> Result<(), String> {
@@ -36,8 +38,8 @@ fn switch_to(user: &User) -> Result<(), String> {
     switched.map_err(|error| format!("cannot become the user {}: {error}", user.name))
 }
 
-async fn check(site: &Site<'_>) -> Result<&'static str, String> {
-    let (directory, config) = (&site.directory, site.loader.stored_config()?);
+async fn check(ctx: &SetupContext<'_>) -> Result<&'static str, String> {
+    let (directory, config) = (&ctx.directory, ctx.loader.stored_config()?);
     directory.check_readable()?;
     for path in [&directory.0, &config.data_dir].into_iter().chain(&config.wal_dir) {
         check_writable(path)?;
@@ -50,30 +52,33 @@ async fn check(site: &Site<'_>) -> Result<&'static str, String> {
     if directory.ca_state()?.has_expired() {
         return Err("its CA has expired; pass a new one to `etcdd init --authority-cert`".into());
     }
-    let as_root = tls::Settings {
+    let root_tls = tls::Settings {
         own: Some(tls::Pair { certificate: root.clone(), key: root }),
         trusted: Some(directory.file(MachineDir::CLIENT_CA)),
         ..tls::Settings::default()
     };
-    let listeners = match site::bind(&credential) {
+    let listeners = match context::bind(&credential) {
         Ok(listeners) => listeners,
         Err(_) => {
             let options = client::Options {
-                tls: Some(as_root.clone()),
+                tls: Some(root_tls.clone()),
                 ..client::Options::new(config.advertise_client_urls.to_strings())
             };
-            let listed = async { Client::new(options)?.members(Consistency::Linearizable).await };
-            let Err(error) = listed.await else { return Ok("The member serves clients over TLS.") };
+            let list_members =
+                async { Client::new(options)?.members(Consistency::Linearizable).await };
+            let Err(error) = list_members.await else {
+                return Ok("The member serves clients over TLS.");
+            };
             // The check of a command that was killed can hold the ports for a moment.
-            site::bind(&credential)
+            context::bind(&credential)
                 .map_err(|_| format!("its ports are in use, but a request fails: {error}"))?
         }
     };
     let sides =
-        [("client", &config.client_tls, &as_root), ("peer", &config.peer_tls, &config.peer_tls)];
+        [("client", &config.client_tls, &root_tls), ("peer", &config.peer_tls, &config.peer_tls)];
     for (listener, (side, server, client)) in listeners.into_iter().zip(sides) {
-        let done = handshake(listener, &credential.host()?, server, client).await;
-        done.map_err(|why| format!("a TLS connection to the {side} port fails: {why}"))?;
+        let result = check_handshake(listener, &credential.host()?, server, client).await;
+        result.map_err(|why| format!("a TLS connection to the {side} port fails: {why}"))?;
     }
     Ok("The directories and certificates work. The member is not running.")
 }
@@ -87,7 +92,7 @@ fn check_writable(directory: &Path) -> Result<(), String> {
 }
 
 /// Takes the member's place at its address for one connection.
-async fn handshake(
+async fn check_handshake(
     listener: std::net::TcpListener,
     host: &str,
     server: &tls::Settings,
@@ -95,9 +100,10 @@ async fn handshake(
 ) -> Result<(), Box<dyn std::error::Error>> {
     listener.set_nonblocking(true)?;
     let (listener, acceptor) =
-        (tokio::net::TcpListener::from_std(listener)?, Acceptor::new(server, &[PROTOCOL]));
+        (tokio::net::TcpListener::from_std(listener)?, Acceptor::new(server, &[ALPN_PROTOCOL]));
     acceptor.config()?;
-    let (connector, port) = (Connector::new(client, &[PROTOCOL]), listener.local_addr()?.port());
+    let (connector, port) =
+        (Connector::new(client, &[ALPN_PROTOCOL]), listener.local_addr()?.port());
     let mut tasks = JoinSet::new();
     tasks.spawn(async move {
         // Other machines and clients may connect, too. They offer another protocol.

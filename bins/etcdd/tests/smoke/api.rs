@@ -16,7 +16,7 @@ fn keys_are_written_listed_and_deleted() {
 }
 
 #[test]
-fn a_transaction_follows_its_condition() {
+fn a_transaction_runs_the_branch_that_its_comparison_selects() {
     let (_cluster, etcdctl) = single_member();
     let create = "version(\"key\") = \"0\"\n\nput key new\n\nget key\n\n";
     assert_eq!(etcdctl.run_with_input(&["txn"], create), "SUCCESS\n\nOK\n");
@@ -69,7 +69,7 @@ fn an_expired_lease_deletes_its_keys() {
 }
 
 #[test]
-fn a_lock_passes_to_the_waiting_client() {
+fn a_released_lock_passes_to_the_waiting_client() {
     let (_cluster, etcdctl) = single_member();
     let holder = etcdctl.spawn(&["lock", "mutex", "--ttl=3600"]);
     let first = holder.wait_for_line("mutex/", PATIENCE).expect("the lock is free");

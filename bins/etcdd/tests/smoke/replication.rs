@@ -10,10 +10,11 @@ const WRITES: u64 = 50;
 #[test]
 fn a_write_is_readable_at_every_member() {
     let cluster = Cluster::start(3);
-    let at = |member: usize| cluster.own_etcdctl().to(&cluster.endpoints()[member..=member]);
+    let etcdctl_for =
+        |member: usize| cluster.own_etcdctl().to(&cluster.endpoints()[member..=member]);
     for (member, key) in ["a", "b", "c"].into_iter().enumerate() {
-        retry(&at(member), &["put", key, "1"]);
-        assert_eq!(retry(&at((member + 1) % 3), &["get", key]), format!("{key}\n1\n"));
+        retry(&etcdctl_for(member), &["put", key, "1"]);
+        assert_eq!(retry(&etcdctl_for((member + 1) % 3), &["get", key]), format!("{key}\n1\n"));
     }
 }
 

@@ -19,12 +19,12 @@ fn mutual_tls_admits_only_certificates_from_the_ca() {
         member_tls_flags(&directory, "member").into_iter().for_each(|flag| member.add_flag(flag));
     }
     cluster.start_all();
-    let with =
+    let with_certificate =
         |name| Etcdctl { flags: client_tls_flags(&directory, name), ..cluster.own_etcdctl() };
-    retry(&with("client"), &["put", "key", "trusted"]);
+    retry(&with_certificate("client"), &["put", "key", "trusted"]);
     let forged = ["put", "key", "forged", "--command-timeout=1s"];
-    with("stranger").attempt(&forged).expect_err("another CA has signed it");
-    assert_eq!(retry(&with("client"), &["get", "key"]), "key\ntrusted\n");
+    with_certificate("stranger").attempt(&forged).expect_err("another CA has signed it");
+    assert_eq!(retry(&with_certificate("client"), &["get", "key"]), "key\ntrusted\n");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
-use locks::{Keyspace, Ownership, Unfinished};
+use locks::{Keyspace, Ownership, PendingLockRequests};
 use proto::Reason;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
@@ -31,7 +31,7 @@ const LEASE_TTL_S: i64 = 60;
 pub fn with_locks_and_elections(mut services: Services) -> Services {
     let locks = Arc::new(ConcurrencyService {
         services: Arc::new(services.clone()),
-        unfinished: Unfinished::default(),
+        unfinished: PendingLockRequests::default(),
         runtime: Runtime::current(),
     });
     services.lock = locks.clone();
@@ -43,7 +43,7 @@ pub fn with_locks_and_elections(mut services: Services) -> Services {
 #[derive(Clone)]
 struct ConcurrencyService {
     services: Arc<Services>,
-    unfinished: Unfinished,
+    unfinished: PendingLockRequests,
     runtime: Runtime,
 }
 
@@ -186,7 +186,7 @@ impl Keyspace for CallerKeyspace {
         drop(self.0.0.runtime.spawn(work));
     }
 
-    fn unfinished(&self) -> &Unfinished {
+    fn pending_requests(&self) -> &PendingLockRequests {
         &self.0.0.unfinished
     }
 }

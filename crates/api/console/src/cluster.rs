@@ -14,7 +14,7 @@ use proto::inspectpb::{TopRequest, Traffic};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use services::Status;
-use tools::inspect::{Measure, Monitor, TopError, TopOptions};
+use tools::inspect::{RankBy, TopError, TopOptions, TrafficMonitor};
 
 use crate::json::{ConsoleError, encode};
 use crate::source::UnreachableMember;
@@ -66,17 +66,18 @@ pub(crate) async fn top(
         by_host: request.by_host,
     });
     options.limit = request.limit;
-    options.measure = match request.sort_by {
-        SortBy::Bytes => Measure::Bytes,
-        SortBy::Requests => Measure::Requests,
-        SortBy::Watchers => Measure::Watchers,
+    options.rank_by = match request.sort_by {
+        SortBy::Bytes => RankBy::Bytes,
+        SortBy::Requests => RankBy::Requests,
+        SortBy::Watchers => RankBy::Watchers,
     };
     let list = members(login).await?;
     // All members are reached first, so that their periods begin together.
     let clients: Vec<_> =
         list.members.iter().map(|member| connect_to_member(login, &list, member)).collect();
     let clients = join_all(clients).await;
-    let (mut monitor, mut missing, mut last_error) = (Monitor::new(options), Vec::new(), None);
+    let (mut monitor, mut missing, mut last_error) =
+        (TrafficMonitor::new(options), Vec::new(), None);
     for (member, client) in list.members.iter().zip(clients) {
         let name = display_name(member);
         match client {

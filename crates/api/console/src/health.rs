@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tools::doctor::{
-    self, Access, BackupSchedule, Counters, DoctorOptions, Finding, Histogram, Member, MemberState,
-    examine,
+    self, BackupSchedule, ClusterAccess, DoctorOptions, DurationHistogram, Finding, MemberCounters,
+    MemberState, SampledMember, examine,
 };
 
 use crate::cluster::require_cluster;
@@ -19,8 +19,8 @@ const MS_PER_SECOND: f64 = 1e3;
 
 pub(crate) async fn cluster_report(login: &RequestLogin) -> Result<Value, ConsoleError> {
     let access = access(login)?.with_timeout(POLL_TIMEOUT);
-    let report = doctor::survey(&access).await?;
-    let backup = BackupSchedule::of(&report);
+    let report = doctor::sample_cluster(&access).await?;
+    let backup = BackupSchedule::from_sample(&report);
     Ok(json!({
         "backup": backup.map(|it| json!({"age_s": it.age_s, "is_overdue": it.is_overdue})),
         "cluster_id": report.cluster_id,
@@ -41,21 +41,21 @@ pub(crate) async fn doctor(login: &RequestLogin) -> Result<Value, ConsoleError> 
     }))
 }
 
-fn access(login: &RequestLogin) -> Result<Access, ConsoleError> {
+fn access(login: &RequestLogin) -> Result<ClusterAccess, ConsoleError> {
     require_cluster(login)?;
     let tls = match &login.source.kind {
         SourceKind::Cluster(tls) => tls.as_deref().cloned(),
         SourceKind::File | SourceKind::Member(..) => None,
     };
-    let mut access = Access::new(login.client.clone(), tls);
+    let mut access = ClusterAccess::new(login.client.clone(), tls);
     if let Some(render_metrics) = login.source.metrics.clone() {
-        access = access.with_own_metrics(move || render_metrics());
+        access = access.with_local_metrics(move || render_metrics());
     }
     let login = login.clone();
     Ok(access.with_connect(move |url| login.client_at(url).map_err(tools::QueryError::other)))
 }
 
-fn member(member: &Member) -> Value {
+fn member(member: &SampledMember) -> Value {
     let status = member.status.as_ref().map(|status| {
         json!({
             "version": status.version,
@@ -87,7 +87,7 @@ fn member(member: &Member) -> Value {
     })
 }
 
-fn counters(counters: &Counters) -> Value {
+fn counters(counters: &MemberCounters) -> Value {
     json!({
         "requests": counters.requests,
         "watchers": counters.watchers,
@@ -99,7 +99,7 @@ fn counters(counters: &Counters) -> Value {
 }
 
 /// A missing histogram has no samples.
-fn histogram(histogram: Option<&Histogram>) -> Value {
+fn histogram(histogram: Option<&DurationHistogram>) -> Value {
     let buckets = histogram.into_iter().flat_map(|histogram| &histogram.buckets);
     let buckets =
         buckets.map(|(bound, count)| json!({"le_ms": bound * MS_PER_SECOND, "count": count}));

@@ -13,7 +13,7 @@ use port::offload_if_large;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use services::Status;
-use tools::inspect::describe;
+use tools::inspect::describe_object;
 
 use crate::json::{ConsoleError, decode, decode_optional, encode};
 use crate::ranges::{KeyInterval, KeySet};
@@ -139,7 +139,7 @@ pub(crate) async fn object(client: &Client, request: ObjectRequest) -> Result<Va
     let record = client.get(Get::new(request.key).revision(revision)).await?.kvs.pop();
     let value = record.ok_or_else(|| Status::not_found("console: the key does not exist"))?.value;
     let result = offload_if_large(value.len(), move || {
-        Ok(json!({"description": describe(&value), "yaml": objects::to_yaml(&value)}))
+        Ok(json!({"description": describe_object(&value), "yaml": objects::to_yaml(&value)}))
     });
     Ok(result.await?)
 }
@@ -254,7 +254,7 @@ async fn measure(client: &Client, entry: &TreeEntry, within: &KeySet) -> Result<
         keys: 1,
         bytes: (record.key.len() + record.value.len()) as u64,
         estimated: false,
-        object: describe(&record.value),
+        object: describe_object(&record.value),
     }))
 }
 

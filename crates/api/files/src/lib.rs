@@ -1,4 +1,4 @@
-//! A snapshot file or the directory of a stopped member, as read-only [`services::Services`].
+//! A snapshot file or the directory of a stopped member, as read-only [`services::ServiceCodegen`].
 //!
 //! ```text
 //!   snapshot file ──► checked, loaded ─────┐

@@ -4,7 +4,7 @@
 //!   clients ─► merge_keep_alives ─► merge_watches ─► cache ─► leasing ─► namespace ─► upstream
 //! ```
 //!
-//! Each function takes [`Services`](services::Services), called the upstream, and returns services
+//! Each function takes [`ServiceCodegen`](services::ServiceCodegen), called the upstream, and returns services
 //! that call it. Any order is correct. The one above costs least, because [`namespace()`] decodes
 //! each record that passes it. Only the prefix of [`leasing()`] depends on the order: it is inside
 //! the namespaces that follow it.

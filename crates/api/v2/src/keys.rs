@@ -9,7 +9,7 @@ use axum::http::{HeaderName, HeaderValue, Method as Verb, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use go::Base;
+use go::NumberBase;
 use port::offload_if_large;
 use serde::Serialize;
 use services::v2::{Action, Failure, Method, Path, Query, Request, Scope, Session, Suffix};
@@ -222,7 +222,8 @@ fn expiry_ns(ttl_s: u64) -> i64 {
 /// The value of a field; 0 if it is not given.
 fn parse_number(form: &FormFields, name: &str, code: i32) -> Result<u64, KeyErrorBody> {
     let Some(value) = form.get(name) else { return Ok(0) };
-    go::parse_uint(&String::from_utf8_lossy(value), Base::Ten).map_err(|_| invalid(code, name))
+    go::parse_uint(&String::from_utf8_lossy(value), NumberBase::Ten)
+        .map_err(|_| invalid(code, name))
 }
 
 fn parse_flag(form: &FormFields, name: &str) -> Result<Option<bool>, KeyErrorBody> {

@@ -6,7 +6,7 @@
 
 use axum::http::{Method as Verb, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use go::Base;
+use go::NumberBase;
 use port::TEXT;
 use proto::Reason;
 use proto::etcdserverpb::{Member, MemberAddRequest, MemberRemoveRequest, MemberUpdateRequest};
@@ -63,7 +63,7 @@ pub(crate) async fn serve(
     }
     let not_found =
         |id: &str| HttpError::new(StatusCode::NOT_FOUND, format!("No such member: {id}"));
-    let id = go::parse_uint(name, Base::Sixteen).map_err(|_| not_found(name))?;
+    let id = go::parse_uint(name, NumberBase::Sixteen).map_err(|_| not_found(name))?;
     let changed = if call.verb == Verb::PUT {
         let request = MemberUpdateRequest { id, peer_urls: peer_urls(call)? };
         cluster.member_update(&caller, request).await.map(drop)

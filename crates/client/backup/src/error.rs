@@ -62,7 +62,10 @@ impl Error {
     /// Converts the error of an attempt to `verb` a file.
     pub(crate) fn file(verb: &str, path: &Path) -> impl Fn(io::Error) -> Self {
         move |cause| {
-            Self::io(&cause, format!("could not {verb} {path:?} ({})", go::system_words(&cause)))
+            Self::io(
+                &cause,
+                format!("could not {verb} {path:?} ({})", go::os_error_message(&cause)),
+            )
         }
     }
 

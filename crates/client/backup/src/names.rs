@@ -35,5 +35,5 @@ pub(crate) fn split_attempt_name(name: &str) -> Option<(u64, &str)> {
 
 pub(crate) fn split_number(name: &str) -> Option<(u64, &str)> {
     let (digits, rest) = name.strip_prefix("backup-")?.split_at_checked(10)?;
-    Some((go::parse_uint(digits, go::Base::Ten).ok()?, rest))
+    Some((go::parse_uint(digits, go::NumberBase::Ten).ok()?, rest))
 }

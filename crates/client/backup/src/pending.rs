@@ -130,7 +130,7 @@ impl PendingFile {
 impl Write for &PendingFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         write_paced(self.file(), &self.sync_at, bytes).map_err(|cause| {
-            let message = go::system_words(&cause);
+            let message = go::os_error_message(&cause);
             io::Error::new(cause.kind(), format!("write {:?}: {message}", self.path()))
         })
     }

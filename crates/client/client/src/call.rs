@@ -17,42 +17,42 @@ use tonic::Status;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::liveness::{abandoned, unsent};
-use crate::pool::{Link, Pool};
-use crate::rules::{Repeat, Rules};
-use crate::tokens::RENEWALS_MAX;
+use crate::liveness::{abandoned_status, unsent_status};
+use crate::pool::{Pool, PoolMember};
+use crate::retry_policy::{RequestPolicy, RetryPolicy};
+use crate::tokens::TOKEN_REFRESHES_MAX;
 
 /// The first and the longest pause after all members have failed. etcd's clients begin with the
 /// same pause. An election takes about as long as the longest one.
-const PAUSE_MIN: Duration = Duration::from_millis(25);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const BACKOFF_MIN: Duration = Duration::from_millis(25);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Limit of attempts at one call, as in etcd's clients. It ends calls that have no timeout.
 const ATTEMPTS_MAX: usize = 100;
 
 /// The pauses of a call at a rate limit. They add up to a minute, in which even the lowest limit
 /// admits a few dozen concurrent calls.
-const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(100);
-const RATE_LIMIT_PAUSES_MAX: usize = 600;
+const RATE_LIMIT_DELAY: Duration = Duration::from_millis(100);
+const RATE_LIMIT_RETRIES_MAX: usize = 600;
 
-/// Makes one attempt at a member, and puts its answer into an [`AnswerSlot`].
-pub(crate) type Attempt<'a> =
-    &'a (dyn Fn(Arc<Link>, Caller) -> BoxFuture<'a, Result<(), Status>> + Sync);
+/// Makes one attempt at a member, and puts its answer into an [`ResponseSlot`].
+pub(crate) type AttemptFn<'a> =
+    &'a (dyn Fn(Arc<PoolMember>, Caller) -> BoxFuture<'a, Result<(), Status>> + Sync);
 
 /// Keeps the answer of the attempt that succeeds. So the loops that repeat attempts need no type
 /// parameter, and are compiled once instead of once for each of a hundred calls.
-pub(crate) struct AnswerSlot<A>(Mutex<Option<A>>);
+pub(crate) struct ResponseSlot<A>(Mutex<Option<A>>);
 
-impl<A: Send> AnswerSlot<A> {
+impl<A: Send> ResponseSlot<A> {
     pub(crate) fn new() -> Self {
         Self(Mutex::new(None))
     }
 
-    pub(crate) fn filled_by<'a>(
+    pub(crate) fn capture<'a>(
         &'a self,
         attempt: impl Future<Output = Result<A, Status>> + Send + 'a,
     ) -> BoxFuture<'a, Result<(), Status>> {
-        Box::pin(attempt.map_ok(|answer| *self.0.lock() = Some(answer)))
+        Box::pin(attempt.map_ok(|response| *self.0.lock() = Some(response)))
     }
 
     pub(crate) fn take(&self) -> A {
@@ -62,42 +62,42 @@ impl<A: Send> AnswerSlot<A> {
 
 /// Until when a call may take.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Deadlines {
+pub(crate) struct CallDeadlines {
     /// Until when the client connects to members, and begins further attempts.
     pub(crate) attempts: Option<Instant>,
     /// Until when a connected member may answer. It is not earlier than `attempts`.
-    pub(crate) answer: Option<Instant>,
+    pub(crate) response: Option<Instant>,
 }
 
-impl Deadlines {
+impl CallDeadlines {
     /// One deadline for the whole call.
-    pub(crate) fn both(deadline: Option<Instant>) -> Self {
-        Self { attempts: deadline, answer: deadline }
+    pub(crate) fn single(deadline: Option<Instant>) -> Self {
+        Self { attempts: deadline, response: deadline }
     }
 }
 
 /// Why a call failed. `previous` is the status of the attempt before the last one.
 #[derive(Debug)]
-pub(crate) enum Failure {
+pub(crate) enum CallFailure {
     /// The last attempt failed, and no further one is allowed.
     Final { status: Status, previous: Option<Status> },
     /// The last attempt failed, and the deadline passed before the next one.
-    Pausing { status: Status },
+    TimedOutInBackoff { status: Status },
     /// The deadline passed during the last attempt.
-    Unanswered { previous: Option<Status> },
+    TimedOutInAttempt { previous: Option<Status> },
 }
 
-impl From<Failure> for Error {
-    fn from(failure: Failure) -> Self {
+impl From<CallFailure> for Error {
+    fn from(failure: CallFailure) -> Self {
         let last = match failure {
-            Failure::Final { status, previous } => match Self::of_status(&status) {
+            CallFailure::Final { status, previous } => match Self::from_status(&status) {
                 Self::Deadline { .. } => previous,
                 error => return error,
             },
-            Failure::Pausing { status } => Some(status),
-            Failure::Unanswered { previous } => previous,
+            CallFailure::TimedOutInBackoff { status } => Some(status),
+            CallFailure::TimedOutInAttempt { previous } => previous,
         };
-        Self::Deadline { last: last.map(|status| Box::new(Self::of_status(&status))) }
+        Self::Deadline { last: last.map(|status| Box::new(Self::from_status(&status))) }
     }
 }
 
@@ -113,30 +113,30 @@ pub(crate) use send;
 
 /// The pause before each further attempt. There is none until all members have been asked. After
 /// each such round there is one, and each is longer than the one before.
-pub(crate) struct Pauses {
+pub(crate) struct RetryBackoff {
     members: usize,
     attempts: usize,
-    pause: Duration,
+    delay: Duration,
 }
 
-impl Pauses {
+impl RetryBackoff {
     pub(crate) fn new(members: usize) -> Self {
         assert!(members > 0, "a pool has at least one member");
-        Self { members, attempts: 0, pause: PAUSE_MIN }
+        Self { members, attempts: 0, delay: BACKOFF_MIN }
     }
 
     /// Counts a failed attempt. Returns how long to wait before the next one.
-    pub(crate) fn next(&mut self) -> Duration {
+    pub(crate) fn next_delay(&mut self) -> Duration {
         self.attempts += 1;
         if !self.attempts.is_multiple_of(self.members) {
             return Duration::ZERO;
         }
-        let pause = self.pause;
-        self.pause = (pause * 2).min(PAUSE_MAX);
+        let delay = self.delay;
+        self.delay = (delay * 2).min(BACKOFF_MAX);
         // The pause is random, between half of it and all of it, so that clients that failed at the
         // same time do not retry at the same time.
         let random = RandomState::new().build_hasher().finish();
-        pause.mul_f64(0.5 + 0.5 * (random as f64 / u64::MAX as f64))
+        delay.mul_f64(0.5 + 0.5 * (random as f64 / u64::MAX as f64))
     }
 }
 
@@ -146,100 +146,102 @@ impl Client {
     pub(crate) async fn call<M, R, F>(
         &self,
         message: M,
-        send: impl Fn(Arc<Link>, Caller, M) -> F + Sync,
+        send: impl Fn(Arc<PoolMember>, Caller, M) -> F + Sync,
     ) -> Result<R, Error>
     where
-        M: Rules + Clone + Sync,
+        M: RequestPolicy + Clone + Sync,
         R: Send,
         F: Future<Output = Result<R, Status>> + Send,
     {
-        let answer = AnswerSlot::new();
-        let attempt = |link, caller| answer.filled_by(send(link, caller, message.clone()));
-        self.call_as_user(message.repeat(), &attempt).await.map(|()| answer.take())
+        let slot = ResponseSlot::new();
+        let attempt = |link, caller| slot.capture(send(link, caller, message.clone()));
+        self.call_as_user(message.retry_policy(), &attempt).await.map(|()| slot.take())
     }
 
-    async fn call_as_user(&self, repeat: Repeat, attempt: Attempt<'_>) -> Result<(), Error> {
-        let (mut deadline, mut renewals, mut pauses) = (self.deadline(), 0, 0);
+    async fn call_as_user(&self, policy: RetryPolicy, attempt: AttemptFn<'_>) -> Result<(), Error> {
+        let (mut deadline, mut refreshes, mut waits) = (self.deadline(), 0, 0);
         loop {
             let token = self.tokens.get(deadline).await?;
             let attempts = deadline.or_else(|| Instant::now().checked_add(self.retry_time?));
             let (caller, deadlines) =
-                (self.caller(&token), Deadlines { attempts, answer: deadline });
-            let error = match self.pool.call(deadlines, repeat, &caller, attempt).await {
+                (self.caller(&token), CallDeadlines { attempts, response: deadline });
+            let error = match self.pool.call(deadlines, policy, &caller, attempt).await {
                 Ok(()) => return Ok(()),
                 Err(failure) => Error::from(failure),
             };
-            if self.waits_at_rate_limit && pauses < RATE_LIMIT_PAUSES_MAX && is_rate_limit(&error) {
-                time::sleep(RATE_LIMIT_PAUSE).await;
-                (deadline, pauses) = (self.deadline(), pauses + 1);
+            if self.waits_at_rate_limit && waits < RATE_LIMIT_RETRIES_MAX && is_rate_limit(&error) {
+                time::sleep(RATE_LIMIT_DELAY).await;
+                (deadline, waits) = (self.deadline(), waits + 1);
                 continue;
             }
-            if renewals == RENEWALS_MAX || !self.tokens.allows_retry(&error) {
+            if refreshes == TOKEN_REFRESHES_MAX || !self.tokens.allows_retry(&error) {
                 return Err(error);
             }
-            self.tokens.forget(&token);
-            renewals += 1;
+            self.tokens.invalidate(&token);
+            refreshes += 1;
         }
     }
 }
 
 impl Pool {
-    /// Makes attempts until a member answers, `repeat` forbids another one, or a deadline passes.
+    /// Makes attempts until a member answers, `policy` forbids another one, or a deadline passes.
     pub(crate) async fn call(
         &self,
-        deadlines: Deadlines,
-        repeat: Repeat,
+        deadlines: CallDeadlines,
+        policy: RetryPolicy,
         caller: &Caller,
-        attempt: Attempt<'_>,
-    ) -> Result<(), Failure> {
-        let mut pauses = Pauses::new(self.members());
+        attempt: AttemptFn<'_>,
+    ) -> Result<(), CallFailure> {
+        let mut backoff = RetryBackoff::new(self.member_count());
         let mut previous = None;
         // A request that stalls each member that works on it must not move for ever.
-        let mut moves_left = pauses.members;
+        let mut failovers_left = backoff.members;
         loop {
             let link = self.pick();
             let mut caller = caller.clone();
             // The member gets the timeout too, so that it does not work for a client that has
             // stopped waiting.
             caller.timeout =
-                deadlines.answer.map(|end| end.saturating_duration_since(Instant::now()));
+                deadlines.response.map(|end| end.saturating_duration_since(Instant::now()));
             let outcome = {
                 let sending = attempt(Arc::clone(&link), caller);
-                let attended = pin!(self.attend(&link, repeat, &mut moves_left, sending));
-                answer(&link, deadlines, attended).await
+                let running =
+                    pin!(self.run_with_failover(&link, policy, &mut failovers_left, sending));
+                await_response(&link, deadlines, running).await
             };
             let status = match outcome {
                 Some(Ok(())) => {
-                    self.record_success(link.member);
+                    self.record_success(link.index);
                     return Ok(());
                 }
                 Some(Err(status)) => status,
                 None => {
                     // This member may be stuck. The next calls go to others.
-                    self.record_failure(link.member);
-                    return Err(Failure::Unanswered { previous });
+                    self.record_failure(link.index);
+                    return Err(CallFailure::TimedOutInAttempt { previous });
                 }
             };
-            let error = Error::of_status(&status);
-            let is_late = matches!(error, Error::Deadline { .. });
+            let error = Error::from_status(&status);
+            let timed_out = matches!(error, Error::Deadline { .. });
             // Another member may not have this problem, even if this call must not be repeated.
-            if is_late || Repeat::Always.allows(&error) {
-                self.record_failure(link.member);
+            if timed_out || RetryPolicy::Idempotent.allows(&error) {
+                self.record_failure(link.index);
             }
             // The connection has a timer of its own for the timeout.
-            if is_late && status.source().is_some() {
-                return Err(Failure::Unanswered { previous });
+            if timed_out && status.source().is_some() {
+                return Err(CallFailure::TimedOutInAttempt { previous });
             }
             // A learner is unlikely to be promoted during a call, so each member is asked once.
             let attempts_max = match error.reason() {
-                Reason::NotSupportedForLearner => self.members(),
+                Reason::NotSupportedForLearner => self.member_count(),
                 _ => ATTEMPTS_MAX,
             };
-            if !repeat.allows(&error) || pauses.attempts + 1 >= attempts_max {
-                return Err(Failure::Final { status, previous });
+            if !policy.allows(&error) || backoff.attempts + 1 >= attempts_max {
+                return Err(CallFailure::Final { status, previous });
             }
-            if before(deadlines.attempts, time::sleep(pauses.next())).await.is_none() {
-                return Err(Failure::Pausing { status });
+            if with_deadline(deadlines.attempts, time::sleep(backoff.next_delay())).await.is_none()
+            {
+                return Err(CallFailure::TimedOutInBackoff { status });
             }
             previous = Some(status);
         }
@@ -247,30 +249,30 @@ impl Pool {
 
     /// Runs an attempt that has not been polled yet. Ends it if its member becomes silent and
     /// another member may get the request.
-    async fn attend(
+    async fn run_with_failover(
         &self,
-        link: &Link,
-        repeat: Repeat,
-        moves_left: &mut usize,
+        link: &PoolMember,
+        policy: RetryPolicy,
+        failovers_left: &mut usize,
         mut attempt: BoxFuture<'_, Result<(), Status>>,
     ) -> Result<(), Status> {
         let Some(liveness) = &link.liveness else { return attempt.await };
-        if repeat == Repeat::IfUndone && !link.is_connected() {
+        if policy == RetryPolicy::AtMostOnce && !link.is_connected() {
             // A request that waits for a connection is sent as soon as there is one, and cannot be
             // withdrawn for certain. A write therefore begins after another request has connected.
-            let connected = self.unless_silent(link, liveness.connect()).await;
-            if let Err(status) = connected.unwrap_or_else(|| Err(unsent()))
-                && repeat.allows(&Error::of_status(&status))
+            let connected = self.unless_unresponsive(link, liveness.connect()).await;
+            if let Err(status) = connected.unwrap_or_else(|| Err(unsent_status()))
+                && policy.allows(&Error::from_status(&status))
             {
                 return Err(status);
             }
         }
-        if let Some(output) = self.unless_silent(link, attempt.as_mut()).await {
+        if let Some(output) = self.unless_unresponsive(link, attempt.as_mut()).await {
             return output;
         }
-        if repeat == Repeat::Always && *moves_left > 0 {
-            *moves_left -= 1;
-            return Err(abandoned());
+        if policy == RetryPolicy::Idempotent && *failovers_left > 0 {
+            *failovers_left -= 1;
+            return Err(abandoned_status());
         }
         attempt.await
     }
@@ -282,22 +284,25 @@ fn is_rate_limit(error: &Error) -> bool {
 }
 
 /// The output of an attempt, or `None` if a deadline passes first.
-async fn answer<F: Future>(
-    link: &Link,
-    deadlines: Deadlines,
+async fn await_response<F: Future>(
+    link: &PoolMember,
+    deadlines: CallDeadlines,
     mut attempt: Pin<&mut F>,
 ) -> Option<F::Output> {
-    if let Some(output) = before(deadlines.attempts, attempt.as_mut()).await {
+    if let Some(output) = with_deadline(deadlines.attempts, attempt.as_mut()).await {
         return Some(output);
     }
-    if deadlines.answer == deadlines.attempts || !link.is_connected() {
+    if deadlines.response == deadlines.attempts || !link.is_connected() {
         return None;
     }
-    before(deadlines.answer, attempt).await
+    with_deadline(deadlines.response, attempt).await
 }
 
 /// The output of `future`, or `None` if the deadline passes first.
-pub(crate) async fn before<F: Future>(deadline: Option<Instant>, future: F) -> Option<F::Output> {
+pub(crate) async fn with_deadline<F: Future>(
+    deadline: Option<Instant>,
+    future: F,
+) -> Option<F::Output> {
     match deadline {
         Some(deadline) => time::timeout_at(deadline, future).await.ok(),
         None => Some(future.await),

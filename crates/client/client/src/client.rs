@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use locks::Unfinished;
+use locks::PendingLockRequests;
 use services::{Caller, Connection, Services};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::error::Error;
-use crate::pool::{CommonName, Pool};
-use crate::tokens::{Credentials, Token, Tokens};
-use crate::watch::Sessions;
+use crate::pool::{CommonNamePolicy, Pool};
+use crate::tokens::{ClientToken, Credentials, TokenCache};
+use crate::watch::WatchSessions;
 
 /// Where a client finds the members, and how it connects to them.
 #[derive(Clone, Debug)]
@@ -62,15 +62,15 @@ impl Options {
 #[derive(Clone, Debug)]
 pub struct Client {
     pub(crate) pool: Arc<Pool>,
-    pub(crate) tokens: Arc<Tokens>,
-    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) tokens: Arc<TokenCache>,
+    pub(crate) watch_sessions: Arc<WatchSessions>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) require_leader: bool,
     pub(crate) waits_at_rate_limit: bool,
     pub(crate) retry_time: Option<Duration>,
     /// For requests that continue after their callers have gone.
     pub(crate) runtime: Handle,
-    pub(crate) unfinished: Unfinished,
+    pub(crate) lock_requests: PendingLockRequests,
     options: Arc<Options>,
 }
 
@@ -83,7 +83,7 @@ impl Client {
     /// When there is no endpoint, when an endpoint is invalid, or when the TLS files or the
     /// credentials cannot be used. Members check credentials later.
     pub fn new(options: Options) -> Result<Self, Error> {
-        Self::connecting(options, CommonName::Allowed)
+        Self::connect_lazy(options, CommonNamePolicy::Allowed)
     }
 
     /// Creates a client for [`Client::remote`]. It never presents a certificate with a common name,
@@ -94,7 +94,7 @@ impl Client {
     ///
     /// As [`Client::new`], and when the certificate has a common name.
     pub fn for_proxy(options: Options) -> Result<Self, Error> {
-        Self::connecting(options, CommonName::Refused)
+        Self::connect_lazy(options, CommonNamePolicy::Refused)
     }
 
     /// Creates a client that calls an implementation of the contract, without a socket: for example
@@ -103,7 +103,7 @@ impl Client {
     /// The client has no endpoints, no limits for the size of messages, and the default timeout.
     /// See [`Client::with_credentials`] and [`Client::with_timeout`].
     pub fn over(services: Services) -> Self {
-        Self::of(Arc::new(Pool::over(services)), Options::new(Vec::<String>::new()))
+        Self::from_pool(Arc::new(Pool::in_process(services)), Options::new(Vec::<String>::new()))
             .expect("only credentials can be invalid, and there are none")
     }
 
@@ -112,19 +112,19 @@ impl Client {
     pub fn over_connection(services: Services, connection: &Arc<Connection>) -> Self {
         let mut caller = Caller::default();
         (caller.connection, caller.is_forwarded) = (Arc::clone(connection), true);
-        let pool = Pool::over(services).calling_as(caller);
-        Self::of(Arc::new(pool), Options::new(Vec::<String>::new()))
+        let pool = Pool::in_process(services).with_base_caller(caller);
+        Self::from_pool(Arc::new(pool), Options::new(Vec::<String>::new()))
             .expect("only credentials can be invalid, and there are none")
     }
 
-    fn connecting(options: Options, common_name: CommonName) -> Result<Self, Error> {
-        Self::of(Arc::new(Pool::new(&options, common_name)?), options)
+    fn connect_lazy(options: Options, common_name: CommonNamePolicy) -> Result<Self, Error> {
+        Self::from_pool(Arc::new(Pool::new(&options, common_name)?), options)
     }
 
-    pub(crate) fn of(pool: Arc<Pool>, options: Options) -> Result<Self, Error> {
-        let tokens = Arc::new(Tokens::new(&pool, options.credentials.as_ref())?);
+    pub(crate) fn from_pool(pool: Arc<Pool>, options: Options) -> Result<Self, Error> {
+        let tokens = Arc::new(TokenCache::new(&pool, options.credentials.as_ref())?);
         Ok(Self {
-            sessions: Arc::new(Sessions::new(&pool, &tokens)),
+            watch_sessions: Arc::new(WatchSessions::new(&pool, &tokens)),
             pool,
             tokens,
             timeout: options.timeout,
@@ -132,7 +132,7 @@ impl Client {
             waits_at_rate_limit: false,
             retry_time: None,
             runtime: Handle::current(),
-            unfinished: Unfinished::default(),
+            lock_requests: PendingLockRequests::default(),
             options: Arc::new(options),
         })
     }
@@ -158,13 +158,13 @@ impl Client {
         let options = (*self.options).clone();
         // Only a client without a socket has no endpoints.
         let client = if options.endpoints.is_empty() {
-            Self::of(Arc::clone(&self.pool), options)?
+            Self::from_pool(Arc::clone(&self.pool), options)?
         } else {
-            Self::connecting(Options { endpoints, ..options }, self.pool.common_name)?
+            Self::connect_lazy(Options { endpoints, ..options }, self.pool.common_name)?
         };
         // All members accept the same tokens.
-        client.tokens.adopt(&self.tokens);
-        Ok(Self { unfinished: self.unfinished.clone(), timeout: self.timeout, ..client })
+        client.tokens.copy_from(&self.tokens);
+        Ok(Self { lock_requests: self.lock_requests.clone(), timeout: self.timeout, ..client })
     }
 
     /// Sends the further calls of this client and of its clones to other endpoints of the same
@@ -212,10 +212,10 @@ impl Client {
     /// When a token contains characters that requests cannot contain. Members check credentials
     /// later.
     pub fn with_credentials(&self, credentials: Credentials) -> Result<Self, Error> {
-        let tokens = Arc::new(Tokens::new(&self.pool, Some(&credentials))?);
-        let sessions = Arc::new(Sessions::new(&self.pool, &tokens));
+        let tokens = Arc::new(TokenCache::new(&self.pool, Some(&credentials))?);
+        let watch_sessions = Arc::new(WatchSessions::new(&self.pool, &tokens));
         let options = Options { credentials: Some(credentials), ..(*self.options).clone() };
-        Ok(Self { tokens, sessions, options: Arc::new(options), ..self.clone() })
+        Ok(Self { tokens, watch_sessions, options: Arc::new(options), ..self.clone() })
     }
 
     /// The same client, except that members without a leader reject its calls and end its watches.
@@ -229,7 +229,7 @@ impl Client {
     }
 
     /// The caller of a call with this token.
-    pub(crate) fn caller(&self, token: &Token) -> Caller {
+    pub(crate) fn caller(&self, token: &ClientToken) -> Caller {
         let mut caller = self.pool.caller();
         token.add_to(&mut caller);
         caller.requires_leader = self.require_leader;

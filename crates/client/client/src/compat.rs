@@ -17,7 +17,7 @@ const NOT_SUPPORTED: &str = "quotas and limits are not supported by this member:
     an older version of etcdd";
 
 /// Whether the server lacks the service, so that the call has had no effect.
-pub(crate) fn is_unknown(error: &Error) -> bool {
+pub(crate) fn is_unimplemented(error: &Error) -> bool {
     matches!(error, Error::Refused { code: Code::Unimplemented, .. })
 }
 
@@ -45,11 +45,12 @@ impl Client {
         Ok(self.call(request, send!(maintenance.downgrade)).await?.version)
     }
 
-    pub(crate) async fn former_migrate_status(&self) -> Result<StatusResponse, Error> {
-        let answer = self.send_migration_action(MigrationAction::Status, "").await?;
-        let member =
-            |one: &Value| Some(MemberProgram::named(one["id"].as_u64()?, one["program"].as_str()?));
-        read(&answer, |json, status: &mut StatusResponse| {
+    pub(crate) async fn legacy_migrate_status(&self) -> Result<StatusResponse, Error> {
+        let response = self.send_migration_action(MigrationAction::Status, "").await?;
+        let member = |entry: &Value| {
+            Some(MemberProgram::named(entry["id"].as_u64()?, entry["program"].as_str()?))
+        };
+        parse_json(&response, |json, status: &mut StatusResponse| {
             status.open_for = json["open"].as_str().map(str::to_owned);
             status.members =
                 json["members"].as_array()?.iter().map(member).collect::<Option<_>>()?;
@@ -57,43 +58,44 @@ impl Client {
         })
     }
 
-    pub(crate) async fn former_migrate_hash(
+    pub(crate) async fn legacy_migrate_hash(
         &self,
         member: u64,
         revision: i64,
     ) -> Result<HashResponse, Error> {
-        let answer = self
+        let response = self
             .send_migration_action(MigrationAction::Hash, &format!("{member} {revision}"))
             .await?;
-        read(&answer, |json, hashed: &mut HashResponse| {
-            hashed.hash = json["hash"].as_u64()?.try_into().ok()?;
-            hashed.compacted = json["compacted"].as_i64()?;
-            hashed.newest = json["newest"].as_i64()?;
+        parse_json(&response, |json, parsed: &mut HashResponse| {
+            parsed.hash = json["hash"].as_u64()?.try_into().ok()?;
+            parsed.compacted = json["compacted"].as_i64()?;
+            parsed.newest = json["newest"].as_i64()?;
             Some(())
         })
     }
 
-    pub(crate) async fn former_migrate_reopen(&self, version: &str) -> Result<String, Error> {
+    pub(crate) async fn legacy_migrate_reopen(&self, version: &str) -> Result<String, Error> {
         match self.send_migration_action(MigrationAction::Reopen, version).await {
             // Release 0.1.2 knows no origin.
             Err(Error::Refused { code: Code::InvalidArgument, .. }) if version.is_empty() => {
                 self.send_migration_action(MigrationAction::Reopen, "3.7").await
             }
-            answer => answer,
+            response => response,
         }
     }
 
-    pub(crate) async fn former_limits(
+    pub(crate) async fn legacy_limits(
         &self,
         request: DowngradeRequest,
     ) -> Result<LimitList, Error> {
-        let answer = self.call(request, send!(maintenance.downgrade)).await.map_err(explained)?;
-        LimitList::from_answer(&answer.version).ok_or_else(malformed)
+        let response =
+            self.call(request, send!(maintenance.downgrade)).await.map_err(explain_unsupported)?;
+        LimitList::from_answer(&response.version).ok_or_else(malformed)
     }
 }
 
 /// Fills a message from an answer in JSON.
-fn read<M: Default>(
+fn parse_json<M: Default>(
     text: &str,
     fill: impl FnOnce(&Value, &mut M) -> Option<()>,
 ) -> Result<M, Error> {
@@ -107,7 +109,7 @@ fn malformed() -> Error {
 }
 
 /// etcd 3.4 lacks the method, and later versions reject the action.
-fn explained(error: Error) -> Error {
+fn explain_unsupported(error: Error) -> Error {
     match error {
         Error::Refused { code, message, reason }
             if code == Code::Unimplemented || message == UNSUPPORTED =>

@@ -29,14 +29,14 @@ pub(crate) struct MemberConnection {
     /// `tonic` reports a longer request as a broken connection, so it is checked here.
     pub(crate) send_bytes_max: usize,
     /// Whether the client has other endpoints, to which the member may send it.
-    pub(crate) has_others: bool,
+    pub(crate) can_fail_over: bool,
 }
 
 impl MemberConnection {
     /// Sends one request, and receives one answer.
     pub(crate) async fn unary<Q, A>(
         &self,
-        method: impl Route,
+        method: impl RpcPath,
         caller: &Caller,
         message: Q,
     ) -> Result<A, Status>
@@ -45,12 +45,12 @@ impl MemberConnection {
         A: Message + Default + 'static,
     {
         check_length(&message, self.send_bytes_max)?;
-        let answer = self.exchange(method.route(), caller, Box::new(message)).await?;
-        A::decode(answer).map_err(|error| Status::internal(error.to_string()))
+        let response = self.unary_untyped(method.route(), caller, Box::new(message)).await?;
+        A::decode(response).map_err(|error| Status::internal(error.to_string()))
     }
 
     /// The part of [`Self::unary`] that does not depend on the types of the messages.
-    async fn exchange(
+    async fn unary_untyped(
         &self,
         path: PathAndQuery,
         caller: &Caller,
@@ -91,11 +91,12 @@ impl MemberConnection {
         A: Message + Default + 'static,
     {
         let bytes_max = self.send_bytes_max;
-        let checked = move |one: Q| check_length(&one, bytes_max).map(|()| one);
-        let requests = requests.map(move |one| one.and_then(checked)).boxed();
-        let (failed, failure) = oneshot::channel();
-        let mut failure = failure.fuse();
-        let mut request = self.request(caller, Outgoing { requests, failed: Some(failed) })?;
+        let checked = move |item: Q| check_length(&item, bytes_max).map(|()| item);
+        let requests = requests.map(move |item| item.and_then(checked)).boxed();
+        let (error_sender, error_receiver) = oneshot::channel();
+        let mut error_receiver = error_receiver.fuse();
+        let mut request =
+            self.request(caller, RequestStream { requests, error_sender: Some(error_sender) })?;
         let metadata = request.metadata_mut();
         // A proxy cannot renew its caller's token, so it may be unable to reopen the stream.
         if method == Method::WatchWatch && caller.token.is_some() && !caller.moves_streams {
@@ -108,10 +109,10 @@ impl MemberConnection {
         let opening = grpc.streaming(request, method.route(), ProstCodec::<Q, A>::new());
         let response = tokio::select! {
             biased;
-            Ok(status) = &mut failure => Err(status),
+            Ok(status) = &mut error_receiver => Err(status),
             response = opening => response,
         };
-        Ok(until_failure(response?.into_inner(), failure))
+        Ok(until_request_error(response?.into_inner(), error_receiver))
     }
 
     /// A request with the caller's metadata, under the names that etcd's clients use.
@@ -127,7 +128,7 @@ impl MemberConnection {
         if let Some(timeout) = caller.timeout {
             request.set_timeout(timeout);
         }
-        if self.has_others {
+        if self.can_fail_over {
             request
                 .metadata_mut()
                 .insert(proto::FAILOVER_HEADER, MetadataValue::from_static("true"));
@@ -162,40 +163,40 @@ pub(crate) fn token_metadata(token: &str) -> Option<MetadataValue<Ascii>> {
 }
 
 /// A method of any service.
-pub(crate) trait Route: Send {
+pub(crate) trait RpcPath: Send {
     /// The path of its requests.
     fn route(self) -> PathAndQuery;
 }
 
-impl Route for Method {
+impl RpcPath for Method {
     fn route(self) -> PathAndQuery {
         PathAndQuery::from_static(self.path())
     }
 }
 
-impl Route for OwnMethod {
+impl RpcPath for OwnMethod {
     fn route(self) -> PathAndQuery {
         PathAndQuery::from_static(self.path())
     }
 }
 
 /// The requests of a stream. The task of the HTTP/2 connection reads them.
-struct Outgoing<Q> {
+struct RequestStream<Q> {
     requests: Messages<Q>,
     /// Passes an error among the requests to the answers. `None` after that.
-    failed: Option<oneshot::Sender<Status>>,
+    error_sender: Option<oneshot::Sender<Status>>,
 }
 
-impl<Q> Stream for Outgoing<Q> {
+impl<Q> Stream for RequestStream<Q> {
     type Item = Q;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Q>> {
-        let Self { requests, failed } = self.get_mut();
-        let Some(sender) = failed.as_mut() else { return Poll::Ready(None) };
+        let Self { requests, error_sender } = self.get_mut();
+        let Some(sender) = error_sender.as_mut() else { return Poll::Ready(None) };
         match requests.poll_next_unpin(context) {
             Poll::Ready(Some(Ok(request))) => Poll::Ready(Some(request)),
             Poll::Ready(Some(Err(status))) => {
-                if let Some(sender) = failed.take() {
+                if let Some(sender) = error_sender.take() {
                     // With its source, the status would look like a failure of this connection.
                     // Sending fails only if the answers were dropped.
                     drop(sender.send(Status::new(status.code(), status.message())));
@@ -211,19 +212,19 @@ impl<Q> Stream for Outgoing<Q> {
 }
 
 /// The answers of a stream, until its requests fail.
-fn until_failure<A: 'static>(
-    answers: Streaming<A>,
-    mut failure: Fuse<oneshot::Receiver<Status>>,
+fn until_request_error<A: 'static>(
+    responses: Streaming<A>,
+    mut error_receiver: Fuse<oneshot::Receiver<Status>>,
 ) -> Messages<A> {
-    let mut answers = Some(answers);
+    let mut responses = Some(responses);
     Box::pin(stream::poll_fn(move |context| {
-        if let Poll::Ready(Ok(status)) = failure.poll_unpin(context) {
-            return Poll::Ready(answers.take().map(|_| Err(status)));
+        if let Poll::Ready(Ok(status)) = error_receiver.poll_unpin(context) {
+            return Poll::Ready(responses.take().map(|_| Err(status)));
         }
-        let Some(open) = &mut answers else { return Poll::Ready(None) };
+        let Some(open) = &mut responses else { return Poll::Ready(None) };
         let next = open.poll_next_unpin(context);
         if matches!(next, Poll::Ready(None | Some(Err(_)))) {
-            answers = None;
+            responses = None;
         }
         next
     }))

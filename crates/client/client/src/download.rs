@@ -50,7 +50,7 @@ impl Snapshot {
         mut progress: impl FnMut(&Download),
     ) -> Result<Download, DownloadError> {
         let mut download = Download::default();
-        let mut verifier = Verifier::default();
+        let mut verifier = DigestVerifier::default();
         while let Some(chunk) = self.next().await.map_err(DownloadError::Receive)? {
             out.write_all(&chunk.blob).map_err(DownloadError::Write)?;
             verifier.update(&chunk.blob);
@@ -68,17 +68,17 @@ impl Snapshot {
 }
 
 #[derive(Default)]
-struct Verifier {
+struct DigestVerifier {
     hasher: Hasher,
     /// The newest bytes. They are not hashed yet, because they may be the digest.
     tail: Vec<u8>,
 }
 
-impl Verifier {
+impl DigestVerifier {
     fn update(&mut self, chunk: &[u8]) {
         self.tail.extend_from_slice(chunk);
-        let database = self.tail.len().saturating_sub(digest::BYTES);
-        self.hasher.update(self.tail.drain(..database).as_slice());
+        let hashable_len = self.tail.len().saturating_sub(digest::BYTES);
+        self.hasher.update(self.tail.drain(..hashable_len).as_slice());
     }
 
     fn finish(self, bytes: u64) -> Result<(), DownloadError> {
@@ -105,7 +105,7 @@ mod tests {
         let good = [&[7; 1024][..], &hasher.finish()].concat();
         for size in [1, 31, 512, 1040, 2000] {
             let verify = |stream: &[u8]| {
-                let mut verifier = Verifier::default();
+                let mut verifier = DigestVerifier::default();
                 stream.chunks(size).for_each(|chunk| verifier.update(chunk));
                 verifier.finish(stream.len() as u64)
             };

@@ -19,7 +19,7 @@ use crate::txn::Compare;
 #[derive(Debug)]
 #[must_use = "the session resigns when this value is dropped"]
 pub struct Leadership {
-    place: HeldKey,
+    held_key: HeldKey,
 }
 
 impl Session {
@@ -39,22 +39,22 @@ impl Session {
         value: impl Into<Bytes>,
     ) -> Result<Leadership, Error> {
         let name = name.as_ref();
-        let turn = self.turns(name).lock_owned().await;
+        let permit = self.local_lock(name).lock_owned().await;
         let campaign = locks::campaign(self.client(), name, self.lease(), value.into());
         let (ownership, _) = campaign.await?;
-        Ok(Leadership { place: HeldKey::new(self, ownership, turn) })
+        Ok(Leadership { held_key: HeldKey::new(self, ownership, permit) })
     }
 }
 
 impl Leadership {
     /// The key that proves the leadership. It exists until the session resigns or loses it.
     pub fn key(&self) -> &Bytes {
-        &self.place.ownership().key
+        &self.held_key.ownership().key
     }
 
     /// A comparison for transactions. It holds until the session resigns or loses the leadership.
     pub fn compare(&self) -> Compare {
-        self.place.compare()
+        self.held_key.compare()
     }
 
     /// Changes the value that observers see.
@@ -63,14 +63,14 @@ impl Leadership {
     ///
     /// [`Error::NotOwner`] if the session has lost the leadership. Otherwise as in every call.
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), Error> {
-        let client = self.place.session().client();
-        locks::proclaim(client, self.place.ownership(), value.into()).await?;
+        let client = self.held_key.session().client();
+        locks::proclaim(client, self.held_key.ownership(), value.into()).await?;
         Ok(())
     }
 
     /// Waits until the session has lost its lease, and thereby the leadership.
     pub async fn lost(&self) -> Lost {
-        self.place.session().lost().await
+        self.held_key.session().lost().await
     }
 
     /// Gives up the leadership. The next candidate then leads. This succeeds, too, if the session
@@ -80,7 +80,7 @@ impl Leadership {
     ///
     /// As in every call.
     pub async fn resign(self) -> Result<(), Error> {
-        match self.place.release().await {
+        match self.held_key.release().await {
             Err(Error::NotOwner { .. }) => Ok(()),
             outcome => outcome,
         }
@@ -109,7 +109,7 @@ impl Client {
 
 /// The leaders of an election and their values, in order. It may skip those that were replaced
 /// soon, but never the last one.
-pub struct Leaders(locks::Observer<Client>);
+pub struct Leaders(locks::LeaderObserver<Client>);
 
 impl Leaders {
     /// Waits for the next leader, or for a new value of the current one. If the caller drops the

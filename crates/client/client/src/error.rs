@@ -75,7 +75,7 @@ impl Error {
         match self {
             Self::Compacted { .. } => Reason::Compacted,
             Self::Refused { reason, .. } => *reason,
-            Self::WatchCanceled { reason } => Reason::of(description(reason)),
+            Self::WatchCanceled { reason } => Reason::of(strip_grpc_code(reason)),
             Self::Connect { .. }
             | Self::Credentials { .. }
             | Self::Deadline { .. }
@@ -95,9 +95,9 @@ impl Error {
 
     /// The error that a status stands for. A status with a source comes from the local connection,
     /// and not from a member.
-    pub(crate) fn of_status(status: &Status) -> Self {
+    pub(crate) fn from_status(status: &Status) -> Self {
         let mut source = status.source();
-        let local = source.is_some();
+        let is_local = source.is_some();
         while let Some(error) = source {
             if error.is::<ConnectError>() {
                 return Self::Connect { message: innermost(error) };
@@ -110,7 +110,9 @@ impl Error {
         let message = status.message().to_owned();
         match status.code() {
             // The code of a local error comes from `tonic`, not from a member, so it is ignored.
-            _ if local => Self::Transport { message: status.source().map_or(message, innermost) },
+            _ if is_local => {
+                Self::Transport { message: status.source().map_or(message, innermost) }
+            }
             Code::DeadlineExceeded => Self::Deadline { last: None },
             code => Self::Refused { code, reason: Reason::of(&message), message },
         }
@@ -119,7 +121,7 @@ impl Error {
 
 /// Whether etcd's Go client converts this error to a type of its own. It shows such errors without
 /// their gRPC code, and all others with it.
-fn is_typed(reason: Reason) -> bool {
+fn is_typed_in_go(reason: Reason) -> bool {
     !matches!(
         reason,
         Reason::Canceled
@@ -136,7 +138,7 @@ fn is_typed(reason: Reason) -> bool {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let as_grpc = |f: &mut fmt::Formatter<'_>, code: Code, message: &str| {
-            write!(f, "rpc error: code = {} desc = {message}", name(code))
+            write!(f, "rpc error: code = {} desc = {message}", code_name(code))
         };
         match self {
             Self::Compacted { .. } => {
@@ -149,7 +151,9 @@ impl fmt::Display for Error {
             Self::Deadline { .. } => f.write_str("context deadline exceeded"),
             Self::Endpoint { endpoint, why } => write!(f, "endpoint {endpoint:?}: {why}"),
             Self::NotOwner { message } => f.write_str(message),
-            Self::Refused { message, reason, .. } if is_typed(*reason) => f.write_str(message),
+            Self::Refused { message, reason, .. } if is_typed_in_go(*reason) => {
+                f.write_str(message)
+            }
             Self::Refused { code, message, .. } => as_grpc(f, *code, message),
             Self::Tls(error) => error.fmt(f),
             Self::WatchCanceled { reason } => f.write_str(reason),
@@ -168,13 +172,13 @@ impl std::error::Error for Error {
 
 /// The message in a member's reason for canceling a watch. If a permission is missing or a token is
 /// invalid, the member puts the gRPC code before the message.
-pub(crate) fn description(reason: &str) -> &str {
+pub(crate) fn strip_grpc_code(reason: &str) -> &str {
     let coded = reason.strip_prefix("rpc error: code = ");
     coded.and_then(|coded| coded.split_once(" desc = ")).map_or(reason, |(_, message)| message)
 }
 
 /// The name of a status code in the messages of etcd's clients.
-fn name(code: Code) -> String {
+fn code_name(code: Code) -> String {
     match code {
         Code::Cancelled => "Canceled".to_owned(),
         code => format!("{code:?}"),

@@ -10,11 +10,11 @@ use tokio::sync::oneshot;
 use tonic::Status;
 
 /// The answers of a stream. The mutex is never locked: it makes the type `Sync`.
-pub(crate) struct Incoming<A>(Mutex<Fuse<Messages<A>>>);
+pub(crate) struct ResponseStream<A>(Mutex<Fuse<Messages<A>>>);
 
-impl<A> Incoming<A> {
-    pub(crate) fn new(answers: Messages<A>) -> Self {
-        Self(Mutex::new(answers.fuse()))
+impl<A> ResponseStream<A> {
+    pub(crate) fn new(responses: Messages<A>) -> Self {
+        Self(Mutex::new(responses.fuse()))
     }
 
     /// The next answer, or `None` after the last one. This function is cancel-safe.
@@ -23,7 +23,7 @@ impl<A> Incoming<A> {
     }
 }
 
-impl<A> fmt::Debug for Incoming<A> {
+impl<A> fmt::Debug for ResponseStream<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Incoming").finish_non_exhaustive()
     }
@@ -31,9 +31,9 @@ impl<A> fmt::Debug for Incoming<A> {
 
 /// Keeps a stream of requests open until the returned sender is dropped. etcd's gRPC proxy cancels
 /// a call as soon as its requests end.
-pub(crate) fn held_open<R: Send + 'static>(
+pub(crate) fn keep_open<R: Send + 'static>(
     requests: impl Stream<Item = Result<R, Status>> + Send + 'static,
 ) -> (Messages<R>, oneshot::Sender<()>) {
-    let (holder, dropped) = oneshot::channel();
-    (Box::pin(requests.chain(stream::pending()).take_until(dropped)), holder)
+    let (guard, dropped) = oneshot::channel();
+    (Box::pin(requests.chain(stream::pending()).take_until(dropped)), guard)
 }

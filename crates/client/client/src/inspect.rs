@@ -2,10 +2,10 @@
 
 use proto::inspectpb::{TopRequest, TopResponse, UsageRequest, UsageResponse};
 
-use crate::call::{before, send};
+use crate::call::{send, with_deadline};
 use crate::client::Client;
 use crate::error::Error;
-use crate::incoming::Incoming;
+use crate::incoming::ResponseStream;
 use crate::keys::Keys;
 
 impl Client {
@@ -29,14 +29,14 @@ impl Client {
     pub async fn top(&self, request: TopRequest) -> Result<Top, Error> {
         let unlimited = self.with_timeout(None);
         let started = unlimited.call(request, send!(inspect.top));
-        let reports = before(self.deadline(), started).await;
-        Ok(Top(Incoming::new(reports.ok_or(Error::Deadline { last: None })??)))
+        let reports = with_deadline(self.deadline(), started).await;
+        Ok(Top(ResponseStream::new(reports.ok_or(Error::Deadline { last: None })??)))
     }
 }
 
 /// The reports of a member's traffic. The member counts until this value is dropped.
 #[derive(Debug)]
-pub struct Top(Incoming<TopResponse>);
+pub struct Top(ResponseStream<TopResponse>);
 
 impl Top {
     /// Waits for the next report.
@@ -45,7 +45,7 @@ impl Top {
     ///
     /// When the stream ends, because the member stops or the user loses the role `root`.
     pub async fn next(&mut self) -> Result<TopResponse, Error> {
-        let report = self.0.message().await.map_err(|status| Error::of_status(&status))?;
+        let report = self.0.message().await.map_err(|status| Error::from_status(&status))?;
         report.ok_or_else(|| Error::Transport { message: "the member closed the stream".into() })
     }
 }

@@ -10,11 +10,11 @@ use tokio::task::JoinHandle;
 use tokio::time::{self, Instant};
 use tonic::{Code, Status};
 
-use crate::call::{Pauses, before};
+use crate::call::{RetryBackoff, with_deadline};
 use crate::client::Client;
 use crate::error::Error;
-use crate::incoming::Incoming;
-use crate::tokens::RENEWALS_MAX;
+use crate::incoming::ResponseStream;
+use crate::tokens::TOKEN_REFRESHES_MAX;
 
 /// Why a keeper stopped renewing its lease.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,13 +35,17 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Starts to renew the lease. `first` is its first renewal, and `asked` is the time at which it
+    /// Starts to renew the lease. `first` is its first renewal, and `requested_at` is the time at which it
     /// was requested.
-    pub(crate) fn spawn(client: Client, asked: Instant, first: LeaseKeepAliveResponse) -> Self {
-        let (id, life) = (first.id, Life::new(asked, &first));
+    pub(crate) fn spawn(
+        client: Client,
+        requested_at: Instant,
+        first: LeaseKeepAliveResponse,
+    ) -> Self {
+        let (id, expiry) = (first.id, LeaseDeadline::new(requested_at, &first));
         let (sender, state) = watch::channel(Ok(first));
         let task = tokio::spawn(async move {
-            let lost = keep(&client, id, life, &sender).await;
+            let lost = keep_alive_loop(&client, id, expiry, &sender).await;
             drop(sender.send_replace(Err(lost)));
         });
         Self { state, task }
@@ -87,120 +91,130 @@ impl Drop for Keeper {
     }
 }
 
-type State = watch::Sender<Result<LeaseKeepAliveResponse, Lost>>;
+type StateSender = watch::Sender<Result<LeaseKeepAliveResponse, Lost>>;
 
 /// How long the lease exists for certain. This is counted from the time of the request, because the
 /// member's renewal happens later.
 #[derive(Clone, Copy)]
-struct Life {
+struct LeaseDeadline {
     ttl: Duration,
-    until: Instant,
+    valid_until: Instant,
 }
 
-impl Life {
-    fn new(asked: Instant, renewal: &LeaseKeepAliveResponse) -> Self {
+impl LeaseDeadline {
+    fn new(requested_at: Instant, renewal: &LeaseKeepAliveResponse) -> Self {
         let ttl = Duration::from_secs(renewal.ttl.unsigned_abs());
-        Self { ttl, until: asked + ttl }
+        Self { ttl, valid_until: requested_at + ttl }
     }
 
     /// The time between two renewals, a third of the TTL as in etcd's own clients. Two renewals in
     /// a row may fail before the lease expires.
-    fn pause(&self) -> Duration {
+    fn renew_interval(&self) -> Duration {
         self.ttl / 3
     }
 }
 
 /// Renews the lease at one member after another, until it is lost.
-async fn keep(client: &Client, id: i64, mut life: Life, state: &State) -> Lost {
-    let mut pauses = Pauses::new(client.pool.members());
-    let mut renewals = 0;
+async fn keep_alive_loop(
+    client: &Client,
+    id: i64,
+    mut expiry: LeaseDeadline,
+    state: &StateSender,
+) -> Lost {
+    let mut backoff = RetryBackoff::new(client.pool.member_count());
+    let mut token_refreshes = 0;
     // The caller has just renewed the lease, so the next renewal is due a third of the TTL later.
-    time::sleep_until(life.until - life.pause() * 2).await;
+    time::sleep_until(expiry.valid_until - expiry.renew_interval() * 2).await;
     loop {
-        let before = life.until;
-        let end = renew_at_one_member(client, id, &mut life, state).await;
+        let valid_before = expiry.valid_until;
+        let outcome = renew_at_one_member(client, id, &mut expiry, state).await;
         // A renewal has succeeded since the last failure, so the pauses begin with the shortest
         // again.
-        if life.until > before {
-            pauses = Pauses::new(client.pool.members());
-            renewals = 0;
+        if expiry.valid_until > valid_before {
+            backoff = RetryBackoff::new(client.pool.member_count());
+            token_refreshes = 0;
         }
-        match end {
-            End::Failed => {}
-            End::Ended => return Lost::Ended,
+        match outcome {
+            StreamEnd::Retryable => {}
+            StreamEnd::LeaseGone => return Lost::Ended,
             // The next attempt uses a new token.
-            End::Refused(error)
-                if client.tokens.allows_retry(&error) && renewals < RENEWALS_MAX =>
+            StreamEnd::Refused(error)
+                if client.tokens.allows_retry(&error) && token_refreshes < TOKEN_REFRESHES_MAX =>
             {
-                renewals += 1;
+                token_refreshes += 1;
             }
-            End::Refused(error) => return Lost::Refused(error),
+            StreamEnd::Refused(error) => return Lost::Refused(error),
         }
-        let again = Instant::now() + pauses.next();
-        if again >= life.until {
+        let retry_at = Instant::now() + backoff.next_delay();
+        if retry_at >= expiry.valid_until {
             // The lease exists until then, and the keeper must not report it as lost earlier.
-            time::sleep_until(life.until).await;
+            time::sleep_until(expiry.valid_until).await;
             return Lost::Unanswered;
         }
-        time::sleep_until(again).await;
+        time::sleep_until(retry_at).await;
     }
 }
 
 /// Why renewing at one member ended.
-enum End {
+enum StreamEnd {
     /// Another member may renew the lease.
-    Failed,
+    Retryable,
     /// The lease has expired or was revoked.
-    Ended,
+    LeaseGone,
     /// Other members would reject the renewal, too.
     Refused(Error),
 }
 
 /// Opens a stream to a member and renews the lease on it for as long as the member answers.
-async fn renew_at_one_member(client: &Client, id: i64, life: &mut Life, state: &State) -> End {
-    let token = match client.tokens.get(answer_deadline(life)).await {
+async fn renew_at_one_member(
+    client: &Client,
+    id: i64,
+    expiry: &mut LeaseDeadline,
+    state: &StateSender,
+) -> StreamEnd {
+    let token = match client.tokens.get(response_deadline(expiry)).await {
         Ok(token) => token,
-        Err(error) => return end(error),
+        Err(error) => return classify_error(error),
     };
     let link = client.pool.pick();
     let failed = |status: Option<Status>| {
-        client.pool.record_failure(link.member);
+        client.pool.record_failure(link.index);
         // The member may have restarted, and members forget tokens when they restart.
-        client.tokens.forget(&token);
-        status.map_or(End::Failed, |status| end(Error::of_status(&status)))
+        client.tokens.invalidate(&token);
+        status.map_or(StreamEnd::Retryable, |status| classify_error(Error::from_status(&status)))
     };
     // At most one request is unanswered at a time.
     let (requests, receiver) = mpsc::channel::<LeaseKeepAliveRequest>(1);
     let caller = client.caller(&token);
-    let mut asked = Instant::now();
+    let mut requested_at = Instant::now();
     // A member sends its response headers with its first answer. The stream therefore opens only if
     // a request is sent before.
     if requests.send(LeaseKeepAliveRequest { id }).await.is_err() {
         return failed(None);
     }
-    let opening = link.services.lease.lease_keep_alive(&caller, outgoing(receiver));
-    let opening = client.pool.unless_silent(&link, opening);
-    let mut answers = match before(answer_deadline(life), opening).await.flatten() {
-        Some(Ok(answers)) => Incoming::new(answers),
+    let opening = link.services.lease.lease_keep_alive(&caller, request_stream(receiver));
+    let opening = client.pool.unless_unresponsive(&link, opening);
+    let mut responses = match with_deadline(response_deadline(expiry), opening).await.flatten() {
+        Some(Ok(responses)) => ResponseStream::new(responses),
         Some(Err(status)) => return failed(Some(status)),
         None => return failed(None),
     };
     loop {
-        let answer = client.pool.unless_silent(&link, answers.message());
-        let renewal = match before(answer_deadline(life), answer).await.flatten() {
+        let response = client.pool.unless_unresponsive(&link, responses.message());
+        let renewal = match with_deadline(response_deadline(expiry), response).await.flatten() {
             Some(Ok(Some(renewal))) => renewal,
             Some(Err(status)) => return failed(Some(status)),
             Some(Ok(None)) | None => return failed(None),
         };
         // Members do not answer with an error if the lease does not exist, but with a TTL of 0.
         if renewal.ttl <= 0 {
-            return End::Ended;
+            return StreamEnd::LeaseGone;
         }
-        client.pool.record_success(link.member);
-        *life = Life::new(asked, &renewal);
+        client.pool.record_success(link.index);
+        *expiry = LeaseDeadline::new(requested_at, &renewal);
         drop(state.send_replace(Ok(renewal)));
-        time::sleep(life.pause()).await;
-        asked = Instant::now();
+        time::sleep(expiry.renew_interval()).await;
+        requested_at = Instant::now();
         if requests.send(LeaseKeepAliveRequest { id }).await.is_err() {
             return failed(None);
         }
@@ -208,23 +222,23 @@ async fn renew_at_one_member(client: &Client, id: i64, life: &mut Life, state: &
 }
 
 /// The requests of a stream.
-fn outgoing(
+fn request_stream(
     mut receiver: mpsc::Receiver<LeaseKeepAliveRequest>,
 ) -> Messages<LeaseKeepAliveRequest> {
     Box::pin(stream::poll_fn(move |context| receiver.poll_recv(context).map(|next| next.map(Ok))))
 }
 
 /// Until when to wait for an answer. If none arrives, there is time to ask another member.
-fn answer_deadline(life: &Life) -> Option<Instant> {
-    Some((Instant::now() + life.pause()).min(life.until))
+fn response_deadline(expiry: &LeaseDeadline) -> Option<Instant> {
+    Some((Instant::now() + expiry.renew_interval()).min(expiry.valid_until))
 }
 
-fn end(error: Error) -> End {
+fn classify_error(error: Error) -> StreamEnd {
     match error {
         Error::Refused {
             code: Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated,
             ..
-        } => End::Refused(error),
-        _ => End::Failed,
+        } => StreamEnd::Refused(error),
+        _ => StreamEnd::Retryable,
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 /// As the end of an interval: no end. As its start: before all keys, because a key in etcd has at
 /// least one byte.
-const OPEN: &[u8] = b"\0";
+const UNBOUNDED: &[u8] = b"\0";
 
 /// A key, or an interval of keys. Keys are ordered by their bytes.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -28,12 +28,12 @@ impl Keys {
     pub fn prefix(prefix: impl Into<Bytes>) -> Self {
         let prefix = prefix.into();
         let range_end = prefix_end(&prefix);
-        Self { key: or_first(prefix), range_end }
+        Self { key: or_unbounded(prefix), range_end }
     }
 
     /// All keys from `key` on. An empty key means all keys.
     pub fn from_key(key: impl Into<Bytes>) -> Self {
-        Self { key: or_first(key.into()), range_end: Bytes::from_static(OPEN) }
+        Self { key: or_unbounded(key.into()), range_end: Bytes::from_static(UNBOUNDED) }
     }
 
     /// All keys.
@@ -42,8 +42,8 @@ impl Keys {
     }
 }
 
-fn or_first(key: Bytes) -> Bytes {
-    if key.is_empty() { Bytes::from_static(OPEN) } else { key }
+fn or_unbounded(key: Bytes) -> Bytes {
+    if key.is_empty() { Bytes::from_static(UNBOUNDED) } else { key }
 }
 
 impl From<&str> for Keys {

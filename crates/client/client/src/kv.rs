@@ -8,10 +8,10 @@ use proto::etcdserverpb::{
 };
 use tokio::time::Instant;
 
-use crate::call::{before, send};
+use crate::call::{send, with_deadline};
 use crate::client::Client;
 use crate::error::Error;
-use crate::incoming::Incoming;
+use crate::incoming::ResponseStream;
 use crate::keys::Keys;
 use crate::txn::Txn;
 
@@ -200,7 +200,7 @@ impl Client {
     pub async fn get_stream(&self, get: Get) -> Result<RangeStream, Error> {
         let deadline = self.deadline();
         let chunks = self.call(get.0, send!(kv.range_stream)).await?;
-        Ok(RangeStream { chunks: Incoming::new(chunks), deadline })
+        Ok(RangeStream { chunks: ResponseStream::new(chunks), deadline })
     }
 
     /// Writes a key.
@@ -250,7 +250,7 @@ impl Client {
 /// count.
 #[derive(Debug)]
 pub struct RangeStream {
-    chunks: Incoming<RangeStreamResponse>,
+    chunks: ResponseStream<RangeStreamResponse>,
     deadline: Option<Instant>,
 }
 
@@ -262,9 +262,9 @@ impl RangeStream {
     /// When the stream breaks or the client's timeout expires. The chunks received until then are
     /// not the whole response.
     pub async fn next(&mut self) -> Result<Option<RangeResponse>, Error> {
-        match before(self.deadline, self.chunks.message()).await {
+        match with_deadline(self.deadline, self.chunks.message()).await {
             Some(Ok(chunk)) => Ok(chunk.map(|chunk| chunk.range_response.unwrap_or_default())),
-            Some(Err(status)) => Err(Error::of_status(&status)),
+            Some(Err(status)) => Err(Error::from_status(&status)),
             None => Err(Error::Deadline { last: None }),
         }
     }

@@ -16,9 +16,9 @@ use tonic::{Code, Status};
 use crate::call::send;
 use crate::client::Client;
 use crate::error::Error;
-use crate::incoming::{Incoming, held_open};
+use crate::incoming::{ResponseStream, keep_open};
 use crate::keeper::Keeper;
-use crate::pool::Link;
+use crate::pool::PoolMember;
 
 impl Client {
     /// Grants a lease with this TTL, in seconds. If `id` is 0, the cluster chooses the id.
@@ -82,14 +82,15 @@ impl Client {
     /// [`Error::Refused`] with [`Reason::LeaseNotFound`] if the lease has ended. Otherwise as in
     /// every call.
     pub async fn keep_alive_once(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
-        let renew = |link: Arc<Link>, caller: Caller, request: LeaseKeepAliveRequest| async move {
-            let (requests, _holder) = held_open(stream::iter([Ok(request)]));
+        let renew = |link: Arc<PoolMember>, caller: Caller, request: LeaseKeepAliveRequest| async move {
+            let (requests, _guard) = keep_open(stream::iter([Ok(request)]));
             let opening = link.services.lease.lease_keep_alive(&caller, requests);
-            let mut answers = Incoming::new(opening.await?);
-            let answer = answers.message().await?;
+            let mut responses = ResponseStream::new(opening.await?);
+            let first = responses.message().await?;
             // `call` asks another member after an error with this code.
-            let silent = || Status::unavailable("the keep-alive stream closed without an answer");
-            answer.ok_or_else(silent)
+            let closed_early =
+                || Status::unavailable("the keep-alive stream closed without an answer");
+            first.ok_or_else(closed_early)
         };
         let response = self.call(LeaseKeepAliveRequest { id }, renew).await?;
         if response.ttl <= 0 {
@@ -104,8 +105,8 @@ impl Client {
     ///
     /// As [`Client::keep_alive_once`], if the first renewal fails.
     pub async fn keep_alive(&self, id: i64) -> Result<Keeper, Error> {
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let first = self.keep_alive_once(id).await?;
-        Ok(Keeper::spawn(self.clone(), asked, first))
+        Ok(Keeper::spawn(self.clone(), requested_at, first))
     }
 }

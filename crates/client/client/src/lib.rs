@@ -69,7 +69,7 @@ mod migrate;
 mod pool;
 mod preface;
 mod remote;
-mod rules;
+mod retry_policy;
 mod session;
 mod table;
 mod tokens;

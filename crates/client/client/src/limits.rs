@@ -5,7 +5,7 @@ use proto::limitspb::{ChangeRequest, ListRequest};
 
 use crate::call::send;
 use crate::client::Client;
-use crate::compat::is_unknown;
+use crate::compat::is_unimplemented;
 use crate::error::Error;
 
 impl Client {
@@ -17,8 +17,10 @@ impl Client {
     /// [`Unimplemented`](crate::Code) if the member runs etcd, or an etcdd without limits.
     pub async fn limits(&self) -> Result<LimitList, Error> {
         match self.call(ListRequest::default(), send!(limits.limits_list)).await {
-            Err(error) if is_unknown(&error) => self.former_limits(LimitList::request()).await,
-            answer => Ok(answer?.limits.unwrap_or_default()),
+            Err(error) if is_unimplemented(&error) => {
+                self.legacy_limits(LimitList::request()).await
+            }
+            result => Ok(result?.limits.unwrap_or_default()),
         }
     }
 
@@ -29,8 +31,8 @@ impl Client {
     /// As [`limits`](Self::limits). The code is `NotFound` if there is nothing to delete.
     pub async fn change_limit(&self, change: &LimitChange) -> Result<LimitList, Error> {
         match self.call(ChangeRequest::from(change.clone()), send!(limits.limits_change)).await {
-            Err(error) if is_unknown(&error) => self.former_limits(change.request()).await,
-            answer => Ok(answer?.limits.unwrap_or_default()),
+            Err(error) if is_unimplemented(&error) => self.legacy_limits(change.request()).await,
+            result => Ok(result?.limits.unwrap_or_default()),
         }
     }
 }

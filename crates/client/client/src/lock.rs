@@ -15,7 +15,7 @@ use crate::txn::Compare;
 #[derive(Debug)]
 #[must_use = "the lock is released when this value is dropped"]
 pub struct Lock {
-    place: HeldKey,
+    held_key: HeldKey,
     revision: i64,
 }
 
@@ -31,9 +31,9 @@ impl Session {
     /// [`Error::NotOwner`] if the lease ended meanwhile. Otherwise as in every call.
     pub async fn lock(&self, name: impl AsRef<[u8]>) -> Result<Lock, Error> {
         let name = name.as_ref();
-        let turn = self.turns(name).lock_owned().await;
+        let permit = self.local_lock(name).lock_owned().await;
         let (ownership, header) = locks::lock(self.client(), name, self.lease()).await?;
-        Ok(Lock { place: HeldKey::new(self, ownership, turn), revision: header.revision })
+        Ok(Lock { held_key: HeldKey::new(self, ownership, permit), revision: header.revision })
     }
 
     /// Takes the lock with this name if it is free. Returns `None` if it is not.
@@ -43,11 +43,11 @@ impl Session {
     /// As in every call.
     pub async fn try_lock(&self, name: impl AsRef<[u8]>) -> Result<Option<Lock>, Error> {
         let name = name.as_ref();
-        let Ok(turn) = self.turns(name).try_lock_owned() else { return Ok(None) };
+        let Ok(permit) = self.local_lock(name).try_lock_owned() else { return Ok(None) };
         match locks::try_lock(self.client(), name, self.lease()).await {
             Ok((ownership, header)) => {
-                let place = HeldKey::new(self, ownership, turn);
-                Ok(Some(Lock { place, revision: header.revision }))
+                let held_key = HeldKey::new(self, ownership, permit);
+                Ok(Some(Lock { held_key, revision: header.revision }))
             }
             Err(locks::Error::Locked) => Ok(None),
             Err(error) => Err(error.into()),
@@ -58,7 +58,7 @@ impl Session {
 impl Lock {
     /// The key that holds the lock. It exists until the lock is released or lost.
     pub fn key(&self) -> &Bytes {
-        &self.place.ownership().key
+        &self.held_key.ownership().key
     }
 
     /// The revision at which the session had the lock for the first time.
@@ -68,12 +68,12 @@ impl Lock {
 
     /// A comparison for transactions. It holds until the lock is released or lost.
     pub fn compare(&self) -> Compare {
-        self.place.compare()
+        self.held_key.compare()
     }
 
     /// Waits until the session has lost its lease, and thereby the lock.
     pub async fn lost(&self) -> Lost {
-        self.place.session().lost().await
+        self.held_key.session().lost().await
     }
 
     /// Releases the lock.
@@ -83,6 +83,6 @@ impl Lock {
     /// [`Error::NotOwner`] if the session had lost the lock before. Another session may have held
     /// it since. Otherwise as in every call.
     pub async fn release(self) -> Result<(), Error> {
-        self.place.release().await
+        self.held_key.release().await
     }
 }

@@ -12,7 +12,7 @@ use proto::etcdserverpb::{
 use crate::call::send;
 use crate::client::Client;
 use crate::error::Error;
-use crate::incoming::Incoming;
+use crate::incoming::ResponseStream;
 
 impl Client {
     /// The status of a member.
@@ -109,14 +109,14 @@ impl Client {
     pub async fn snapshot(&self) -> Result<Snapshot, Error> {
         let chunks =
             self.with_timeout(None).call(SnapshotRequest {}, send!(maintenance.snapshot)).await?;
-        Ok(Snapshot { chunks: Incoming::new(chunks) })
+        Ok(Snapshot { chunks: ResponseStream::new(chunks) })
     }
 }
 
 /// A copy of a database, chunk by chunk.
 #[derive(Debug)]
 pub struct Snapshot {
-    chunks: Incoming<SnapshotResponse>,
+    chunks: ResponseStream<SnapshotResponse>,
 }
 
 impl Snapshot {
@@ -126,6 +126,6 @@ impl Snapshot {
     ///
     /// When the stream breaks. The chunks received until then are not the whole copy.
     pub async fn next(&mut self) -> Result<Option<SnapshotResponse>, Error> {
-        self.chunks.message().await.map_err(|status| Error::of_status(&status))
+        self.chunks.message().await.map_err(|status| Error::from_status(&status))
     }
 }

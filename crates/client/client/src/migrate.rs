@@ -7,7 +7,7 @@ use proto::migratepb::{
 
 use crate::call::send;
 use crate::client::Client;
-use crate::compat::is_unknown;
+use crate::compat::is_unimplemented;
 use crate::error::Error;
 
 impl Client {
@@ -18,8 +18,8 @@ impl Client {
     /// [`Error::Refused`], or a connection error or timeout, as in every call.
     pub async fn migrate_status(&self) -> Result<StatusResponse, Error> {
         match self.call(StatusRequest::default(), send!(migrate.migrate_status)).await {
-            Err(error) if is_unknown(&error) => self.former_migrate_status().await,
-            answer => answer,
+            Err(error) if is_unimplemented(&error) => self.legacy_migrate_status().await,
+            result => result,
         }
     }
 
@@ -32,8 +32,10 @@ impl Client {
         let mut request = HashRequest::default();
         (request.member_id, request.revision) = (member, revision);
         match self.call(request, send!(migrate.migrate_hash)).await {
-            Err(error) if is_unknown(&error) => self.former_migrate_hash(member, revision).await,
-            answer => answer,
+            Err(error) if is_unimplemented(&error) => {
+                self.legacy_migrate_hash(member, revision).await
+            }
+            result => result,
         }
     }
 
@@ -44,10 +46,10 @@ impl Client {
     /// [`Error::Refused`] with the reasons, or a connection error or timeout, as in every call.
     pub async fn migrate_finish(&self) -> Result<(), Error> {
         match self.call(FinishRequest::default(), send!(migrate.migrate_finish)).await {
-            Err(error) if is_unknown(&error) => {
+            Err(error) if is_unimplemented(&error) => {
                 self.send_migration_action(MigrationAction::Finish, "").await.map(drop)
             }
-            answer => answer.map(drop),
+            result => result.map(drop),
         }
     }
 
@@ -61,8 +63,8 @@ impl Client {
         let mut request = ReopenRequest::default();
         version.clone_into(&mut request.version);
         match self.call(request, send!(migrate.migrate_reopen)).await {
-            Err(error) if is_unknown(&error) => self.former_migrate_reopen(version).await,
-            answer => Ok(answer?.version),
+            Err(error) if is_unimplemented(&error) => self.legacy_migrate_reopen(version).await,
+            result => Ok(result?.version),
         }
     }
 }

@@ -11,22 +11,22 @@ use tls::Connector;
 use tokio::time;
 use tonic::client::Grpc;
 use tonic::transport::Endpoint;
-use urls::Target;
+use urls::EndpointTarget;
 
 use crate::client::Options;
 use crate::connection::MemberConnection;
 use crate::error::Error;
-use crate::liveness::{Liveness, PROBED_AFTER};
-use crate::preface::{Confirming, Sockets};
+use crate::liveness::{LivenessMonitor, PROBE_DELAY};
+use crate::preface::{PrefaceConnector, SocketCounters};
 
 /// How long a member is avoided after its last failure. It is then chosen only if all others have
 /// failed, too. A restart or an election takes about as long.
-const AVOIDED_FOR: Duration = Duration::from_secs(1);
+const FAILURE_COOLDOWN: Duration = Duration::from_secs(1);
 
 /// The shortest interval between two pings on a connection. Servers close connections that send
 /// pings more often than they allow. etcd allows one every 5 s, and Go's gRPC clients send at most
 /// one every 10 s.
-const KEEP_ALIVE_EVERY_MIN: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// Flow-control window of a stream, in bytes: a round trip of 16 ms at 1 Gbit/s.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
@@ -51,21 +51,21 @@ const HEADER_BYTES_MAX: u32 = 16 << 20;
 pub(crate) struct Pool {
     round_robin: Mutex<RoundRobin>,
     /// The caller that the client's own calls begin with. They share its connection.
-    anonymous: Caller,
+    base_caller: Caller,
     /// The rule for its certificate. Pools that are made from this one keep it.
-    pub(crate) common_name: CommonName,
+    pub(crate) common_name: CommonNamePolicy,
 }
 
 /// Whether the client's certificate may have a common name, which members take for its user.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum CommonName {
+pub(crate) enum CommonNamePolicy {
     Allowed,
     Refused,
 }
 
 #[derive(Debug)]
 struct RoundRobin {
-    links: Vec<Arc<Link>>,
+    links: Vec<Arc<PoolMember>>,
     next: usize,
     /// Until when to avoid each member, if it has failed.
     avoided_until: Vec<Option<Instant>>,
@@ -73,25 +73,25 @@ struct RoundRobin {
 
 /// A member of a pool.
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct PoolMember {
     /// Its position in the pool.
-    pub(crate) member: usize,
+    pub(crate) index: usize,
     pub(crate) services: Services,
     /// Its sockets; `None` if it needs none.
-    sockets: Option<Arc<Sockets>>,
+    sockets: Option<Arc<SocketCounters>>,
     /// `None` if the pool has no other member.
-    pub(crate) liveness: Option<Liveness>,
+    pub(crate) liveness: Option<LivenessMonitor>,
 }
 
 /// Completes when a stream should leave its member.
-pub(crate) type Silence = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(crate) type FailoverSignal = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl Pool {
     /// # Errors
     ///
     /// When there is no endpoint, when an endpoint is invalid, or when the TLS files cannot be
     /// used.
-    pub(crate) fn new(options: &Options, common_name: CommonName) -> Result<Self, Error> {
+    pub(crate) fn new(options: &Options, common_name: CommonNamePolicy) -> Result<Self, Error> {
         if options.endpoints.is_empty() {
             return Err(Error::Endpoint {
                 endpoint: String::new(),
@@ -100,8 +100,8 @@ impl Pool {
         }
         let settings = options.tls.clone().unwrap_or_default();
         let connector = match common_name {
-            CommonName::Allowed => Connector::new(&settings, &[b"h2"]),
-            CommonName::Refused => Connector::anonymous(&settings, &[b"h2"]),
+            CommonNamePolicy::Allowed => Connector::new(&settings, &[b"h2"]),
+            CommonNamePolicy::Refused => Connector::anonymous(&settings, &[b"h2"]),
         };
         let connector =
             connector.with_connect_timeout(options.connect_timeout).with_proxy_of_environment();
@@ -113,35 +113,37 @@ impl Pool {
             .endpoints
             .iter()
             .enumerate()
-            .map(|(member, endpoint)| link(member, endpoint, options, &connector).map(Arc::new))
+            .map(|(member, endpoint)| {
+                new_member(member, endpoint, options, &connector).map(Arc::new)
+            })
             .collect::<Result<_, _>>()?;
-        Ok(Self::of(links, common_name))
+        Ok(Self::from_links(links, common_name))
     }
 
     /// A pool whose only member is an implementation of the contract.
-    pub(crate) fn over(services: Services) -> Self {
-        let link = Link { member: 0, services, sockets: None, liveness: None };
-        Self::of(vec![Arc::new(link)], CommonName::Allowed)
+    pub(crate) fn in_process(services: Services) -> Self {
+        let link = PoolMember { index: 0, services, sockets: None, liveness: None };
+        Self::from_links(vec![Arc::new(link)], CommonNamePolicy::Allowed)
     }
 
     /// The same pool, whose calls begin with this caller.
-    pub(crate) fn calling_as(self, anonymous: Caller) -> Self {
-        Self { anonymous, ..self }
+    pub(crate) fn with_base_caller(self, base_caller: Caller) -> Self {
+        Self { base_caller, ..self }
     }
 
     /// A pool of several implementations of the contract.
     #[cfg(test)]
-    pub(crate) fn over_each(members: impl Iterator<Item = Services>) -> Self {
+    pub(crate) fn in_process_members(members: impl Iterator<Item = Services>) -> Self {
         let links = members.enumerate().map(|(member, services)| {
-            let liveness = Some(Liveness::new(services.clone(), Arc::default()));
-            Arc::new(Link { member, services, sockets: None, liveness })
+            let liveness = Some(LivenessMonitor::new(services.clone(), Arc::default()));
+            Arc::new(PoolMember { index: member, services, sockets: None, liveness })
         });
-        Self::of(links.collect(), CommonName::Allowed)
+        Self::from_links(links.collect(), CommonNamePolicy::Allowed)
     }
 
-    fn of(links: Vec<Arc<Link>>, common_name: CommonName) -> Self {
+    fn from_links(links: Vec<Arc<PoolMember>>, common_name: CommonNamePolicy) -> Self {
         let round_robin = RoundRobin { next: 0, avoided_until: vec![None; links.len()], links };
-        Self { round_robin: Mutex::new(round_robin), anonymous: Caller::default(), common_name }
+        Self { round_robin: Mutex::new(round_robin), base_caller: Caller::default(), common_name }
     }
 
     /// Takes the members of another pool instead of its own.
@@ -149,82 +151,82 @@ impl Pool {
         *self.round_robin.lock() = other.round_robin.into_inner();
     }
 
-    pub(crate) fn members(&self) -> usize {
+    pub(crate) fn member_count(&self) -> usize {
         self.round_robin.lock().links.len()
     }
 
     /// A caller without a token, a timeout and requirements.
     pub(crate) fn caller(&self) -> Caller {
-        self.anonymous.clone()
+        self.base_caller.clone()
     }
 
     /// Chooses the next member in turn that is not avoided. If all are avoided, chooses the one
     /// whose last failure is the oldest. Chooses a silent member only if all are silent.
-    pub(crate) fn pick(&self) -> Arc<Link> {
+    pub(crate) fn pick(&self) -> Arc<PoolMember> {
         let now = Instant::now();
         let mut round_robin = self.round_robin.lock();
         let members = round_robin.links.len();
         let first = round_robin.next;
-        let in_turn = (first..first + members).map(|position| position % members);
+        let candidates = (first..first + members).map(|position| position % members);
         // `None` is less than every time, so members that are not avoided come first.
-        let avoided = |member: &usize| {
+        let penalty = |member: &usize| {
             let until = round_robin.avoided_until[*member].filter(|until| *until > now);
-            (round_robin.links[*member].is_silent(), until)
+            (round_robin.links[*member].is_unresponsive(), until)
         };
         // `min_by_key` returns the first of several equal members, so they take turns.
-        let member = in_turn.min_by_key(avoided).expect("a pool has at least one member");
+        let member = candidates.min_by_key(penalty).expect("a pool has at least one member");
         round_robin.next = (member + 1) % members;
         Arc::clone(&round_robin.links[member])
     }
 
     /// The output of `future`, or `None` if the member becomes silent first and another one is not.
-    /// A future that is ready within [`PROBED_AFTER`] costs only a timer.
-    pub(crate) async fn unless_silent<F: Future>(
+    /// A future that is ready within [`PROBE_DELAY`] costs only a timer.
+    pub(crate) async fn unless_unresponsive<F: Future>(
         &self,
-        link: &Link,
+        link: &PoolMember,
         future: F,
     ) -> Option<F::Output> {
-        let silence = async {
-            time::sleep(PROBED_AFTER).await;
-            self.until_silent(link).await;
+        let failover = async {
+            time::sleep(PROBE_DELAY).await;
+            self.wait_for_failover(link).await;
         };
         tokio::select! {
             biased;
             output = future => Some(output),
-            () = silence => None,
+            () = failover => None,
         }
     }
 
     /// Probes the member of a stream from the first poll on, because an idle stream expects no
     /// answer whose absence it could notice.
-    pub(crate) fn silence(self: &Arc<Self>, link: &Arc<Link>) -> Silence {
+    pub(crate) fn failover_signal(self: &Arc<Self>, link: &Arc<PoolMember>) -> FailoverSignal {
         let (pool, link) = (Arc::clone(self), Arc::clone(link));
-        Box::pin(async move { pool.until_silent(&link).await })
+        Box::pin(async move { pool.wait_for_failover(&link).await })
     }
 
     /// Probes a member until it is silent and another one is not.
-    async fn until_silent(&self, link: &Link) {
+    async fn wait_for_failover(&self, link: &PoolMember) {
         match &link.liveness {
-            Some(liveness) => liveness.silence(|| self.has_answering_member()).await,
+            Some(liveness) => liveness.wait_unresponsive(|| self.has_responsive_member()).await,
             None => future::pending().await,
         }
     }
 
-    fn has_answering_member(&self) -> bool {
-        self.round_robin.lock().links.iter().any(|link| !link.is_silent())
+    fn has_responsive_member(&self) -> bool {
+        self.round_robin.lock().links.iter().any(|link| !link.is_unresponsive())
     }
 
     /// Records that a member has answered.
     pub(crate) fn record_success(&self, member: usize) {
-        self.avoid(member, None);
+        self.set_avoided_until(member, None);
     }
 
     /// Records a failure that may not happen at other members.
     pub(crate) fn record_failure(&self, member: usize) {
-        self.avoid(member, Some(Instant::now() + AVOIDED_FOR));
+        self.set_avoided_until(member, Some(Instant::now() + FAILURE_COOLDOWN));
     }
 
-    fn avoid(&self, member: usize, until: Option<Instant>) {
+    fn set_avoided_until(&self, member: usize, until: Option<Instant>) {
         // A call can end after the members were replaced by fewer ones.
         if let Some(avoided) = self.round_robin.lock().avoided_until.get_mut(member) {
             *avoided = until;
@@ -232,31 +234,31 @@ impl Pool {
     }
 }
 
-impl Link {
+impl PoolMember {
     /// Whether a request can have reached the member, and can still be answered.
     pub(crate) fn is_connected(&self) -> bool {
         self.sockets.as_ref().is_none_or(|sockets| sockets.is_any_open())
     }
 
-    fn is_silent(&self) -> bool {
-        self.liveness.as_ref().is_some_and(Liveness::is_silent)
+    fn is_unresponsive(&self) -> bool {
+        self.liveness.as_ref().is_some_and(LivenessMonitor::is_unresponsive)
     }
 }
 
-fn link(
+fn new_member(
     member: usize,
     endpoint: &str,
     options: &Options,
     connector: &Connector,
-) -> Result<Link, Error> {
-    let refuse = |why| Error::Endpoint { endpoint: endpoint.to_owned(), why };
-    let target = Target::parse(endpoint, options.tls.is_some()).map_err(refuse)?;
+) -> Result<PoolMember, Error> {
+    let invalid = |why| Error::Endpoint { endpoint: endpoint.to_owned(), why };
+    let target = EndpointTarget::parse(endpoint, options.tls.is_some()).map_err(invalid)?;
     let connector = match target.socket {
         Some(path) => connector.clone().with_unix_socket(path),
         None => connector.clone(),
     };
     let endpoint = Endpoint::from_shared(target.uri)
-        .map_err(|_| refuse("the host or port is invalid"))?
+        .map_err(|_| invalid("the host or port is invalid"))?
         .http2_keep_alive_interval(keep_alive_interval(options))
         .keep_alive_timeout(options.keep_alive_timeout)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -266,24 +268,25 @@ fn link(
         // A server may answer requests that the client has cancelled. `h2` counts such answers as
         // errors over the whole life of a connection, and closes it after 1,024 of them.
         .http2_max_local_error_reset_streams(None);
-    let sockets = Arc::new(Sockets::default());
+    let sockets = Arc::new(SocketCounters::default());
     let timeout = options.connect_timeout;
-    let confirming = Confirming { connector, timeout, sockets: Arc::clone(&sockets) };
-    let grpc = Grpc::new(endpoint.connect_with_connector_lazy(confirming))
+    let preface_connector = PrefaceConnector { connector, timeout, sockets: Arc::clone(&sockets) };
+    let grpc = Grpc::new(endpoint.connect_with_connector_lazy(preface_connector))
         .max_decoding_message_size(options.receive_bytes_max);
-    let has_others = options.endpoints.len() > 1;
+    let can_fail_over = options.endpoints.len() > 1;
     let services = Services::with_history_of(Arc::new(MemberConnection {
-        has_others,
+        can_fail_over,
         grpc,
         send_bytes_max: options.send_bytes_max,
     }));
-    let liveness = has_others.then(|| Liveness::new(services.clone(), Arc::clone(&sockets)));
-    Ok(Link { member, services, sockets: Some(sockets), liveness })
+    let liveness =
+        can_fail_over.then(|| LivenessMonitor::new(services.clone(), Arc::clone(&sockets)));
+    Ok(PoolMember { index: member, services, sockets: Some(sockets), liveness })
 }
 
 /// How long nothing may arrive on a connection with open requests before the client sends a ping.
 fn keep_alive_interval(options: &Options) -> Duration {
-    options.keep_alive_every.max(KEEP_ALIVE_EVERY_MIN)
+    options.keep_alive_every.max(KEEP_ALIVE_INTERVAL_MIN)
 }
 
 #[cfg(test)]
@@ -295,7 +298,7 @@ mod tests {
 
     /// `etcdctl` has a default of 2 s, but etcd closes connections that send pings so often.
     #[test]
-    fn connections_are_not_tested_more_often_than_servers_allow() {
+    fn keep_alive_pings_are_not_sent_more_often_than_servers_allow() {
         let interval = |seconds| {
             let keep_alive_every = Duration::from_secs(seconds);
             keep_alive_interval(&Options { keep_alive_every, ..Options::new(["a:1"]) }).as_secs()

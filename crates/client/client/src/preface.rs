@@ -24,22 +24,22 @@ use tower_service::Service;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The head of a frame consists of a length of three bytes, a type, flags and a stream's id.
-const HEAD_BYTES: usize = 9;
+const FRAME_HEADER_BYTES: usize = 9;
 const SETTINGS: u8 = 4;
-const EMPTY_SETTINGS: [u8; HEAD_BYTES] = [0, 0, 0, SETTINGS, 0, 0, 0, 0, 0];
-const ACKNOWLEDGEMENT: [u8; HEAD_BYTES] = [0, 0, 0, SETTINGS, 1, 0, 0, 0, 0];
+const EMPTY_SETTINGS: [u8; FRAME_HEADER_BYTES] = [0, 0, 0, SETTINGS, 0, 0, 0, 0, 0];
+const SETTINGS_ACK: [u8; FRAME_HEADER_BYTES] = [0, 0, 0, SETTINGS, 1, 0, 0, 0, 0];
 
 /// Limit of the frames before the acknowledgement. Servers send fewer than a hundred bytes.
 const EARLY_BYTES_MAX: usize = 16 << 10;
 
 /// Counts the connections to one member, and their reads.
 #[derive(Debug, Default)]
-pub(crate) struct Sockets {
+pub(crate) struct SocketCounters {
     open: AtomicUsize,
     reads: AtomicUsize,
 }
 
-impl Sockets {
+impl SocketCounters {
     pub(crate) fn is_any_open(&self) -> bool {
         self.open.load(Ordering::Relaxed) > 0
     }
@@ -52,15 +52,15 @@ impl Sockets {
 
 /// Opens connections whose server has answered.
 #[derive(Clone)]
-pub(crate) struct Confirming {
+pub(crate) struct PrefaceConnector {
     pub(crate) connector: Connector,
     /// How long the server has for its answer.
     pub(crate) timeout: Duration,
-    pub(crate) sockets: Arc<Sockets>,
+    pub(crate) sockets: Arc<SocketCounters>,
 }
 
-impl Service<Uri> for Confirming {
-    type Response = TokioIo<Confirmed>;
+impl Service<Uri> for PrefaceConnector {
+    type Response = TokioIo<ConfirmedStream>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
 
@@ -73,11 +73,16 @@ impl Service<Uri> for Confirming {
         let sockets = Arc::clone(&self.sockets);
         Box::pin(async move {
             let mut stream = connecting.await?.into_inner();
-            let answered = timeout(limit, exchange(&mut stream)).await;
-            match answered.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())) {
-                Ok(early) => {
+            let result = timeout(limit, exchange_settings(&mut stream)).await;
+            match result.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())) {
+                Ok(early_frames) => {
                     sockets.open.fetch_add(1, Ordering::Relaxed);
-                    Ok(TokioIo::new(Confirmed { stream, early, skipped: PREFACE.len(), sockets }))
+                    Ok(TokioIo::new(ConfirmedStream {
+                        stream,
+                        early_frames,
+                        bytes_to_skip: PREFACE.len(),
+                        sockets,
+                    }))
                 }
                 Err(error) => {
                     let why = match error.kind() {
@@ -94,65 +99,65 @@ impl Service<Uri> for Confirming {
 }
 
 /// Sends the preface with empty settings. Returns the frames before their acknowledgement.
-async fn exchange(stream: &mut Box<dyn Stream>) -> io::Result<Bytes> {
+async fn exchange_settings(stream: &mut Box<dyn Stream>) -> io::Result<Bytes> {
     let sent = stream.write_all(&[PREFACE, &EMPTY_SETTINGS].concat()).await;
     // If the server has closed the connection, the error of a read tells its reason.
     let sent = sent.and(stream.flush().await);
-    let mut early = Vec::new();
+    let mut early_frames = Vec::new();
     loop {
-        let mut head = [0; HEAD_BYTES];
-        stream.read_exact(&mut head).await?;
-        if head == ACKNOWLEDGEMENT {
-            return sent.map(|()| early.into());
+        let mut header = [0; FRAME_HEADER_BYTES];
+        stream.read_exact(&mut header).await?;
+        if header == SETTINGS_ACK {
+            return sent.map(|()| early_frames.into());
         }
-        let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
-        let start = early.len() + HEAD_BYTES;
+        let length = u32::from_be_bytes([0, header[0], header[1], header[2]]) as usize;
+        let start = early_frames.len() + FRAME_HEADER_BYTES;
         if start + length > EARLY_BYTES_MAX {
             return Err(io::Error::other("the server does not answer in HTTP/2"));
         }
-        early.extend(head);
-        early.resize(start + length, 0);
-        stream.read_exact(&mut early[start..]).await?;
+        early_frames.extend(header);
+        early_frames.resize(start + length, 0);
+        stream.read_exact(&mut early_frames[start..]).await?;
     }
 }
 
 /// A connection after the exchange. To `hyper`, it looks like a new one.
-pub(crate) struct Confirmed {
+pub(crate) struct ConfirmedStream {
     stream: Box<dyn Stream>,
     /// The frames that were received during the exchange. They are read first.
-    early: Bytes,
+    early_frames: Bytes,
     /// How many bytes of the next writes are dropped, because they repeat the preface.
-    skipped: usize,
-    sockets: Arc<Sockets>,
+    bytes_to_skip: usize,
+    sockets: Arc<SocketCounters>,
 }
 
-impl Drop for Confirmed {
+impl Drop for ConfirmedStream {
     fn drop(&mut self) {
         self.sockets.open.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl AsyncRead for Confirmed {
+impl AsyncRead for ConfirmedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.early.is_empty() {
+        if self.early_frames.is_empty() {
             let read = Pin::new(&mut self.stream).poll_read(context, buffer);
             if read.is_ready() {
                 self.sockets.reads.fetch_add(1, Ordering::Relaxed);
             }
             return read;
         }
-        let length = self.early.len().min(buffer.remaining());
-        buffer.put_slice(&self.early[..length]);
-        self.early.advance(length);
+        let length = self.early_frames.len().min(buffer.remaining());
+        buffer.put_slice(&self.early_frames[..length]);
+        self.early_frames.advance(length);
         Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for Confirmed {
+impl AsyncWrite for ConfirmedStream {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -164,13 +169,13 @@ impl AsyncWrite for Confirmed {
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
+        slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if self.skipped == 0 {
-            return Pin::new(&mut self.stream).poll_write_vectored(context, pieces);
+        if self.bytes_to_skip == 0 {
+            return Pin::new(&mut self.stream).poll_write_vectored(context, slices);
         }
-        let length = self.skipped.min(pieces.iter().map(|piece| piece.len()).sum());
-        self.skipped -= length;
+        let length = self.bytes_to_skip.min(slices.iter().map(|slice| slice.len()).sum());
+        self.bytes_to_skip -= length;
         Poll::Ready(Ok(length))
     }
 

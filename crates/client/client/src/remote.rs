@@ -18,20 +18,20 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::call::{AnswerSlot, Attempt, Deadlines, Failure};
+use crate::call::{AttemptFn, CallDeadlines, CallFailure, ResponseSlot};
 use crate::client::Client;
 use crate::error::Error;
-use crate::liveness::abandoned;
-use crate::pool::{Link, Pool, Silence};
-use crate::rules::{Repeat, Rules, Wait};
-use crate::tokens::{RENEWALS_MAX, Tokens};
+use crate::liveness::abandoned_status;
+use crate::pool::{FailoverSignal, Pool, PoolMember};
+use crate::retry_policy::{RequestPolicy, ResponseTime, RetryPolicy};
+use crate::tokens::{TOKEN_REFRESHES_MAX, TokenCache};
 
 /// A longer timeout of a caller counts as this one, a year. Clocks and gRPC's metadata cannot
 /// express every duration.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// The requests of a stream, until an attempt reads them.
-type Place<Q> = Arc<Mutex<Option<Messages<Q>>>>;
+type RequestSlot<Q> = Arc<Mutex<Option<Messages<Q>>>>;
 
 impl Client {
     /// This client's cluster as an implementation of the contract, for proxies. It uses the
@@ -61,50 +61,54 @@ impl Client {
     /// The same as [`Client::remote`], except that a call connects and makes further attempts only
     /// for this time. A member that it has reached may take the client's whole timeout to answer.
     #[must_use]
-    pub fn remote_retrying_for(&self, retrying: Duration) -> Services {
-        self.remote_with(Some(retrying.min(self.timeout.unwrap_or(TIMEOUT_MAX))), None)
+    pub fn remote_retrying_for(&self, retry_time: Duration) -> Services {
+        self.remote_with(Some(retry_time.min(self.timeout.unwrap_or(TIMEOUT_MAX))), None)
     }
 
-    fn remote_with(&self, retrying: Option<Duration>, tokens: Option<Arc<Tokens>>) -> Services {
+    fn remote_with(
+        &self,
+        retry_time: Option<Duration>,
+        tokens: Option<Arc<TokenCache>>,
+    ) -> Services {
         let pool = Arc::clone(&self.pool);
-        Services::with_history_of(Arc::new(Remote {
+        Services::with_history_of(Arc::new(RemoteCluster {
             pool,
             timeout: self.timeout,
-            retrying,
+            retry_time,
             tokens,
         }))
     }
 }
 
 /// Forwards each call to a member. The parameter `send` of its functions makes one attempt.
-pub(crate) struct Remote {
+pub(crate) struct RemoteCluster {
     pool: Arc<Pool>,
     /// The client's timeout.
     timeout: Option<Duration>,
     /// How long a call makes further attempts. It is not longer than the timeout.
-    retrying: Option<Duration>,
+    retry_time: Option<Duration>,
     /// The tokens for callers that have none.
-    tokens: Option<Arc<Tokens>>,
+    tokens: Option<Arc<TokenCache>>,
 }
 
-impl Remote {
+impl RemoteCluster {
     /// Forwards one request, and returns its answer.
     pub(crate) async fn unary<Q, A, F>(
         &self,
         _method: impl Send,
         caller: &Caller,
         request: Q,
-        send: impl Fn(Arc<Link>, Caller, Q) -> F + Sync,
+        send: impl Fn(Arc<PoolMember>, Caller, Q) -> F + Sync,
     ) -> Result<A, Status>
     where
-        Q: Rules + Clone + Sync,
+        Q: RequestPolicy + Clone + Sync,
         A: Send,
         F: Future<Output = Result<A, Status>> + Send,
     {
-        let answer = AnswerSlot::new();
-        let attempt = |link, caller| answer.filled_by(send(link, caller, request.clone()));
-        self.forward(caller, request.repeat(), request.wait(), &attempt).await?;
-        Ok(answer.take())
+        let slot = ResponseSlot::new();
+        let attempt = |link, caller| slot.capture(send(link, caller, request.clone()));
+        self.forward(caller, request.retry_policy(), request.response_time(), &attempt).await?;
+        Ok(slot.take())
     }
 
     /// Forwards one request, and opens the stream of its answers.
@@ -113,19 +117,24 @@ impl Remote {
         method: Method,
         caller: &Caller,
         request: Q,
-        send: impl Fn(Arc<Link>, Caller, Q) -> F + Sync,
+        send: impl Fn(Arc<PoolMember>, Caller, Q) -> F + Sync,
     ) -> Result<Messages<A>, Status>
     where
-        Q: Rules + Clone + Sync,
+        Q: RequestPolicy + Clone + Sync,
         A: 'static,
         F: Future<Output = Result<Messages<A>, Status>> + Send,
     {
         // etcd opens this stream when the election has a leader. Its request is also that of the
         // call `Leader`, whose wait is short.
-        let wait = if method == Method::ElectionObserve { Wait::Unlimited } else { request.wait() };
+        let response_time = if method == Method::ElectionObserve {
+            ResponseTime::Unlimited
+        } else {
+            request.response_time()
+        };
         let attempt = |link, caller| send(link, caller, request.clone());
-        let (link, answers) = self.open(caller, request.repeat(), wait, attempt).await?;
-        Ok(passed_on(Arc::clone(&self.pool), link.member, answers))
+        let (link, responses) =
+            self.open(caller, request.retry_policy(), response_time, attempt).await?;
+        Ok(relay_responses(Arc::clone(&self.pool), link.index, responses))
     }
 
     /// Opens a stream in both directions. Other members are tried until one reads the requests.
@@ -134,7 +143,7 @@ impl Remote {
         _method: Method,
         caller: &Caller,
         requests: Messages<Q>,
-        send: impl Fn(Arc<Link>, Caller, Messages<Q>) -> F + Sync,
+        send: impl Fn(Arc<PoolMember>, Caller, Messages<Q>) -> F + Sync,
     ) -> Result<Messages<A>, Status>
     where
         Q: Send + 'static,
@@ -143,97 +152,105 @@ impl Remote {
     {
         let unread = Mutex::new(Arc::new(Mutex::new(Some(requests))));
         let (unread, send) = (&unread, &send);
-        let attempt = move |link: Arc<Link>, caller: Caller| {
-            offer(unread, move |requests| send(link, caller, requests))
+        let attempt = move |link: Arc<PoolMember>, caller: Caller| {
+            try_open_duplex(unread, move |requests| send(link, caller, requests))
         };
-        let (link, answers) = self.open(caller, Repeat::Always, Wait::Short, attempt).await?;
-        let answers = until_silence(answers, self.pool.silence(&link));
-        Ok(passed_on(Arc::clone(&self.pool), link.member, answers))
+        let (link, responses) =
+            self.open(caller, RetryPolicy::Idempotent, ResponseTime::Short, attempt).await?;
+        let responses = until_failover(responses, self.pool.failover_signal(&link));
+        Ok(relay_responses(Arc::clone(&self.pool), link.index, responses))
     }
 
     async fn open<A, F>(
         &self,
         caller: &Caller,
-        repeat: Repeat,
-        wait: Wait,
-        attempt: impl Fn(Arc<Link>, Caller) -> F + Sync,
-    ) -> Result<(Arc<Link>, Messages<A>), Status>
+        policy: RetryPolicy,
+        response_time: ResponseTime,
+        attempt: impl Fn(Arc<PoolMember>, Caller) -> F + Sync,
+    ) -> Result<(Arc<PoolMember>, Messages<A>), Status>
     where
         A: 'static,
         F: Future<Output = Result<Messages<A>, Status>> + Send,
     {
-        let (has_timeout, opened) = (caller.timeout.is_some(), AnswerSlot::new());
-        let attempt = |link: Arc<Link>, mut caller: Caller| {
+        let (has_timeout, opened) = (caller.timeout.is_some(), ResponseSlot::new());
+        let attempt = |link: Arc<PoolMember>, mut caller: Caller| {
             // A member applies a timeout to the whole stream. The client's is only for the opening.
             if !has_timeout {
                 caller.timeout = None;
             }
             let opening = attempt(Arc::clone(&link), caller);
-            opened.filled_by(opening.map_ok(|answers| (link, answers)))
+            opened.capture(opening.map_ok(|responses| (link, responses)))
         };
-        self.forward(caller, repeat, wait, &attempt).await?;
+        self.forward(caller, policy, response_time, &attempt).await?;
         Ok(opened.take())
     }
 
     async fn forward(
         &self,
         caller: &Caller,
-        repeat: Repeat,
-        wait: Wait,
-        attempt: Attempt<'_>,
+        policy: RetryPolicy,
+        response_time: ResponseTime,
+        attempt: AttemptFn<'_>,
     ) -> Result<(), Status> {
         let now = Instant::now();
-        let of_caller = caller.timeout.map(|timeout| now + timeout.min(TIMEOUT_MAX));
-        let of_client = self.timeout.map(|timeout| now + timeout);
-        let deadlines = Deadlines {
-            attempts: of_caller.into_iter().chain(self.retrying.map(|time| now + time)).min(),
-            answer: match wait {
-                Wait::Short => of_caller.or(of_client),
-                Wait::Unlimited => of_caller,
+        let caller_deadline = caller.timeout.map(|timeout| now + timeout.min(TIMEOUT_MAX));
+        let client_deadline = self.timeout.map(|timeout| now + timeout);
+        let deadlines = CallDeadlines {
+            attempts: caller_deadline
+                .into_iter()
+                .chain(self.retry_time.map(|time| now + time))
+                .min(),
+            response: match response_time {
+                ResponseTime::Short => caller_deadline.or(client_deadline),
+                ResponseTime::Unlimited => caller_deadline,
             },
         };
         let outcome = match self.tokens.as_deref().filter(|_| caller.token.is_none()) {
-            None => self.pool.call(deadlines, repeat, caller, attempt).await,
+            None => self.pool.call(deadlines, policy, caller, attempt).await,
             // Boxed, so that the futures of a proxy's calls stay small.
             Some(tokens) => {
-                Box::pin(self.as_user(tokens, deadlines, repeat, caller, attempt)).await
+                Box::pin(self.call_as_user(tokens, deadlines, policy, caller, attempt)).await
             }
         };
         outcome.map_err(|failure| match failure {
-            Failure::Final { status, .. } | Failure::Pausing { status } => for_caller(&status),
-            Failure::Unanswered { .. } if of_caller.is_some_and(|end| end <= Instant::now()) => {
+            CallFailure::Final { status, .. } | CallFailure::TimedOutInBackoff { status } => {
+                status_for_caller(&status)
+            }
+            CallFailure::TimedOutInAttempt { .. }
+                if caller_deadline.is_some_and(|end| end <= Instant::now()) =>
+            {
                 deadline_exceeded()
             }
-            Failure::Unanswered { previous } => unanswered(previous.as_ref()),
+            CallFailure::TimedOutInAttempt { previous } => timeout_status(previous.as_ref()),
         })
     }
 
     /// Makes a call with the client's token, and again with a new one if a member rejects it.
-    async fn as_user(
+    async fn call_as_user(
         &self,
-        tokens: &Tokens,
-        deadlines: Deadlines,
-        repeat: Repeat,
+        tokens: &TokenCache,
+        deadlines: CallDeadlines,
+        policy: RetryPolicy,
         caller: &Caller,
-        attempt: Attempt<'_>,
-    ) -> Result<(), Failure> {
-        let (mut caller, mut renewals) = (caller.clone(), 0);
+        attempt: AttemptFn<'_>,
+    ) -> Result<(), CallFailure> {
+        let (mut caller, mut refreshes) = (caller.clone(), 0);
         loop {
             let token = tokens.get(deadlines.attempts).await.map_err(|error| {
                 let status = match error {
                     Error::Refused { code, message, .. } => Status::new(code, message),
                     error => Status::unavailable(format!("the login failed: {error}")),
                 };
-                Failure::Final { status, previous: None }
+                CallFailure::Final { status, previous: None }
             })?;
             token.add_to(&mut caller);
-            match self.pool.call(deadlines, repeat, &caller, attempt).await {
-                Err(Failure::Final { status, .. })
-                    if renewals < RENEWALS_MAX
-                        && tokens.allows_retry(&Error::of_status(&status)) =>
+            match self.pool.call(deadlines, policy, &caller, attempt).await {
+                Err(CallFailure::Final { status, .. })
+                    if refreshes < TOKEN_REFRESHES_MAX
+                        && tokens.allows_retry(&Error::from_status(&status)) =>
                 {
-                    tokens.forget(&token);
-                    renewals += 1;
+                    tokens.invalidate(&token);
+                    refreshes += 1;
                 }
                 outcome => return outcome,
             }
@@ -247,8 +264,8 @@ impl Remote {
 /// The stream counts as open when its requests are first read, which happens only on an established
 /// connection. This function does not wait for the response headers: etcd sends them with its first
 /// answer, and a caller may send its first request only after the stream is open.
-async fn offer<Q, A, F>(
-    unread: &Mutex<Place<Q>>,
+async fn try_open_duplex<Q, A, F>(
+    unread: &Mutex<RequestSlot<Q>>,
     send: impl FnOnce(Messages<Q>) -> F,
 ) -> Result<Messages<A>, Status>
 where
@@ -256,22 +273,22 @@ where
     A: Send + 'static,
     F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
 {
-    let Some(offered) = withdraw(unread) else {
+    let Some(offered) = reclaim_requests(unread) else {
         // A silent member's connection has read the requests just when its attempt was dropped.
-        return Ok(stream::iter([Err(abandoned())]).boxed());
+        return Ok(stream::iter([Err(abandoned_status())]).boxed());
     };
-    let (taken, taking) = oneshot::channel();
-    let mut opening = Box::pin(send(taken_when_read(offered, taken)));
+    let (taken_sender, taken_receiver) = oneshot::channel();
+    let mut opening = Box::pin(send(take_on_first_poll(offered, taken_sender)));
     let opened = tokio::select! {
         biased;
         opened = &mut opening => Some(opened),
-        Ok(()) = taking => None,
+        Ok(()) = taken_receiver => None,
     };
     match opened {
         None => Ok(opening.try_flatten_stream().boxed()),
-        Some(Ok(answers)) => Ok(answers),
+        Some(Ok(responses)) => Ok(responses),
         Some(Err(status)) => {
-            if withdraw(unread).is_none() {
+            if reclaim_requests(unread).is_none() {
                 // Another member would miss the requests that this one has read.
                 return Ok(stream::iter([Err(status)]).boxed());
             }
@@ -282,38 +299,38 @@ where
 
 /// Moves the requests to a new place, so that an earlier attempt cannot take them later. Returns
 /// that place, or `None` if they have been taken.
-fn withdraw<Q>(unread: &Mutex<Place<Q>>) -> Option<Place<Q>> {
-    let mut place = unread.lock();
-    let requests = place.lock().take()?;
+fn reclaim_requests<Q>(unread: &Mutex<RequestSlot<Q>>) -> Option<RequestSlot<Q>> {
+    let mut slot = unread.lock();
+    let requests = slot.lock().take()?;
     let fresh = Arc::new(Mutex::new(Some(requests)));
-    *place = Arc::clone(&fresh);
+    *slot = Arc::clone(&fresh);
     Some(fresh)
 }
 
 /// A stream that takes the offered requests when it is first read, and reports that.
-fn taken_when_read<Q: Send + 'static>(
-    offered: Place<Q>,
-    taken: oneshot::Sender<()>,
+fn take_on_first_poll<Q: Send + 'static>(
+    offered: RequestSlot<Q>,
+    taken_sender: oneshot::Sender<()>,
 ) -> Messages<Q> {
     let take = future::lazy(move |_| {
         let requests = offered.lock().take();
         // Sending fails if the attempt has ended, and then nothing waits for the report.
-        taken.send(()).unwrap_or_default();
+        taken_sender.send(()).unwrap_or_default();
         stream::iter(requests).flatten()
     });
     stream::once(take).flatten().boxed()
 }
 
 /// The answers of a member, and an error if it becomes silent.
-fn until_silence<A: 'static>(answers: Messages<A>, silence: Silence) -> Messages<A> {
-    let mut open = Some((answers, silence));
+fn until_failover<A: 'static>(responses: Messages<A>, failover: FailoverSignal) -> Messages<A> {
+    let mut open = Some((responses, failover));
     Box::pin(stream::poll_fn(move |context| {
-        let Some((answers, silence)) = &mut open else { return Poll::Ready(None) };
-        let next = match answers.poll_next_unpin(context) {
+        let Some((responses, failover)) = &mut open else { return Poll::Ready(None) };
+        let next = match responses.poll_next_unpin(context) {
             Poll::Ready(next) => next,
             Poll::Pending => {
-                ready!(silence.as_mut().poll(context));
-                Some(Err(abandoned()))
+                ready!(failover.as_mut().poll(context));
+                Some(Err(abandoned_status()))
             }
         };
         if !matches!(next, Some(Ok(_))) {
@@ -324,21 +341,25 @@ fn until_silence<A: 'static>(answers: Messages<A>, silence: Silence) -> Messages
 }
 
 /// The answers of a member, with the statuses that a caller gets.
-fn passed_on<A: 'static>(pool: Arc<Pool>, member: usize, answers: Messages<A>) -> Messages<A> {
-    Box::pin(answers.map(move |answer| {
-        answer.map_err(|status| {
+fn relay_responses<A: 'static>(
+    pool: Arc<Pool>,
+    member: usize,
+    responses: Messages<A>,
+) -> Messages<A> {
+    Box::pin(responses.map(move |response| {
+        response.map_err(|status| {
             // The caller's next stream goes to another member.
-            if Repeat::Always.allows(&Error::of_status(&status)) {
+            if RetryPolicy::Idempotent.allows(&Error::from_status(&status)) {
                 pool.record_failure(member);
             }
-            for_caller(&status)
+            status_for_caller(&status)
         })
     }))
 }
 
 /// A member's status without its response headers, or the status for a failure of the connection.
-fn for_caller(status: &Status) -> Status {
-    match Error::of_status(status) {
+fn status_for_caller(status: &Status) -> Status {
+    match Error::from_status(status) {
         Error::Connect { message } => {
             Status::unavailable(format!("the cluster is unreachable: {message}"))
         }
@@ -359,9 +380,9 @@ fn deadline_exceeded() -> Status {
 
 /// The status for an attempt without an answer. It must differ from that of the previous attempt,
 /// which may tell the caller that its write was not executed.
-fn unanswered(previous: Option<&Status>) -> Status {
+fn timeout_status(previous: Option<&Status>) -> Status {
     let text = "the cluster is unreachable or too slow: no member answered within the timeout";
-    match previous.map(for_caller) {
+    match previous.map(status_for_caller) {
         Some(previous) => Status::unavailable(format!("{text} (before: {})", previous.message())),
         None => Status::unavailable(text),
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use locks::{Keyspace, Ownership, Unfinished};
+use locks::{Keyspace, Ownership, PendingLockRequests};
 use parking_lot::Mutex;
 use proto::etcdserverpb::{
     RangeRequest, RangeResponse, TxnRequest, TxnResponse, WatchCreateRequest, WatchResponse,
@@ -35,16 +35,16 @@ use crate::watch::{Watch, Watcher};
 /// # }
 /// ```
 #[derive(Clone, Debug)]
-pub struct Session(Arc<Shared>);
+pub struct Session(Arc<SessionState>);
 
 #[derive(Debug)]
-struct Shared {
+struct SessionState {
     client: Client,
     lease: i64,
     keeper: Keeper,
     /// The turns of the calls of this session, by the name of the lock or election. The cluster
     /// cannot distinguish these calls, because they use the same lease.
-    turns: Mutex<BTreeMap<Bytes, Weak<sync::Mutex<()>>>>,
+    local_locks: Mutex<BTreeMap<Bytes, Weak<sync::Mutex<()>>>>,
 }
 
 impl Client {
@@ -57,8 +57,8 @@ impl Client {
     pub async fn session(&self, ttl_s: i64) -> Result<Session, Error> {
         let lease = self.grant(ttl_s, 0).await?.id;
         let keeper = self.keep_alive(lease).await?;
-        let turns = Mutex::default();
-        Ok(Session(Arc::new(Shared { client: self.clone(), lease, keeper, turns })))
+        let local_locks = Mutex::default();
+        Ok(Session(Arc::new(SessionState { client: self.clone(), lease, keeper, local_locks })))
     }
 }
 
@@ -87,14 +87,14 @@ impl Session {
     }
 
     /// The turns of the calls of this session for the lock or the election with this name.
-    pub(crate) fn turns(&self, name: &[u8]) -> Arc<sync::Mutex<()>> {
-        let mut turns = self.0.turns.lock();
-        if let Some(turns) = turns.get(name).and_then(Weak::upgrade) {
-            return turns;
+    pub(crate) fn local_lock(&self, name: &[u8]) -> Arc<sync::Mutex<()>> {
+        let mut local_locks = self.0.local_locks.lock();
+        if let Some(local_locks) = local_locks.get(name).and_then(Weak::upgrade) {
+            return local_locks;
         }
-        turns.retain(|_, turns| turns.strong_count() > 0);
+        local_locks.retain(|_, local_locks| local_locks.strong_count() > 0);
         let new = Arc::default();
-        turns.insert(Bytes::copy_from_slice(name), Arc::downgrade(&new));
+        local_locks.insert(Bytes::copy_from_slice(name), Arc::downgrade(&new));
         new
     }
 }
@@ -112,9 +112,9 @@ impl HeldKey {
     pub(crate) fn new(
         session: &Session,
         ownership: Ownership,
-        turn: sync::OwnedMutexGuard<()>,
+        permit: sync::OwnedMutexGuard<()>,
     ) -> Self {
-        Self { session: session.clone(), held: Some((ownership, turn)) }
+        Self { session: session.clone(), held: Some((ownership, permit)) }
     }
 
     pub(crate) fn session(&self) -> &Session {
@@ -133,7 +133,7 @@ impl HeldKey {
 
     /// Deletes the key. If the caller drops the future, the deletion continues in the background.
     pub(crate) async fn release(mut self) -> Result<(), Error> {
-        let (ownership, _turn) = self.held.take().expect("a place is released once");
+        let (ownership, _permit) = self.held.take().expect("a place is released once");
         locks::unlock(self.session.client(), &ownership).await?;
         Ok(())
     }
@@ -141,13 +141,13 @@ impl HeldKey {
 
 impl Drop for HeldKey {
     fn drop(&mut self) {
-        if let Some((ownership, turn)) = self.held.take() {
+        if let Some((ownership, permit)) = self.held.take() {
             let client = self.session.client().clone();
             self.session.client().spawn(async move {
                 // If this fails, the key is deleted when the lease expires.
                 drop(locks::unlock(&client, &ownership).await);
                 // The next call of this session must not use the key that was to be deleted.
-                drop(turn);
+                drop(permit);
             });
         }
     }
@@ -191,7 +191,7 @@ impl Keyspace for Client {
         drop(self.runtime.spawn(work));
     }
 
-    fn unfinished(&self) -> &Unfinished {
-        &self.unfinished
+    fn pending_requests(&self) -> &PendingLockRequests {
+        &self.lock_requests
     }
 }

@@ -13,7 +13,7 @@ use tonic::Status;
 
 use crate::call::send;
 use crate::connection::MemberConnection;
-use crate::remote::Remote;
+use crate::remote::RemoteCluster;
 
 /// Implements each service for both types. A row has their function for this kind of call, the
 /// [`Method`], and the function of the trait with its messages. If the answer is not what a member
@@ -35,7 +35,7 @@ macro_rules! calls {
         }
 
         #[async_trait]
-        impl $service for Remote {
+        impl $service for RemoteCluster {
             $(async fn $function(&self, caller: &Caller, request: $request)
                 -> Result<$answer, Status>
             {
@@ -49,7 +49,7 @@ calls! {
     Method;
     kv: Kv {
         unary KvRange range(pb::RangeRequest) -> pb::RangeResponse;
-        unary KvRange range_spliced(pb::RangeRequest) -> SplicedRange => whole_range;
+        unary KvRange range_spliced(pb::RangeRequest) -> SplicedRange => to_spliced_range;
         streaming KvRangeStream range_stream(pb::RangeRequest) -> Messages<pb::RangeStreamResponse>;
         streaming KvRangeStream range_stream_spliced(pb::RangeRequest)
             -> Messages<spliced::RangeStreamResponse>;
@@ -65,7 +65,7 @@ calls! {
     watch: Watch {
         duplex WatchWatch watch(Messages<pb::WatchRequest>) -> Messages<pb::WatchResponse>;
         duplex WatchWatch watch_spliced(Messages<pb::WatchRequest>)
-            -> Messages<WatchPiece> => whole_responses;
+            -> Messages<WatchPiece> => to_spliced_watch;
     }
     lease: Lease {
         unary LeaseLeaseGrant lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
@@ -200,10 +200,10 @@ calls! {
     }
 }
 
-fn whole_range(response: spliced::RangeResponse) -> SplicedRange {
+fn to_spliced_range(response: spliced::RangeResponse) -> SplicedRange {
     response.into()
 }
 
-fn whole_responses(responses: Messages<spliced::WatchResponse>) -> Messages<WatchPiece> {
+fn to_spliced_watch(responses: Messages<spliced::WatchResponse>) -> Messages<WatchPiece> {
     Box::pin(responses.map_ok(WatchPiece::from))
 }

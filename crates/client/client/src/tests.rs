@@ -1,15 +1,15 @@
-mod silence;
+mod frozen_members;
 
 use std::time::Duration;
 
 use tonic::{Code, Status};
 
-use crate::call::Pauses;
-use crate::rules::{Repeat, Rules};
+use crate::call::RetryBackoff;
+use crate::retry_policy::{RequestPolicy, RetryPolicy};
 use crate::{Delete, Error, Get, Keys, Options, Order, Put, Reason, SortBy, Txn, prefix_end};
 
 #[test]
-fn the_end_of_a_prefix_is_the_first_key_behind_it() {
+fn prefix_end_is_the_first_key_after_the_prefix() {
     assert_eq!(prefix_end(b"a"), "b");
     assert_eq!(prefix_end(b"a\xff"), "b");
     assert_eq!(prefix_end(b"a\xfe\xff\xff"), &b"a\xff"[..]);
@@ -33,7 +33,7 @@ fn ascending_order_by_key_is_not_requested() {
 #[test]
 fn a_transaction_is_a_read_if_both_branches_only_read() {
     let read = || Txn::new().then([Get::new("a").into()]).otherwise([Get::new("b").into()]);
-    let only_reads = |txn: Txn| txn.0.repeat() == Repeat::Always;
+    let only_reads = |txn: Txn| txn.0.retry_policy() == RetryPolicy::Idempotent;
     assert!(only_reads(Txn::new()));
     assert!(only_reads(read()));
     assert!(only_reads(read().then([read().into()])));
@@ -42,7 +42,7 @@ fn a_transaction_is_a_read_if_both_branches_only_read() {
 }
 
 #[test]
-fn every_reason_is_known_by_its_message_alone() {
+fn every_reason_is_identified_by_its_message_alone() {
     for &reason in Reason::KNOWN {
         let message = reason.message().expect("a known reason has a message");
         assert_eq!(Reason::of(message), reason);
@@ -53,8 +53,8 @@ fn every_reason_is_known_by_its_message_alone() {
 }
 
 #[test]
-fn errors_read_as_those_of_etcds_own_clients() {
-    let text = |code, message: &str| Error::of_status(&Status::new(code, message)).to_string();
+fn error_messages_match_those_of_etcd_clients() {
+    let text = |code, message: &str| Error::from_status(&Status::new(code, message)).to_string();
     assert_eq!(
         text(Code::InvalidArgument, "etcdserver: key is not provided"),
         "etcdserver: key is not provided"
@@ -76,8 +76,8 @@ fn errors_read_as_those_of_etcds_own_clients() {
 
 /// The complete table: after which errors reads and writes are sent again.
 #[test]
-fn a_write_is_repeated_only_if_nothing_was_done() {
-    let refused = |code, message: &str| Error::of_status(&Status::new(code, message));
+fn a_write_is_retried_only_if_it_had_no_effect() {
+    let refused = |code, message: &str| Error::from_status(&Status::new(code, message));
     let message = || "broken".to_owned();
     let table = [
         (Error::Connect { message: message() }, true, true),
@@ -105,26 +105,30 @@ fn a_write_is_repeated_only_if_nothing_was_done() {
         (refused(Code::Internal, "anything"), false, false),
     ];
     for (error, read, write) in table {
-        assert_eq!(Repeat::Always.allows(&error), read, "{error:?}");
-        assert_eq!(Repeat::IfUndone.allows(&error), write, "{error:?}");
+        assert_eq!(RetryPolicy::Idempotent.allows(&error), read, "{error:?}");
+        assert_eq!(RetryPolicy::AtMostOnce.allows(&error), write, "{error:?}");
     }
 }
 
 #[test]
-fn all_members_are_asked_before_there_is_a_pause() {
-    let mut pauses = Pauses::new(3);
-    let rounds: Vec<[Duration; 3]> =
-        (0..8).map(|_| [pauses.next(), pauses.next(), pauses.next()]).collect();
-    let mut most = Duration::from_millis(25);
+fn all_members_are_tried_before_backing_off() {
+    let mut backoff = RetryBackoff::new(3);
+    let rounds: Vec<[Duration; 3]> = (0..8)
+        .map(|_| [backoff.next_delay(), backoff.next_delay(), backoff.next_delay()])
+        .collect();
+    let mut max_delay = Duration::from_millis(25);
     for round in rounds {
         assert_eq!(round[..2], [Duration::ZERO; 2]);
-        assert!(round[2] >= most / 2 && round[2] <= most, "{round:?}, at most {most:?}");
-        most = (most * 2).min(Duration::from_secs(1));
+        assert!(
+            round[2] >= max_delay / 2 && round[2] <= max_delay,
+            "{round:?}, at most {max_delay:?}"
+        );
+        max_delay = (max_delay * 2).min(Duration::from_secs(1));
     }
 }
 
 #[tokio::test]
-async fn endpoints_that_cannot_be_spoken_to_are_refused_at_once() {
+async fn invalid_endpoints_are_rejected_when_the_client_is_created() {
     let why = |endpoint: &str| match crate::Client::new(Options::new([endpoint])) {
         Err(Error::Endpoint { why, .. }) => why,
         other => panic!("{endpoint}: {other:?}"),
@@ -149,7 +153,7 @@ async fn endpoints_that_cannot_be_spoken_to_are_refused_at_once() {
 }
 
 #[tokio::test]
-async fn files_that_cannot_be_used_are_refused_at_once() {
+async fn unusable_tls_files_are_rejected_when_the_client_is_created() {
     let tls = tls::Settings { trusted: Some("/nowhere/ca.pem".into()), ..tls::Settings::default() };
     let options = Options { tls: Some(tls), ..Options::new(["127.0.0.1:2379"]) };
     let error = crate::Client::new(options).expect_err("there is no such file").to_string();

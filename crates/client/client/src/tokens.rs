@@ -16,20 +16,20 @@ use services::Caller;
 use tokio::sync;
 use tokio::time::Instant;
 
-use crate::call::{AnswerSlot, Deadlines, before};
+use crate::call::{CallDeadlines, ResponseSlot, with_deadline};
 use crate::connection::token_metadata;
 use crate::error::Error;
-use crate::pool::{Link, Pool};
-use crate::rules::Rules;
+use crate::pool::{Pool, PoolMember};
+use crate::retry_policy::RequestPolicy;
 
 /// How often in a row a request is sent again with a new token. One new token is usually enough. If
 /// other clients change users or roles at the same time, it can be outdated, too.
-pub(crate) const RENEWALS_MAX: usize = 3;
+pub(crate) const TOKEN_REFRESHES_MAX: usize = 3;
 
 /// How long an authentication may take for a request that has no timeout. All requests wait for the
 /// same authentication, so a member that does not answer must not stop it for ever. Members need
 /// about 0.1 s to check a password, or some seconds if its hash is very strong.
-const AUTHENTICATION_MAX: Duration = Duration::from_secs(10);
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// By what the members recognize the user of a client.
 #[derive(Clone, Eq, PartialEq)]
@@ -58,14 +58,14 @@ impl fmt::Debug for Credentials {
 
 /// What a client adds to its requests so that members recognize its user.
 #[derive(Clone, Default)]
-pub(crate) struct Token {
+pub(crate) struct ClientToken {
     /// Differs for each token that a client gets.
-    number: u64,
+    serial: u64,
     /// None if the client has no credentials, or if the cluster does not use authentication.
     value: Option<Arc<str>>,
 }
 
-impl Token {
+impl ClientToken {
     fn new(text: &str) -> Result<Self, Error> {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         if token_metadata(text).is_none() {
@@ -74,7 +74,7 @@ impl Token {
             });
         }
         let value = (!text.is_empty()).then(|| Arc::from(text));
-        Ok(Self { number: NEXT.fetch_add(1, Ordering::Relaxed), value })
+        Ok(Self { serial: NEXT.fetch_add(1, Ordering::Relaxed), value })
     }
 
     /// Gives the token to the caller of a request.
@@ -84,36 +84,36 @@ impl Token {
 }
 
 /// Gets and keeps the token of a client.
-pub(crate) struct Tokens {
+pub(crate) struct TokenCache {
     pool: Arc<Pool>,
-    source: Source,
+    source: TokenSource,
 }
 
-enum Source {
+enum TokenSource {
     /// The client has no credentials. Members may recognize it by its certificate.
-    Nothing,
-    Fixed(Token),
-    User(User),
+    Anonymous,
+    Fixed(ClientToken),
+    Password(PasswordLogin),
 }
 
-struct User {
+struct PasswordLogin {
     name: String,
     password: String,
     /// None until the client needs a token, and after a member has rejected the last one.
-    current: Mutex<Option<Token>>,
+    current: Mutex<Option<ClientToken>>,
     /// Held during an authentication, so that concurrent calls share one.
     authenticating: sync::Mutex<()>,
 }
 
-impl Tokens {
+impl TokenCache {
     /// # Errors
     ///
     /// When a given token contains characters that requests cannot contain.
     pub(crate) fn new(pool: &Arc<Pool>, credentials: Option<&Credentials>) -> Result<Self, Error> {
         let source = match credentials {
-            None => Source::Nothing,
-            Some(Credentials::Token(token)) => Source::Fixed(Token::new(token)?),
-            Some(Credentials::User { name, password }) => Source::User(User {
+            None => TokenSource::Anonymous,
+            Some(Credentials::Token(token)) => TokenSource::Fixed(ClientToken::new(token)?),
+            Some(Credentials::User { name, password }) => TokenSource::Password(PasswordLogin {
                 name: name.clone(),
                 password: password.clone(),
                 current: Mutex::new(None),
@@ -124,45 +124,49 @@ impl Tokens {
     }
 
     /// Takes the current token of another client with the same credentials.
-    pub(crate) fn adopt(&self, other: &Self) {
-        if let (Source::User(own), Source::User(other)) = (&self.source, &other.source) {
+    pub(crate) fn copy_from(&self, other: &Self) {
+        if let (TokenSource::Password(own), TokenSource::Password(other)) =
+            (&self.source, &other.source)
+        {
             let token = other.current().clone();
             *own.current() = token;
         }
     }
 
     /// The token for the next request. Authenticates the user if there is none.
-    pub(crate) async fn get(&self, deadline: Option<Instant>) -> Result<Token, Error> {
+    pub(crate) async fn get(&self, deadline: Option<Instant>) -> Result<ClientToken, Error> {
         let user = match &self.source {
-            Source::Nothing => return Ok(Token::default()),
-            Source::Fixed(token) => return Ok(token.clone()),
-            Source::User(user) => user,
+            TokenSource::Anonymous => return Ok(ClientToken::default()),
+            TokenSource::Fixed(token) => return Ok(token.clone()),
+            TokenSource::Password(user) => user,
         };
         if let Some(token) = user.current().clone() {
             return Ok(token);
         }
-        let late = || Error::Deadline { last: None };
-        let turn = before(deadline, user.authenticating.lock()).await.ok_or_else(late)?;
+        let timed_out = || Error::Deadline { last: None };
+        let guard =
+            with_deadline(deadline, user.authenticating.lock()).await.ok_or_else(timed_out)?;
         // Another call may have authenticated the user meanwhile.
         if let Some(token) = user.current().clone() {
             return Ok(token);
         }
-        let end = deadline.unwrap_or_else(|| Instant::now() + AUTHENTICATION_MAX);
-        let token = match authenticate(&self.pool, Some(end), &user.name, &user.password).await {
-            Ok(response) => Token::new(&response.token)?,
-            Err(error) if error.reason() == Reason::AuthNotEnabled => Token::new("")?,
-            Err(error) => return Err(error),
-        };
+        let auth_deadline = deadline.unwrap_or_else(|| Instant::now() + AUTHENTICATION_TIMEOUT);
+        let token =
+            match authenticate(&self.pool, Some(auth_deadline), &user.name, &user.password).await {
+                Ok(response) => ClientToken::new(&response.token)?,
+                Err(error) if error.reason() == Reason::AuthNotEnabled => ClientToken::new("")?,
+                Err(error) => return Err(error),
+            };
         *user.current() = Some(token.clone());
-        drop(turn);
+        drop(guard);
         Ok(token)
     }
 
     /// Forgets a token, so that the next request gets a new one. Does nothing if there is a newer
     /// one already.
-    pub(crate) fn forget(&self, token: &Token) {
-        if let Source::User(user) = &self.source {
-            user.current().take_if(|current| current.number == token.number);
+    pub(crate) fn invalidate(&self, token: &ClientToken) {
+        if let TokenSource::Password(user) = &self.source {
+            user.current().take_if(|current| current.serial == token.serial);
         }
     }
 
@@ -172,24 +176,24 @@ impl Tokens {
         match (&self.source, error.reason()) {
             // The member recognized the user by a certificate, and users or roles changed before it
             // executed the request.
-            (Source::Nothing, Reason::AuthOldRevision) => true,
-            (Source::User(_), reason) => matches!(
+            (TokenSource::Anonymous, Reason::AuthOldRevision) => true,
+            (TokenSource::Password(_), reason) => matches!(
                 reason,
                 Reason::AuthOldRevision | Reason::InvalidAuthToken | Reason::UserEmpty
             ),
-            (Source::Nothing | Source::Fixed(_), _) => false,
+            (TokenSource::Anonymous | TokenSource::Fixed(_), _) => false,
         }
     }
 }
 
-impl fmt::Debug for Tokens {
+impl fmt::Debug for TokenCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tokens").finish_non_exhaustive()
     }
 }
 
-impl User {
-    fn current(&self) -> MutexGuard<'_, Option<Token>> {
+impl PasswordLogin {
+    fn current(&self) -> MutexGuard<'_, Option<ClientToken>> {
         self.current.lock()
     }
 }
@@ -202,12 +206,12 @@ pub(crate) async fn authenticate(
     password: &str,
 ) -> Result<AuthenticateResponse, Error> {
     let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
-    let answer = AnswerSlot::new();
-    let attempt = |link: Arc<Link>, caller: Caller| {
+    let slot = ResponseSlot::new();
+    let attempt = |link: Arc<PoolMember>, caller: Caller| {
         let request = request.clone();
-        answer.filled_by(async move { link.services.auth.authenticate(&caller, request).await })
+        slot.capture(async move { link.services.auth.authenticate(&caller, request).await })
     };
     let caller = pool.caller();
-    pool.call(Deadlines::both(deadline), request.repeat(), &caller, &attempt).await?;
-    Ok(answer.take())
+    pool.call(CallDeadlines::single(deadline), request.retry_policy(), &caller, &attempt).await?;
+    Ok(slot.take())
 }

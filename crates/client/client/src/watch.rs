@@ -13,10 +13,10 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::keys::Keys;
 use crate::pool::Pool;
-use crate::tokens::Tokens;
+use crate::tokens::TokenCache;
 
 pub use fragments::Fragments;
-use session::{Command, Registration};
+use session::{WatchCommand, WatchRegistration};
 
 /// Limit of unread responses of a watcher. If a watcher exceeds it, the client cancels the watch at
 /// the member. When the watcher has read half of its responses, the client creates the watch again
@@ -73,7 +73,7 @@ pub struct Watcher {
     id: u64,
     created_revision: i64,
     responses: mpsc::Receiver<Result<WatchResponse, Error>>,
-    commands: mpsc::UnboundedSender<Command>,
+    commands: mpsc::UnboundedSender<WatchCommand>,
 }
 
 impl Watcher {
@@ -94,28 +94,28 @@ impl Watcher {
 impl Drop for Watcher {
     fn drop(&mut self) {
         // If the session has ended, the watch has ended, too.
-        drop(self.commands.send(Command::End(self.id)));
+        drop(self.commands.send(WatchCommand::Cancel(self.id)));
     }
 }
 
 /// The watch streams of a client: one for watches that require a leader, and one for the others,
 /// because the requirement applies to a whole stream. Each is opened for its first watch.
 #[derive(Debug)]
-pub(crate) struct Sessions {
+pub(crate) struct WatchSessions {
     pool: Arc<Pool>,
-    tokens: Arc<Tokens>,
+    tokens: Arc<TokenCache>,
     /// These channels are unbounded. Each watcher sends only its registration, its end, and a
     /// message when it has caught up. The session handles commands without waiting.
-    commands: [OnceLock<mpsc::UnboundedSender<Command>>; 2],
+    commands: [OnceLock<mpsc::UnboundedSender<WatchCommand>>; 2],
 }
 
-impl Sessions {
-    pub(crate) fn new(pool: &Arc<Pool>, tokens: &Arc<Tokens>) -> Self {
+impl WatchSessions {
+    pub(crate) fn new(pool: &Arc<Pool>, tokens: &Arc<TokenCache>) -> Self {
         let (pool, tokens) = (Arc::clone(pool), Arc::clone(tokens));
         Self { pool, tokens, commands: [OnceLock::new(), OnceLock::new()] }
     }
 
-    fn get(&self, require_leader: bool) -> &mpsc::UnboundedSender<Command> {
+    fn get_or_spawn(&self, require_leader: bool) -> &mpsc::UnboundedSender<WatchCommand> {
         self.commands[usize::from(require_leader)]
             .get_or_init(|| session::spawn(&self.pool, &self.tokens, require_leader))
     }
@@ -129,19 +129,19 @@ impl Client {
     ///
     /// When a member rejects the watch.
     pub async fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
-        let commands = self.sessions.get(self.require_leader).clone();
+        let commands = self.watch_sessions.get_or_spawn(self.require_leader).clone();
         let (sender, responses) = mpsc::channel(UNREAD_MAX);
         let (created, creation) = oneshot::channel();
-        let id = session::fresh_id();
-        let registration = Registration { id, request: watch.0, responses: sender, created };
+        let id = session::next_watcher_id();
+        let registration = WatchRegistration { id, request: watch.0, responses: sender, created };
         // The watcher exists before the member answers. If the caller drops this future, the
         // watcher is dropped too and ends the watch.
         let mut watcher = Watcher { id, created_revision: 0, responses, commands };
-        let gone = || Error::Transport {
+        let shut_down = || Error::Transport {
             message: "the Tokio runtime of this client has shut down".to_owned(),
         };
-        watcher.commands.send(Command::Begin(registration)).map_err(|_| gone())?;
-        watcher.created_revision = creation.await.map_err(|_| gone())??;
+        watcher.commands.send(WatchCommand::Create(registration)).map_err(|_| shut_down())?;
+        watcher.created_revision = creation.await.map_err(|_| shut_down())??;
         Ok(watcher)
     }
 
@@ -150,8 +150,9 @@ impl Client {
     /// behind.
     pub fn request_progress(&self) {
         // Without a session, there are no watchers, and no stream is opened.
-        if let Some(commands) = self.sessions.commands[usize::from(self.require_leader)].get() {
-            drop(commands.send(Command::Progress));
+        if let Some(commands) = self.watch_sessions.commands[usize::from(self.require_leader)].get()
+        {
+            drop(commands.send(WatchCommand::RequestProgress));
         }
     }
 }

@@ -2,20 +2,20 @@
 //! does, and runs it.
 
 use crate::complete;
-use crate::failure::{Exit, Failure, write_out};
-use crate::flags::{Flag, FlagError, FlagType, Parsed};
+use crate::failure::{CliFailure, ExitKind, write_stdout};
+use crate::flags::{Flag, FlagError, FlagType, ParsedArgs};
 use crate::help;
 
 #[cfg(test)]
 mod tests;
 
 /// A command. Its function takes a `C`, which is made from the parsed arguments.
-pub struct Command<C: 'static> {
+pub struct CliCommand<C: 'static> {
     /// The name of the command.
     pub name: &'static str,
     /// This beginning of the name, and each shorter one, means this command although other names
     /// begin with it. That keeps abbreviations valid when a command is added.
-    pub short: &'static str,
+    pub abbreviation: &'static str,
     /// Like `short`, but shorter beginnings stay ambiguous.
     pub alias: Option<&'static str>,
     /// The arguments that the command takes, as its help shows them.
@@ -28,42 +28,46 @@ pub struct Command<C: 'static> {
     /// The flags of this command alone.
     pub flags: &'static [Flag],
     /// The flags of this command and of all its subcommands.
-    pub shared: &'static [Flag],
+    pub persistent_flags: &'static [Flag],
     /// What happens when the command is called.
-    pub does: CommandAction<C>,
+    pub action: CommandAction<C>,
 }
 
 /// Groups of commands, each with its heading in the help.
-pub type Groups<C> = &'static [(&'static str, &'static [Command<C>])];
+pub type CommandGroups<C> = &'static [(&'static str, &'static [CliCommand<C>])];
 
 /// The function of a command.
-pub type Run<C> = fn(&C) -> Result<(), Failure>;
+pub type CommandFn<C> = fn(&C) -> Result<(), CliFailure>;
 
 /// What happens when a command is called.
 pub enum CommandAction<C: 'static> {
     /// The command only has subcommands. Called without one, it prints its help.
-    Group(Groups<C>),
+    Group(CommandGroups<C>),
     /// The command prints the help of the command that its arguments name.
     Help,
     /// The command calls this function.
-    Run(Run<C>),
+    Run(CommandFn<C>),
 }
 
-impl<C> Command<C> {
+impl<C> CliCommand<C> {
     /// A command that calls a function. It has no flags until [`Self::flags()`] adds them.
     #[must_use]
     pub const fn new(
         name: &'static str,
         arguments: &'static str,
         about: &'static str,
-        run: Run<C>,
+        run: CommandFn<C>,
     ) -> Self {
         Self { arguments, ..Self::with_action(name, about, CommandAction::Run(run)) }
     }
 
     /// A command that only has subcommands.
     #[must_use]
-    pub const fn group(name: &'static str, about: &'static str, children: Groups<C>) -> Self {
+    pub const fn group(
+        name: &'static str,
+        about: &'static str,
+        children: CommandGroups<C>,
+    ) -> Self {
         Self::with_action(name, about, CommandAction::Group(children))
     }
 
@@ -74,24 +78,28 @@ impl<C> Command<C> {
         Self { arguments: "[command]", ..Self::with_action("help", about, CommandAction::Help) }
     }
 
-    const fn with_action(name: &'static str, about: &'static str, does: CommandAction<C>) -> Self {
+    const fn with_action(
+        name: &'static str,
+        about: &'static str,
+        action: CommandAction<C>,
+    ) -> Self {
         Self {
             name,
             arguments: "",
             about,
             examples: &[],
             flags: &[],
-            shared: &[],
-            short: "",
+            persistent_flags: &[],
+            abbreviation: "",
             alias: None,
-            does,
+            action,
         }
     }
 
     /// Reserves an abbreviation.
     #[must_use]
-    pub const fn short(mut self, short: &'static str) -> Self {
-        self.short = short;
+    pub const fn abbreviation(mut self, abbreviation: &'static str) -> Self {
+        self.abbreviation = abbreviation;
         self
     }
 
@@ -118,14 +126,14 @@ impl<C> Command<C> {
 
     /// Sets the flags of this command and of all its subcommands.
     #[must_use]
-    pub const fn shared(mut self, shared: &'static [Flag]) -> Self {
-        self.shared = shared;
+    pub const fn persistent_flags(mut self, persistent_flags: &'static [Flag]) -> Self {
+        self.persistent_flags = persistent_flags;
         self
     }
 
     /// The subcommands of all groups.
     pub(crate) fn children(&self) -> impl Iterator<Item = &'static Self> {
-        let groups: Groups<C> = match self.does {
+        let groups: CommandGroups<C> = match self.action {
             CommandAction::Group(groups) => groups,
             CommandAction::Help | CommandAction::Run(_) => &[],
         };
@@ -134,31 +142,33 @@ impl<C> Command<C> {
 
     /// The subcommand with this name, or else the only one whose name has this prefix.
     fn child(&self, name: &[u8]) -> Option<&'static Self> {
-        let is_short = |child: &Self| !name.is_empty() && child.short.as_bytes().starts_with(name);
-        let is_meant = |child: &&Self| {
+        let is_abbreviation =
+            |child: &Self| !name.is_empty() && child.abbreviation.as_bytes().starts_with(name);
+        let is_match = |child: &&Self| {
             child.name.as_bytes() == name
                 || child.alias.map(str::as_bytes) == Some(name)
-                || is_short(child)
+                || is_abbreviation(child)
         };
-        if let Some(child) = self.children().find(is_meant) {
+        if let Some(child) = self.children().find(is_match) {
             return Some(child);
         }
         // etcd's programs also accept the beginning of a name if no other name begins in the same
         // way.
-        let mut alike = self.children().filter(|child| child.name.as_bytes().starts_with(name));
-        let child = alike.next()?;
-        alike.next().is_none().then_some(child)
+        let mut candidates =
+            self.children().filter(|child| child.name.as_bytes().starts_with(name));
+        let child = candidates.next()?;
+        candidates.next().is_none().then_some(child)
     }
 }
 
 /// A command and the commands that contain it, outermost first.
-pub type Path<C> = Vec<&'static Command<C>>;
+pub type CommandPath<C> = Vec<&'static CliCommand<C>>;
 
 /// The flags that the last command of a path accepts: its own flags, and the shared flags of every
 /// command of the path.
-pub(crate) fn flags_of<C>(path: &Path<C>) -> impl Iterator<Item = &'static Flag> {
+pub(crate) fn accepted_flags<C>(path: &CommandPath<C>) -> impl Iterator<Item = &'static Flag> {
     let own = path.last().map_or(&[][..], |command| command.flags);
-    own.iter().chain(path.iter().flat_map(|command| command.shared))
+    own.iter().chain(path.iter().flat_map(|command| command.persistent_flags))
 }
 
 /// Finds the command that the arguments name, reads its flags and runs it.
@@ -166,14 +176,14 @@ pub(crate) fn flags_of<C>(path: &Path<C>) -> impl Iterator<Item = &'static Flag>
 /// # Errors
 ///
 /// If the command is unknown, if its flags are invalid, or if the command fails.
-pub fn run<C: From<Parsed>>(
-    root: &'static Command<C>,
+pub fn run<C: From<ParsedArgs>>(
+    root: &'static CliCommand<C>,
     arguments: &[Vec<u8>],
-) -> Result<(), Failure> {
+) -> Result<(), CliFailure> {
     if let [first, words @ ..] = arguments
-        && first == complete::ASKED
+        && first == complete::COMPLETE_COMMAND
     {
-        return write_out(complete::candidates(root, words).as_bytes());
+        return write_stdout(complete::candidates(root, words).as_bytes());
     }
     let (path, rest) = find(root, arguments);
     let command = path.last().expect("a path has at least the root command");
@@ -181,39 +191,42 @@ pub fn run<C: From<Parsed>>(
     if path.len() == 1
         && let Some(unknown) = first_argument(&path, &rest)
     {
-        return Err(Failure::new(Exit::Error, unknown_command(root, &rest[unknown])));
+        return Err(CliFailure::new(ExitKind::Error, unknown_command(root, &rest[unknown])));
     }
-    let flags = match read_flags(&path, &rest) {
+    let flags = match parse_flags(&path, &rest) {
         Ok(flags) => flags,
         Err(FlagError::Help) => {
-            return write_out(help::help(&path).as_bytes());
+            return write_stdout(help::help(&path).as_bytes());
         }
-        Err(error) => return Err(Failure::flags(error, help::usage(&path))),
+        Err(error) => return Err(CliFailure::bad_flags(error, help::usage(&path))),
     };
-    match command.does {
-        CommandAction::Group(_) => write_out(help::help(&path).as_bytes()),
-        CommandAction::Help => help_with(root, &flags.arguments),
+    match command.action {
+        CommandAction::Group(_) => write_stdout(help::help(&path).as_bytes()),
+        CommandAction::Help => run_help_command(root, &flags.arguments),
         CommandAction::Run(run) => run(&C::from(flags)),
     }
 }
 
 /// The flags of the command that [`run`] would call; `None` if it would print a help or a mistake.
 #[must_use]
-pub fn parse<C>(root: &'static Command<C>, arguments: &[Vec<u8>]) -> Option<Parsed> {
+pub fn parse<C>(root: &'static CliCommand<C>, arguments: &[Vec<u8>]) -> Option<ParsedArgs> {
     let (path, rest) = find(root, arguments);
-    let CommandAction::Run(_) = path.last()?.does else { return None };
-    read_flags(&path, &rest).ok()
+    let CommandAction::Run(_) = path.last()?.action else { return None };
+    parse_flags(&path, &rest).ok()
 }
 
-fn read_flags<C>(path: &Path<C>, arguments: &[Vec<u8>]) -> Result<Parsed, FlagError> {
-    let mut flags = Parsed::new(flags_of(path)).read(arguments)?;
+fn parse_flags<C>(path: &CommandPath<C>, arguments: &[Vec<u8>]) -> Result<ParsedArgs, FlagError> {
+    let mut flags = ParsedArgs::new(accepted_flags(path)).parse(arguments)?;
     flags.command = path[1..].iter().map(|command| command.name).collect();
     Ok(flags)
 }
 
 /// Follows the arguments from the root to a subcommand. Returns the path to it and the arguments
 /// that remain for it.
-pub(crate) fn find<C>(root: &'static Command<C>, arguments: &[Vec<u8>]) -> (Path<C>, Vec<Vec<u8>>) {
+pub(crate) fn find<C>(
+    root: &'static CliCommand<C>,
+    arguments: &[Vec<u8>],
+) -> (CommandPath<C>, Vec<Vec<u8>>) {
     let mut path = vec![root];
     let mut rest = arguments.to_vec();
     while let Some(position) = first_argument(&path, &rest) {
@@ -227,15 +240,16 @@ pub(crate) fn find<C>(root: &'static Command<C>, arguments: &[Vec<u8>]) -> (Path
 
 /// The position of the first argument that is neither a flag nor the value of a flag. As in
 /// `cobra`, an unknown flag is assumed to take the next argument as its value.
-pub(crate) fn first_argument<C>(path: &Path<C>, arguments: &[Vec<u8>]) -> Option<usize> {
+pub(crate) fn first_argument<C>(path: &CommandPath<C>, arguments: &[Vec<u8>]) -> Option<usize> {
     let takes_value = |argument: &[u8]| match argument {
         [b'-', b'-', name @ ..] if !name.contains(&b'=') => {
-            !flags_of(path).any(|flag| flag.kind == FlagType::Bool && flag.name.as_bytes() == name)
+            !accepted_flags(path)
+                .any(|flag| flag.kind == FlagType::Bool && flag.name.as_bytes() == name)
                 && name != b"help"
         }
         [b'-', letter] => {
             let letter = Some(char::from(*letter));
-            !flags_of(path).any(|flag| flag.kind == FlagType::Bool && flag.short == letter)
+            !accepted_flags(path).any(|flag| flag.kind == FlagType::Bool && flag.short == letter)
                 && letter != Some('h')
         }
         _ => false,
@@ -253,17 +267,17 @@ pub(crate) fn first_argument<C>(path: &Path<C>, arguments: &[Vec<u8>]) -> Option
     None
 }
 
-fn unknown_command<C>(root: &Command<C>, name: &[u8]) -> String {
+fn unknown_command<C>(root: &CliCommand<C>, name: &[u8]) -> String {
     let name = String::from_utf8_lossy(name);
     let mut text = format!("unknown command \"{name}\" for \"{}\"\n", root.name);
-    let near: Vec<&str> = root
+    let suggestions: Vec<&str> = root
         .children()
         .map(|child| child.name)
-        .filter(|child| distance(&name, child) <= 2 || child.starts_with(&*name))
+        .filter(|child| edit_distance(&name, child) <= 2 || child.starts_with(&*name))
         .collect();
-    if !near.is_empty() {
+    if !suggestions.is_empty() {
         text.push_str("\nDid you mean this?\n");
-        near.iter().for_each(|name| text.push_str(&format!("\t{name}\n")));
+        suggestions.iter().for_each(|name| text.push_str(&format!("\t{name}\n")));
         text.push('\n');
     }
     text.push_str(&format!("Run '{} --help' for usage.", root.name));
@@ -271,16 +285,16 @@ fn unknown_command<C>(root: &Command<C>, name: &[u8]) -> String {
 }
 
 /// The Levenshtein distance of two words.
-fn distance(a: &str, b: &str) -> usize {
+fn edit_distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, letter) in a.chars().enumerate() {
         let mut diagonal = row[0];
         row[0] = i + 1;
         for j in 0..b.len() {
-            let changed = diagonal + usize::from(letter != b[j]);
+            let substitution = diagonal + usize::from(letter != b[j]);
             diagonal = row[j + 1];
-            row[j + 1] = changed.min(row[j] + 1).min(row[j + 1] + 1);
+            row[j + 1] = substitution.min(row[j] + 1).min(row[j + 1] + 1);
         }
     }
     row[b.len()]
@@ -288,7 +302,7 @@ fn distance(a: &str, b: &str) -> usize {
 
 /// Prints the help of the command that the words name. An unknown command is no failure, because
 /// etcd's programs exit with 0 in this case too.
-fn help_with<C>(root: &'static Command<C>, words: &[Vec<u8>]) -> Result<(), Failure> {
+fn run_help_command<C>(root: &'static CliCommand<C>, words: &[Vec<u8>]) -> Result<(), CliFailure> {
     let (path, rest) = find(root, words);
     if path.len() == 1 && !rest.is_empty() {
         let words: Vec<_> = words.iter().map(|word| String::from_utf8_lossy(word)).collect();
@@ -296,6 +310,6 @@ fn help_with<C>(root: &'static Command<C>, words: &[Vec<u8>]) -> Result<(), Fail
         eprintln!("{}", help::usage(&path));
         Ok(())
     } else {
-        write_out(help::help(&path).as_bytes())
+        write_stdout(help::help(&path).as_bytes())
     }
 }

@@ -4,13 +4,13 @@
 //! were typed so far, and the program prints the candidates. So the candidates always match the
 //! installed program.
 
-use crate::command::{Command, Run, find, first_argument, flags_of};
-use crate::failure::Failure;
+use crate::command::{CliCommand, CommandFn, accepted_flags, find, first_argument};
+use crate::failure::CliFailure;
 
 /// The first argument with which the scripts call the program. The words that were typed follow it.
 /// The last of them, which is to be completed, is prefixed with an equals sign, because some shells
 /// drop empty arguments.
-pub const ASKED: &[u8] = b"__complete";
+pub const COMPLETE_COMMAND: &[u8] = b"__complete";
 
 /// Bash splits `COMP_WORDS` at `=` and `:`, so the script splits the line itself. The dot keeps an
 /// empty last word.
@@ -50,9 +50,9 @@ if [ "$funcstack[1]" = _NAME ]; then _NAME "$@"; else compdef _NAME NAME; fi
 
 /// The command `completion`, whose function prints a [`script`].
 #[must_use]
-pub const fn command<C>(run: Run<C>) -> Command<C> {
+pub const fn command<C>(run: CommandFn<C>) -> CliCommand<C> {
     let about = "Prints a completion script for a shell.";
-    Command::new("completion", "<bash|fish|powershell|zsh>", about, run)
+    CliCommand::new("completion", "<bash|fish|powershell|zsh>", about, run)
 }
 
 /// The completion script of this program for a shell. The only argument names the shell.
@@ -60,46 +60,49 @@ pub const fn command<C>(run: Run<C>) -> Command<C> {
 /// # Errors
 ///
 /// If there is not exactly one argument, or if it names an unknown shell.
-pub fn script(program: &str, arguments: &[Vec<u8>]) -> Result<String, Failure> {
+pub fn script(binary: &str, arguments: &[Vec<u8>]) -> Result<String, CliFailure> {
     let script = match arguments {
         [shell] => match shell.as_slice() {
             b"bash" => BASH,
             b"fish" => FISH,
             b"powershell" => POWERSHELL,
             b"zsh" => ZSH,
-            _ => return Err(unknown(program)),
+            _ => return Err(unknown_shell(binary)),
         },
-        _ => return Err(unknown(program)),
+        _ => return Err(unknown_shell(binary)),
     };
-    Ok(script.replace("NAME", program))
+    Ok(script.replace("NAME", binary))
 }
 
-fn unknown(program: &str) -> Failure {
-    Failure::arguments(format!(
-        "{program} completion needs the name of a shell: bash, fish, powershell or zsh"
+fn unknown_shell(binary: &str) -> CliFailure {
+    CliFailure::bad_arguments(format!(
+        "{binary} completion needs the name of a shell: bash, fish, powershell or zsh"
     ))
 }
 
 /// The candidates for the last word, one per line: flags if it begins with a dash, and subcommands
 /// if not.
-pub(crate) fn candidates<C>(root: &'static Command<C>, words: &[Vec<u8>]) -> String {
+pub(crate) fn candidates<C>(root: &'static CliCommand<C>, words: &[Vec<u8>]) -> String {
     let Some(([b'=', word @ ..], before)) =
         words.split_last().map(|(word, before)| (word.as_slice(), before))
     else {
         return String::new();
     };
     let (path, rest) = find(root, before);
-    let mut found: Vec<String> = if word.starts_with(b"-") {
-        flags_of(&path).map(|flag| format!("--{}", flag.name)).chain(["--help".into()]).collect()
+    let mut matches: Vec<String> = if word.starts_with(b"-") {
+        accepted_flags(&path)
+            .map(|flag| format!("--{}", flag.name))
+            .chain(["--help".into()])
+            .collect()
     } else if first_argument(&path, &rest).is_none() {
         let children = path.last().into_iter().flat_map(|command| command.children());
         children.map(|command| command.name.to_owned()).collect()
     } else {
         Vec::new()
     };
-    found.retain(|name| name.as_bytes().starts_with(word));
-    found.sort();
-    found.into_iter().map(|name| name + "\n").collect()
+    matches.retain(|name| name.as_bytes().starts_with(word));
+    matches.sort();
+    matches.into_iter().map(|name| name + "\n").collect()
 }
 
 #[cfg(test)]

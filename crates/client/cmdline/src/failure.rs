@@ -7,7 +7,7 @@ use crate::flags::FlagError;
 
 /// The exit codes of etcd's programs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Exit {
+pub enum ExitKind {
     /// Every failure without a code of its own, such as a request that a member rejects.
     Error = 1,
     /// The client cannot be created, or leases cannot be listed, read or renewed.
@@ -28,30 +28,36 @@ pub enum Exit {
 
 /// Why a command failed, and what the program prints before it exits.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Failure {
+pub struct CliFailure {
     /// The exit code.
-    pub exit: Exit,
+    pub exit: ExitKind,
     /// The error message; none if the command has already printed it.
     pub message: Option<String>,
     /// Log lines to print first, where etcd's program writes to its log.
-    pub logged: Option<String>,
+    pub log_lines: Option<String>,
     /// The usage text of the command, if its flags were wrong.
     pub usage: Option<String>,
     /// The long name of the flag that the command does not have, if that is the reason.
     pub unknown_flag: Option<String>,
 }
 
-impl Failure {
+impl CliFailure {
     /// A failure with an error message.
     #[must_use]
-    pub fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: Some(message.into()), logged: None, usage: None, unknown_flag: None }
+    pub fn new(exit: ExitKind, message: impl Into<String>) -> Self {
+        Self {
+            exit,
+            message: Some(message.into()),
+            log_lines: None,
+            usage: None,
+            unknown_flag: None,
+        }
     }
 
     /// A failure to parse the flags of the command with this usage text.
     #[must_use]
-    pub fn flags(error: FlagError, usage: String) -> Self {
-        let failure = Self { usage: Some(usage), ..Self::new(Exit::Error, error.to_string()) };
+    pub fn bad_flags(error: FlagError, usage: String) -> Self {
+        let failure = Self { usage: Some(usage), ..Self::new(ExitKind::Error, error.to_string()) };
         match error {
             FlagError::Unknown(name) => Self { unknown_flag: Some(name), ..failure },
             _ => failure,
@@ -60,37 +66,37 @@ impl Failure {
 
     /// A failure whose error message has already been printed.
     #[must_use]
-    pub fn silent(exit: Exit) -> Self {
-        Self { exit, message: None, logged: None, usage: None, unknown_flag: None }
+    pub fn silent(exit: ExitKind) -> Self {
+        Self { exit, message: None, log_lines: None, usage: None, unknown_flag: None }
     }
 
     /// A failure that prints log lines and no error message.
     #[must_use]
-    pub fn logged(exit: Exit, lines: String) -> Self {
-        Self { exit, message: None, logged: Some(lines), usage: None, unknown_flag: None }
+    pub fn log_lines(exit: ExitKind, lines: String) -> Self {
+        Self { exit, message: None, log_lines: Some(lines), usage: None, unknown_flag: None }
     }
 
-    /// A failure with the exit code [`Exit::BadArguments`].
+    /// A failure with the exit code [`ExitKind::BadArguments`].
     #[must_use]
-    pub fn arguments(message: impl Into<String>) -> Self {
-        Self::new(Exit::BadArguments, message)
+    pub fn bad_arguments(message: impl Into<String>) -> Self {
+        Self::new(ExitKind::BadArguments, message)
     }
 
-    /// A failure with the exit code [`Exit::BadFeature`].
+    /// A failure with the exit code [`ExitKind::BadFeature`].
     #[must_use]
-    pub fn feature(message: impl Into<String>) -> Self {
-        Self::new(Exit::BadFeature, message)
+    pub fn bad_feature(message: impl Into<String>) -> Self {
+        Self::new(ExitKind::BadFeature, message)
     }
 
-    /// A failure with the exit code [`Exit::InvalidInput`].
+    /// A failure with the exit code [`ExitKind::InvalidInput`].
     #[must_use]
-    pub fn input(message: impl Into<String>) -> Self {
-        Self::new(Exit::InvalidInput, message)
+    pub fn invalid_input(message: impl Into<String>) -> Self {
+        Self::new(ExitKind::InvalidInput, message)
     }
 
     /// Prints the failure to standard error, and returns the exit code of the program.
     pub fn report(self) -> ExitCode {
-        if let Some(lines) = &self.logged {
+        if let Some(lines) = &self.log_lines {
             eprintln!("{lines}");
         }
         if let Some(message) = &self.message {
@@ -103,9 +109,9 @@ impl Failure {
     }
 }
 
-impl<E: std::error::Error> From<E> for Failure {
+impl<E: std::error::Error> From<E> for CliFailure {
     fn from(error: E) -> Self {
-        Self::new(Exit::Error, error.to_string())
+        Self::new(ExitKind::Error, error.to_string())
     }
 }
 
@@ -115,10 +121,10 @@ impl<E: std::error::Error> From<E> for Failure {
 ///
 /// If standard output cannot be written. The failure has no message, because the usual reason is a
 /// pipe that the reader has closed on purpose.
-pub fn write_out(bytes: &[u8]) -> Result<(), Failure> {
+pub fn write_stdout(bytes: &[u8]) -> Result<(), CliFailure> {
     let mut out = std::io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| match error.kind() {
-        std::io::ErrorKind::BrokenPipe => Failure::silent(Exit::BrokenPipe),
-        _ => Failure::silent(Exit::Io),
+        std::io::ErrorKind::BrokenPipe => CliFailure::silent(ExitKind::BrokenPipe),
+        _ => CliFailure::silent(ExitKind::Io),
     })
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{fmt, mem};
 
-use go::{Base, format_duration, parse_bool, parse_duration, parse_int};
+use go::{NumberBase, format_duration, parse_bool, parse_duration, parse_int};
 
 #[cfg(test)]
 mod tests;
@@ -76,30 +76,30 @@ impl Flag {
         self
     }
 
-    fn read(&self, text: &str) -> Result<Value, InvalidValue> {
+    fn parse_value(&self, text: &str) -> Result<FlagValue, InvalidValue> {
         Ok(match self.kind {
-            FlagType::Bool => Value::Bool(parse_bool(text)?),
-            FlagType::Duration => Value::Duration(parse_duration(text)?),
-            FlagType::Period => Value::Duration(go::parse_period(text)?),
-            FlagType::Int => Value::Int(parse_int(text, Base::AsWritten)?),
-            FlagType::String => Value::String(text.to_owned()),
-            FlagType::Strings => Value::Strings(split_list(text)),
+            FlagType::Bool => FlagValue::Bool(parse_bool(text)?),
+            FlagType::Duration => FlagValue::Duration(parse_duration(text)?),
+            FlagType::Period => FlagValue::Duration(go::parse_period(text)?),
+            FlagType::Int => FlagValue::Int(parse_int(text, NumberBase::FromPrefix)?),
+            FlagType::String => FlagValue::String(text.to_owned()),
+            FlagType::Strings => FlagValue::Strings(split_list(text)),
         })
     }
 
-    fn default_value(&self) -> Value {
+    fn default_value(&self) -> FlagValue {
         let text = match (self.default, self.kind) {
             ("", FlagType::Bool) => "false",
             ("", FlagType::Duration | FlagType::Int | FlagType::Period) => "0",
             (text, _) => text,
         };
-        self.read(text).expect("the default of a flag is valid for its kind")
+        self.parse_value(text).expect("the default of a flag is valid for its kind")
     }
 }
 
 /// The value of a flag.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Value {
+pub enum FlagValue {
     /// Of [`FlagType::Bool`].
     Bool(bool),
     /// Of [`FlagType::Duration`].
@@ -112,7 +112,7 @@ pub enum Value {
     Strings(Vec<String>),
 }
 
-impl fmt::Display for Value {
+impl fmt::Display for FlagValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Bool(value) => write!(f, "{value}"),
@@ -135,37 +135,42 @@ pub enum FlagError {
     Unknown(String),
     /// A flag is invalid, for this reason.
     #[error("{0}")]
-    Wrong(String),
+    Invalid(String),
 }
 
 /// The flags and arguments with which a command was called.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Parsed {
-    flags: BTreeMap<&'static str, Setting>,
+pub struct ParsedArgs {
+    flags: BTreeMap<&'static str, FlagState>,
     /// The names that lead from the program to the command, such as `user` and `get`. Only the
     /// table of commands sets them.
     pub command: Vec<&'static str>,
     /// The arguments that are not flags.
     pub arguments: Vec<Vec<u8>>,
     /// How many of these arguments stand before `--`; none if there is no `--`.
-    pub dash: Option<usize>,
+    pub dash_position: Option<usize>,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
-struct Setting {
+struct FlagState {
     flag: &'static Flag,
-    value: Value,
-    given: bool,
+    value: FlagValue,
+    is_set: bool,
 }
 
-impl Parsed {
+impl ParsedArgs {
     /// Every flag at its default value, and no arguments.
     pub fn new(flags: impl IntoIterator<Item = &'static Flag>) -> Self {
         let settings = flags.into_iter().map(|flag| {
-            let setting = Setting { flag, value: flag.default_value(), given: false };
+            let setting = FlagState { flag, value: flag.default_value(), is_set: false };
             (flag.name, setting)
         });
-        Self { flags: settings.collect(), command: Vec::new(), arguments: Vec::new(), dash: None }
+        Self {
+            flags: settings.collect(),
+            command: Vec::new(),
+            arguments: Vec::new(),
+            dash_position: None,
+        }
     }
 
     /// Reads flags and arguments.
@@ -173,31 +178,31 @@ impl Parsed {
     /// # Errors
     ///
     /// If the arguments ask for help, or if a flag is unknown or has an invalid value.
-    pub fn read(mut self, arguments: &[Vec<u8>]) -> Result<Self, FlagError> {
+    pub fn parse(mut self, arguments: &[Vec<u8>]) -> Result<Self, FlagError> {
         let mut rest = arguments.iter();
         while let Some(argument) = rest.next() {
             if argument == b"--" {
-                self.dash = Some(self.arguments.len());
+                self.dash_position = Some(self.arguments.len());
                 self.arguments.extend(rest.cloned());
                 break;
             }
             match argument.as_slice() {
-                [b'-', b'-', long @ ..] => self.read_long(long, &mut rest)?,
-                [b'-', short @ ..] if !short.is_empty() => self.read_short(short, &mut rest)?,
+                [b'-', b'-', long @ ..] => self.parse_long(long, &mut rest)?,
+                [b'-', short @ ..] if !short.is_empty() => self.parse_short(short, &mut rest)?,
                 _ => self.arguments.push(argument.clone()),
             }
         }
         Ok(self)
     }
 
-    fn read_long<'a>(
+    fn parse_long<'a>(
         &mut self,
         long: &[u8],
         rest: &mut impl Iterator<Item = &'a Vec<u8>>,
     ) -> Result<(), FlagError> {
         let text = String::from_utf8_lossy(long);
         if text.starts_with(['-', '=']) {
-            return Err(FlagError::Wrong(format!("bad flag syntax: --{text}")));
+            return Err(FlagError::Invalid(format!("bad flag syntax: --{text}")));
         }
         let (name, value) = match text.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
@@ -213,14 +218,15 @@ impl Parsed {
             (Some(value), _) => value,
             (None, FlagType::Bool) => "true".to_owned(),
             (None, _) => {
-                let needed = || FlagError::Wrong(format!("flag needs an argument: --{name}"));
-                String::from_utf8_lossy(rest.next().ok_or_else(needed)?).into_owned()
+                let missing_value =
+                    || FlagError::Invalid(format!("flag needs an argument: --{name}"));
+                String::from_utf8_lossy(rest.next().ok_or_else(missing_value)?).into_owned()
             }
         };
         self.set(setting.flag, &value)
     }
 
-    fn read_short<'a>(
+    fn parse_short<'a>(
         &mut self,
         short: &[u8],
         rest: &mut impl Iterator<Item = &'a Vec<u8>>,
@@ -235,11 +241,11 @@ impl Parsed {
                 if letter == 'h' {
                     return Err(FlagError::Help);
                 }
-                let what = format!("unknown shorthand flag: '{letter}' in -{text}");
-                return Err(FlagError::Wrong(what));
+                let message = format!("unknown shorthand flag: '{letter}' in -{text}");
+                return Err(FlagError::Invalid(message));
             };
-            let behind = letters.as_str();
-            if let Some(value) = behind.strip_prefix('=') {
+            let remainder = letters.as_str();
+            if let Some(value) = remainder.strip_prefix('=') {
                 return self.set(flag, value);
             }
             // Other flags may follow in the same argument, because this one takes no value.
@@ -247,24 +253,24 @@ impl Parsed {
                 self.set(flag, "true")?;
                 continue;
             }
-            if !behind.is_empty() {
-                return self.set(flag, behind);
+            if !remainder.is_empty() {
+                return self.set(flag, remainder);
             }
-            let needed =
-                || FlagError::Wrong(format!("flag needs an argument: '{letter}' in -{text}"));
-            let value = rest.next().ok_or_else(needed)?;
+            let missing_value =
+                || FlagError::Invalid(format!("flag needs an argument: '{letter}' in -{text}"));
+            let value = rest.next().ok_or_else(missing_value)?;
             return self.set(flag, &String::from_utf8_lossy(value));
         }
         Ok(())
     }
 
     fn set(&mut self, flag: &'static Flag, text: &str) -> Result<(), FlagError> {
-        self.assign(flag.name, text).map_err(|why| {
+        self.assign(flag.name, text).map_err(|reason| {
             let names = match flag.short {
                 Some(short) => format!("-{short}, --{}", flag.name),
                 None => format!("--{}", flag.name),
             };
-            FlagError::Wrong(format!("invalid argument {text:?} for \"{names}\" flag: {why}"))
+            FlagError::Invalid(format!("invalid argument {text:?} for \"{names}\" flag: {reason}"))
         })
     }
 
@@ -279,17 +285,17 @@ impl Parsed {
     /// When the command has no such flag.
     pub fn assign(&mut self, name: &str, text: &str) -> Result<(), InvalidValue> {
         let setting = self.flags.get_mut(name).expect("the flag exists");
-        let mut value = setting.flag.read(text)?;
+        let mut value = setting.flag.parse_value(text)?;
         // The first use of a list replaces its default. Only further uses append to it.
-        if let (Value::Strings(new), Value::Strings(old)) = (&mut value, &mut setting.value)
-            && setting.given
+        if let (FlagValue::Strings(new), FlagValue::Strings(old)) = (&mut value, &mut setting.value)
+            && setting.is_set
         {
             let added = mem::take(new);
             new.append(old);
             new.extend(added);
         }
         setting.value = value;
-        setting.given = true;
+        setting.is_set = true;
         Ok(())
     }
 
@@ -305,8 +311,8 @@ impl Parsed {
     ///
     /// When the command has no such flag.
     #[must_use]
-    pub fn given(&self, name: &str) -> bool {
-        self.setting(name).given
+    pub fn is_set(&self, name: &str) -> bool {
+        self.setting(name).is_set
     }
 
     /// The value of a flag of [`FlagType::Bool`].
@@ -317,7 +323,7 @@ impl Parsed {
     #[must_use]
     pub fn bool(&self, name: &str) -> bool {
         match &self.setting(name).value {
-            Value::Bool(value) => *value,
+            FlagValue::Bool(value) => *value,
             other => panic!("--{name} is not a bool: {other:?}"),
         }
     }
@@ -330,7 +336,7 @@ impl Parsed {
     #[must_use]
     pub fn duration(&self, name: &str) -> Duration {
         match &self.setting(name).value {
-            Value::Duration(value) => *value,
+            FlagValue::Duration(value) => *value,
             other => panic!("--{name} is not a duration: {other:?}"),
         }
     }
@@ -343,7 +349,7 @@ impl Parsed {
     #[must_use]
     pub fn int(&self, name: &str) -> i64 {
         match &self.setting(name).value {
-            Value::Int(value) => *value,
+            FlagValue::Int(value) => *value,
             other => panic!("--{name} is not an int: {other:?}"),
         }
     }
@@ -356,7 +362,7 @@ impl Parsed {
     #[must_use]
     pub fn string(&self, name: &str) -> &str {
         match &self.setting(name).value {
-            Value::String(value) => value,
+            FlagValue::String(value) => value,
             other => panic!("--{name} is not a string: {other:?}"),
         }
     }
@@ -369,7 +375,7 @@ impl Parsed {
     #[must_use]
     pub fn strings(&self, name: &str) -> &[String] {
         match &self.setting(name).value {
-            Value::Strings(values) => values,
+            FlagValue::Strings(values) => values,
             other => panic!("--{name} is not a list: {other:?}"),
         }
     }
@@ -380,11 +386,11 @@ impl Parsed {
     ///
     /// When the command has no such flag.
     #[must_use]
-    pub fn value(&self, name: &str) -> &Value {
+    pub fn value(&self, name: &str) -> &FlagValue {
         &self.setting(name).value
     }
 
-    fn setting(&self, name: &str) -> &Setting {
+    fn setting(&self, name: &str) -> &FlagState {
         self.flags.get(name).unwrap_or_else(|| panic!("the command has no flag --{name}"))
     }
 }

@@ -2,16 +2,16 @@
 
 use go::quote;
 
-use crate::command::{Command, CommandAction, Path};
-use crate::failure::{Failure, write_out};
+use crate::command::{CliCommand, CommandAction, CommandPath};
+use crate::failure::{CliFailure, write_stdout};
 use crate::flags::{Flag, FlagType};
 
 /// The output of the command `version`: the release of etcd with which the program is compatible,
 /// and the version of the API, which is that release without its patch number.
 #[must_use]
-pub fn version(program: &str, etcd: &str) -> String {
-    let api = etcd.rsplit_once('.').map_or(etcd, |(api, _)| api);
-    format!("{program} version: {etcd}\nAPI version: {api}\n")
+pub fn version(binary: &str, etcd_version: &str) -> String {
+    let api = etcd_version.rsplit_once('.').map_or(etcd_version, |(api, _)| api);
+    format!("{binary} version: {etcd_version}\nAPI version: {api}\n")
 }
 
 /// Prints [`version`], and then etcdd's release. That line goes to standard error, because scripts
@@ -20,8 +20,8 @@ pub fn version(program: &str, etcd: &str) -> String {
 /// # Errors
 ///
 /// If the output cannot be written.
-pub fn print_version(program: &str, etcd: &str, release: &str) -> Result<(), Failure> {
-    write_out(version(program, etcd).as_bytes())?;
+pub fn print_version(binary: &str, etcd_version: &str, release: &str) -> Result<(), CliFailure> {
+    write_stdout(version(binary, etcd_version).as_bytes())?;
     eprintln!("etcdd release: {release}");
     Ok(())
 }
@@ -30,7 +30,7 @@ static HELP: Flag = Flag::new("help", FlagType::Bool, "print help").short('h');
 
 /// The names of all commands of a path, as they are typed.
 #[must_use]
-pub fn title<C>(path: &Path<C>) -> String {
+pub fn title<C>(path: &CommandPath<C>) -> String {
     let names: Vec<&str> = path.iter().map(|command| command.name).collect();
     names.join(" ")
 }
@@ -41,7 +41,7 @@ pub fn title<C>(path: &Path<C>) -> String {
 ///
 /// When the path is empty.
 #[must_use]
-pub fn help<C>(path: &Path<C>) -> String {
+pub fn help<C>(path: &CommandPath<C>) -> String {
     let root = path[0].name;
     description(path)
         + &format!("Run '{root} options' to list the flags that all commands accept.\n")
@@ -53,7 +53,7 @@ pub fn help<C>(path: &Path<C>) -> String {
 ///
 /// When the path is empty.
 #[must_use]
-pub fn description<C>(path: &Path<C>) -> String {
+pub fn description<C>(path: &CommandPath<C>) -> String {
     let command = path.last().expect("a path has at least the root command");
     let mut text = format!("{}\n\n{}", command.about, usage(path));
     if !command.examples.is_empty() {
@@ -68,22 +68,22 @@ pub fn description<C>(path: &Path<C>) -> String {
 ///
 /// When the path is empty.
 #[must_use]
-pub fn usage<C>(path: &Path<C>) -> String {
+pub fn usage<C>(path: &CommandPath<C>) -> String {
     let command = path.last().expect("a path has at least the root command");
     let title = title(path);
     let arguments = command.arguments;
-    let mut text = match command.does {
+    let mut text = match command.action {
         CommandAction::Group(_) => format!("Usage:\n  {title} [command]\n\n"),
         _ => format!("Usage:\n  {title} [options] {arguments}").trim_end().to_owned() + "\n\n",
     };
-    if let CommandAction::Group(groups) = command.does {
+    if let CommandAction::Group(groups) = command.action {
         for (heading, commands) in groups {
             list_commands(&mut text, heading, commands);
         }
     }
     // The shared flags of the root are left out, because the command `options` lists them.
-    let outer = path.iter().skip(1).flat_map(|command| command.shared);
-    let mut flags: Vec<&Flag> = command.flags.iter().chain(outer).chain([&HELP]).collect();
+    let inherited = path.iter().skip(1).flat_map(|command| command.persistent_flags);
+    let mut flags: Vec<&Flag> = command.flags.iter().chain(inherited).chain([&HELP]).collect();
     flags.sort_by_key(|flag| flag.name);
     text.push_str("Flags:\n");
     text.push_str(&list_flags(&flags));
@@ -93,15 +93,15 @@ pub fn usage<C>(path: &Path<C>) -> String {
 
 /// The output of the command `options`: the flags that all commands accept.
 #[must_use]
-pub fn options<C>(root: &Command<C>) -> String {
-    let flags: Vec<&Flag> = root.shared.iter().collect();
+pub fn options<C>(root: &CliCommand<C>) -> String {
+    let flags: Vec<&Flag> = root.persistent_flags.iter().collect();
     format!("All commands accept these flags:\n\n{}", list_flags(&flags))
 }
 
 /// The width of a command's name in most lists, so that the groups of a program line up.
 const NAME_COLUMNS_MIN: usize = 11;
 
-fn list_commands<C>(text: &mut String, heading: &str, commands: &[Command<C>]) {
+fn list_commands<C>(text: &mut String, heading: &str, commands: &[CliCommand<C>]) {
     let names = commands.iter().map(|command| command.name.len());
     let width = names.max().unwrap_or_default().max(NAME_COLUMNS_MIN);
     text.push_str(&format!("{heading}\n"));
@@ -118,7 +118,7 @@ fn list_flags(flags: &[&Flag]) -> String {
     let lines = flags
         .iter()
         .zip(names)
-        .map(|(flag, name)| format!("{name:width$}   {}{}\n", flag.about, default_remark(flag)));
+        .map(|(flag, name)| format!("{name:width$}   {}{}\n", flag.about, default_suffix(flag)));
     lines.collect()
 }
 
@@ -134,7 +134,7 @@ fn name_column(flag: &Flag) -> String {
     format!("  {short}--{}{kind}", flag.name)
 }
 
-fn default_remark(flag: &Flag) -> String {
+fn default_suffix(flag: &Flag) -> String {
     match (flag.default, flag.kind) {
         ("", _) => String::new(),
         (default, FlagType::String) => format!(" (default {})", quote(default.as_bytes())),
@@ -145,8 +145,8 @@ fn default_remark(flag: &Flag) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::{Command, Path};
-    use crate::flags::{Flag, FlagType, Parsed};
+    use crate::command::{CliCommand, CommandPath};
+    use crate::flags::{Flag, FlagType, ParsedArgs};
     use crate::help::{help, usage};
 
     static FLAGS: [Flag; 3] = [
@@ -154,17 +154,18 @@ mod tests {
         Flag::new("interactive", FlagType::Bool, "print prompts").short('i'),
         Flag::new("lease", FlagType::String, "lease ID").default("0"),
     ];
-    static CHILDREN: [Command<Parsed>; 1] =
-        [Command::new("open", "<file>", "Opens a file.\n\nThe file must exist.", |_| Ok(()))
+    static CHILDREN: [CliCommand<ParsedArgs>; 1] =
+        [CliCommand::new("open", "<file>", "Opens a file.\n\nThe file must exist.", |_| Ok(()))
             .flags(&FLAGS)];
-    static ROOT: Command<Parsed> = Command::group("tool", "A tool.", &[("Commands:", &CHILDREN)]);
+    static ROOT: CliCommand<ParsedArgs> =
+        CliCommand::group("tool", "A tool.", &[("Commands:", &CHILDREN)]);
 
     #[test]
     fn a_command_shows_its_details_and_flags() {
-        let path: Path<Parsed> = vec![&ROOT, &CHILDREN[0]];
-        let shown = usage(&path);
+        let path: CommandPath<ParsedArgs> = vec![&ROOT, &CHILDREN[0]];
+        let usage_text = usage(&path);
         assert_eq!(
-            shown,
+            usage_text,
             "Usage:\n  tool open [options] <file>\n\nFlags:\n  \
          -h, --help           print help\n  \
          -i, --interactive    print prompts\n      \
@@ -174,7 +175,7 @@ mod tests {
         assert_eq!(
             help(&path),
             format!(
-                "Opens a file.\n\nThe file must exist.\n\n{shown}Run 'tool options' to list the \
+                "Opens a file.\n\nThe file must exist.\n\n{usage_text}Run 'tool options' to list the \
                  flags that all commands accept.\n"
             )
         );
@@ -182,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_group_lists_the_first_line_of_its_commands() {
-        let path: Path<Parsed> = vec![&ROOT];
+        let path: CommandPath<ParsedArgs> = vec![&ROOT];
         assert_eq!(
             help(&path),
             "A tool.\n\nUsage:\n  tool [command]\n\nCommands:\n  open        Opens a file.\n\n\

@@ -12,8 +12,8 @@ pub fn draw<const N: usize>(
         cells.chain([width(titles[column])]).max().unwrap_or_default()
     });
     let border = |left: &str, middle: &str, right: &str| {
-        let pieces = widths.map(|width| "─".repeat(width + 2));
-        format!("{left}{}{right}\n", pieces.join(middle))
+        let segments = widths.map(|width| "─".repeat(width + 2));
+        format!("{left}{}{right}\n", segments.join(middle))
     };
     let line = |cells: [String; N]| format!("│ {} │\n", cells.join(" │ "));
     let mut text = border("┌", "┬", "┐");

@@ -8,8 +8,8 @@ use jiff::Timestamp;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use serde_json::Value;
 
-use crate::table::{Field, FieldType, MESSAGES, Shape};
-use crate::yaml::{Node, document, needs_escape};
+use crate::schema::{Cardinality, FieldSchema, FieldType, MESSAGES};
+use crate::yaml::{YamlNode, document, needs_escape};
 
 /// The beginning of each object that Kubernetes stores in protobuf.
 const MAGIC: &[u8] = b"k8s\0";
@@ -24,33 +24,33 @@ const DEPTH_MAX: usize = 32;
 #[must_use]
 pub fn to_yaml(value: &[u8]) -> Option<String> {
     // The envelope is Kubernetes' `runtime.Unknown`.
-    let [type_meta, raw, encoding, content_type] = exactly(value.strip_prefix(MAGIC)?)?;
-    let [version, kind] = exactly(type_meta?.bytes()?)?;
+    let [type_meta, raw, encoding, content_type] = fixed_fields(value.strip_prefix(MAGIC)?)?;
+    let [version, kind] = fixed_fields(type_meta?.bytes()?)?;
     let (version, kind) = (version?.text()?, kind?.text()?);
-    let raw = raw.map_or(Some(&[][..]), Wire::bytes)?;
+    let raw = raw.map_or(Some(&[][..]), RawProtoValue::bytes)?;
     let name = format!("{version}/{kind}");
     let name = if MESSAGES.contains_key(name.as_str()) { name.as_str() } else { "Object" };
-    let mut object =
-        message(name, raw, 0).unwrap_or_else(|| BTreeMap::from([("raw".to_owned(), opaque(raw))]));
+    let mut object = decode_message(name, raw, 0)
+        .unwrap_or_else(|| BTreeMap::from([("raw".to_owned(), text_or_binary(raw))]));
     for (key, value) in [("contentEncoding", encoding), ("contentType", content_type)] {
         if let Some(value) = value.filter(|value| !value.is_zero()) {
-            object.insert(key.to_owned(), unknown(value, 0));
+            object.insert(key.to_owned(), decode_unknown(value, 0));
         }
     }
-    object.insert("apiVersion".to_owned(), Node::Text(version.to_owned()));
-    object.insert("kind".to_owned(), Node::Text(kind.to_owned()));
+    object.insert("apiVersion".to_owned(), YamlNode::Text(version.to_owned()));
+    object.insert("kind".to_owned(), YamlNode::Text(kind.to_owned()));
     Some(document(&object))
 }
 
 /// A value as protobuf encodes it.
 #[derive(Clone, Copy)]
-enum Wire<'a> {
+enum RawProtoValue<'a> {
     Bytes(&'a [u8]),
     Fixed(u64),
     Varint(u64),
 }
 
-impl<'a> Wire<'a> {
+impl<'a> RawProtoValue<'a> {
     fn bytes(self) -> Option<&'a [u8]> {
         if let Self::Bytes(bytes) = self { Some(bytes) } else { None }
     }
@@ -69,22 +69,22 @@ impl<'a> Wire<'a> {
 }
 
 /// The values of each field of a message; `None` if the bytes are not a message.
-fn fields(mut bytes: &[u8]) -> Option<BTreeMap<u32, Vec<Wire<'_>>>> {
+fn parse_fields(mut bytes: &[u8]) -> Option<BTreeMap<u32, Vec<RawProtoValue<'_>>>> {
     let mut fields = BTreeMap::<_, Vec<_>>::new();
     while !bytes.is_empty() {
         let (number, wire_type) = decode_key(&mut bytes).ok()?;
         let value = match wire_type {
-            WireType::Varint => Wire::Varint(decode_varint(&mut bytes).ok()?),
+            WireType::Varint => RawProtoValue::Varint(decode_varint(&mut bytes).ok()?),
             WireType::LengthDelimited => {
                 let length = usize::try_from(decode_varint(&mut bytes).ok()?).ok()?;
-                Wire::Bytes(bytes.split_off(..length)?)
+                RawProtoValue::Bytes(bytes.split_off(..length)?)
             }
             WireType::SixtyFourBit => {
-                Wire::Fixed(u64::from_le_bytes(bytes.split_off(..8)?.try_into().ok()?))
+                RawProtoValue::Fixed(u64::from_le_bytes(bytes.split_off(..8)?.try_into().ok()?))
             }
-            WireType::ThirtyTwoBit => {
-                Wire::Fixed(u32::from_le_bytes(bytes.split_off(..4)?.try_into().ok()?).into())
-            }
+            WireType::ThirtyTwoBit => RawProtoValue::Fixed(
+                u32::from_le_bytes(bytes.split_off(..4)?.try_into().ok()?).into(),
+            ),
             WireType::StartGroup | WireType::EndGroup => return None,
         };
         fields.entry(number).or_default().push(value);
@@ -93,9 +93,9 @@ fn fields(mut bytes: &[u8]) -> Option<BTreeMap<u32, Vec<Wire<'_>>>> {
 }
 
 /// The fields 1 to `N` of a message; `None` if it has another field, or one of these twice.
-fn exactly<const N: usize>(bytes: &[u8]) -> Option<[Option<Wire<'_>>; N]> {
+fn fixed_fields<const N: usize>(bytes: &[u8]) -> Option<[Option<RawProtoValue<'_>>; N]> {
     let mut found = [None; N];
-    for (number, values) in fields(bytes)? {
+    for (number, values) in parse_fields(bytes)? {
         let [value] = values[..] else { return None };
         *found.get_mut(usize::try_from(number).ok()?.checked_sub(1)?)? = Some(value);
     }
@@ -103,16 +103,16 @@ fn exactly<const N: usize>(bytes: &[u8]) -> Option<[Option<Wire<'_>>; N]> {
 }
 
 /// The fields of a message, with the names that the table has for them.
-fn message(name: &str, bytes: &[u8], depth: usize) -> Option<BTreeMap<String, Node>> {
+fn decode_message(name: &str, bytes: &[u8], depth: usize) -> Option<BTreeMap<String, YamlNode>> {
     if depth >= DEPTH_MAX {
         return None;
     }
     let known = MESSAGES.get(name).map_or(&[][..], Vec::as_slice);
     let mut map = BTreeMap::new();
-    for (number, values) in fields(bytes)? {
+    for (number, values) in parse_fields(bytes)? {
         let field = known.iter().find(|field| field.number == number);
-        match field.and_then(|field| Some((field, named(field, &values, depth + 1)?))) {
-            Some((field, Node::Map(inner))) if field.name.is_empty() => {
+        match field.and_then(|field| Some((field, decode_field(field, &values, depth + 1)?))) {
+            Some((field, YamlNode::Map(inner))) if field.name.is_empty() => {
                 // The numbers of the inner message could equal those of this one.
                 map.extend(inner.into_iter().map(|(key, node)| match key.parse::<u32>() {
                     Ok(inner) => (format!("{number}/{inner}"), node),
@@ -123,8 +123,10 @@ fn message(name: &str, bytes: &[u8], depth: usize) -> Option<BTreeMap<String, No
             Some((field, node)) => _ = map.insert(field.name.to_owned(), node),
             None => {
                 let node = match values[..] {
-                    [value] => unknown(value, depth + 1),
-                    _ => Node::List(values.iter().map(|one| unknown(*one, depth + 1)).collect()),
+                    [value] => decode_unknown(value, depth + 1),
+                    _ => YamlNode::List(
+                        values.iter().map(|item| decode_unknown(*item, depth + 1)).collect(),
+                    ),
                 };
                 map.insert(number.to_string(), node);
             }
@@ -134,46 +136,62 @@ fn message(name: &str, bytes: &[u8], depth: usize) -> Option<BTreeMap<String, No
 }
 
 /// Kubernetes encodes most fields even if they are not set, and omits them in JSON.
-fn is_omitted(field: &Field, values: &[Wire<'_>]) -> bool {
+fn is_omitted(field: &FieldSchema, values: &[RawProtoValue<'_>]) -> bool {
     !field.shows_zero
-        && matches!(field.shape, Shape::One)
-        && !matches!(field.of, FieldType::Message(_))
+        && matches!(field.shape, Cardinality::One)
+        && !matches!(field.field_type, FieldType::Message(_))
         && values.iter().all(|value| value.is_zero())
 }
 
 /// The values of a known field; `None` if they do not fit its type.
-fn named(field: &Field, values: &[Wire<'_>], depth: usize) -> Option<Node> {
+fn decode_field(
+    field: &FieldSchema,
+    values: &[RawProtoValue<'_>],
+    depth: usize,
+) -> Option<YamlNode> {
     match (field.shape, values) {
-        (Shape::One, [value]) => typed(field.of, *value, depth),
-        (Shape::One, _) => None,
-        (Shape::List, _) => list(field.of, values, depth),
-        (Shape::Map, _) => {
+        (Cardinality::One, [value]) => decode_value(field.field_type, *value, depth),
+        (Cardinality::One, _) => None,
+        (Cardinality::List, _) => decode_list(field.field_type, values, depth),
+        (Cardinality::Map, _) => {
             let mut map = BTreeMap::new();
             for entry in values {
-                let [key, value] = exactly(entry.bytes()?)?;
-                let value = typed(field.of, value.unwrap_or(Wire::Bytes(&[])), depth)?;
+                let [key, value] = fixed_fields(entry.bytes()?)?;
+                let value = decode_value(
+                    field.field_type,
+                    value.unwrap_or(RawProtoValue::Bytes(&[])),
+                    depth,
+                )?;
                 map.insert(key?.text()?.to_owned(), value);
             }
-            (map.len() == values.len()).then_some(Node::Map(map))
+            (map.len() == values.len()).then_some(YamlNode::Map(map))
         }
     }
 }
 
-fn list(of: FieldType, values: &[Wire<'_>], depth: usize) -> Option<Node> {
-    values.iter().map(|value| typed(of, *value, depth)).collect::<Option<_>>().map(Node::List)
+fn decode_list(
+    field_type: FieldType,
+    values: &[RawProtoValue<'_>],
+    depth: usize,
+) -> Option<YamlNode> {
+    values
+        .iter()
+        .map(|value| decode_value(field_type, *value, depth))
+        .collect::<Option<_>>()
+        .map(YamlNode::List)
 }
 
 /// A value as Kubernetes shows its type; `None` if it is not of this type.
-fn typed(of: FieldType, value: Wire<'_>, depth: usize) -> Option<Node> {
-    Some(match of {
+fn decode_value(field_type: FieldType, value: RawProtoValue<'_>, depth: usize) -> Option<YamlNode> {
+    Some(match field_type {
         FieldType::Bool => literal(value.int()? != 0),
-        FieldType::Bytes => Node::Text(STANDARD.encode(value.bytes()?)),
+        FieldType::Bytes => YamlNode::Text(STANDARD.encode(value.bytes()?)),
         FieldType::Int => literal(value.int()?),
         FieldType::IntOrString => {
-            let [is_string, int, string] = exactly(value.bytes()?)?;
-            match is_string.map_or(Some(0), Wire::int)? {
-                0 => literal(int.map_or(Some(0), Wire::int)?),
-                1 => Node::Text(string.map_or(Some(""), Wire::text)?.to_owned()),
+            let [is_string, int, string] = fixed_fields(value.bytes()?)?;
+            match is_string.map_or(Some(0), RawProtoValue::int)? {
+                0 => literal(int.map_or(Some(0), RawProtoValue::int)?),
+                1 => YamlNode::Text(string.map_or(Some(""), RawProtoValue::text)?.to_owned()),
                 _ => return None,
             }
         }
@@ -181,63 +199,70 @@ fn typed(of: FieldType, value: Wire<'_>, depth: usize) -> Option<Node> {
             literal("null")
         }
         FieldType::Json => {
-            let [raw] = exactly(value.bytes()?)?;
-            json(serde_json::from_slice(raw?.bytes()?).ok()?)
+            let [raw] = fixed_fields(value.bytes()?)?;
+            json_to_node(serde_json::from_slice(raw?.bytes()?).ok()?)
         }
-        FieldType::Message(name) => Node::Map(message(name, value.bytes()?, depth)?),
-        FieldType::MicroTime => Node::Text(format!("{:.6}", time(value)?)),
+        FieldType::Message(name) => YamlNode::Map(decode_message(name, value.bytes()?, depth)?),
+        FieldType::MicroTime => YamlNode::Text(format!("{:.6}", decode_time(value)?)),
         FieldType::Quantity => {
-            let [string] = exactly(value.bytes()?)?;
-            Node::Text(string?.text()?.to_owned())
+            let [string] = fixed_fields(value.bytes()?)?;
+            YamlNode::Text(string?.text()?.to_owned())
         }
-        FieldType::String => Node::Text(value.text()?.to_owned()),
+        FieldType::String => YamlNode::Text(value.text()?.to_owned()),
         FieldType::Strings => {
-            let mut fields = fields(value.bytes()?)?;
+            let mut fields = parse_fields(value.bytes()?)?;
             let strings = fields.remove(&1).unwrap_or_default();
-            list(FieldType::String, &strings, depth).filter(|_| fields.is_empty())?
+            decode_list(FieldType::String, &strings, depth).filter(|_| fields.is_empty())?
         }
-        FieldType::Time => Node::Text(format!("{:.0}", time(value)?)),
+        FieldType::Time => YamlNode::Text(format!("{:.0}", decode_time(value)?)),
     })
 }
 
 /// A time, to the microsecond.
-fn time(value: Wire<'_>) -> Option<Timestamp> {
-    let [seconds, nanos] = exactly(value.bytes()?)?;
-    let (seconds, nanos) = (seconds.map_or(Some(0), Wire::int)?, nanos.map_or(Some(0), Wire::int)?);
+fn decode_time(value: RawProtoValue<'_>) -> Option<Timestamp> {
+    let [seconds, nanos] = fixed_fields(value.bytes()?)?;
+    let (seconds, nanos) =
+        (seconds.map_or(Some(0), RawProtoValue::int)?, nanos.map_or(Some(0), RawProtoValue::int)?);
     Timestamp::from_microsecond(seconds.checked_mul(1_000_000)?.checked_add(nanos / 1000)?).ok()
 }
 
 /// The parser of JSON limits the depth of the value.
-fn json(value: Value) -> Node {
+fn json_to_node(value: Value) -> YamlNode {
     match value {
-        Value::Array(items) => Node::List(items.into_iter().map(json).collect()),
-        Value::Object(map) => Node::Map(map.into_iter().map(|(key, v)| (key, json(v))).collect()),
-        Value::String(text) => Node::Text(text),
+        Value::Array(items) => YamlNode::List(items.into_iter().map(json_to_node).collect()),
+        Value::Object(map) => {
+            YamlNode::Map(map.into_iter().map(|(key, v)| (key, json_to_node(v))).collect())
+        }
+        Value::String(text) => YamlNode::Text(text),
         Value::Bool(_) | Value::Null | Value::Number(_) => literal(value),
     }
 }
 
 /// A value without a known type. Protobuf encodes strings, bytes and messages alike, so this
 /// guesses: most messages contain a control character, and few strings are valid messages.
-fn unknown(value: Wire<'_>, depth: usize) -> Node {
+fn decode_unknown(value: RawProtoValue<'_>, depth: usize) -> YamlNode {
     match value {
-        Wire::Bytes(bytes) if value.text().is_some_and(|text| !text.contains(needs_escape)) => {
-            opaque(bytes)
+        RawProtoValue::Bytes(bytes)
+            if value.text().is_some_and(|text| !text.contains(needs_escape)) =>
+        {
+            text_or_binary(bytes)
         }
-        Wire::Bytes(bytes) => message("", bytes, depth).map_or_else(|| opaque(bytes), Node::Map),
-        Wire::Fixed(number) => literal(number),
-        Wire::Varint(number) => literal(number.cast_signed()),
+        RawProtoValue::Bytes(bytes) => {
+            decode_message("", bytes, depth).map_or_else(|| text_or_binary(bytes), YamlNode::Map)
+        }
+        RawProtoValue::Fixed(number) => literal(number),
+        RawProtoValue::Varint(number) => literal(number.cast_signed()),
     }
 }
 
 /// Bytes that are not a message.
-fn opaque(bytes: &[u8]) -> Node {
+fn text_or_binary(bytes: &[u8]) -> YamlNode {
     match str::from_utf8(bytes) {
-        Ok(text) => Node::Text(text.to_owned()),
-        Err(_) => Node::Literal(format!("!!binary {}", STANDARD.encode(bytes))),
+        Ok(text) => YamlNode::Text(text.to_owned()),
+        Err(_) => YamlNode::Literal(format!("!!binary {}", STANDARD.encode(bytes))),
     }
 }
 
-fn literal(value: impl ToString) -> Node {
-    Node::Literal(value.to_string())
+fn literal(value: impl ToString) -> YamlNode {
+    YamlNode::Literal(value.to_string())
 }

@@ -23,7 +23,7 @@
 //! [`to_yaml`], then `fields.txt`.
 
 mod decode;
-mod table;
+mod schema;
 mod yaml;
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use prost::encoding::{WireType, encode_key, encode_varint};
 
-use crate::table::{FieldType, MESSAGES};
+use crate::schema::{FieldType, MESSAGES};
 use crate::{scalar, to_yaml};
 
 fn bytes(number: u32, value: impl AsRef<[u8]>) -> Vec<u8> {
@@ -94,7 +94,7 @@ fn a_secret_has_its_metadata_and_its_data() {
 }
 
 #[test]
-fn a_deployment_has_quantities_ports_and_zeros_that_were_set() {
+fn a_deployment_shows_quantities_ports_and_explicit_zeros() {
     let lines = [
         "apiVersion: apps/v1",
         "kind: Deployment",
@@ -157,22 +157,23 @@ fn unknown_and_malformed_fields_are_shown_by_number() {
 #[test]
 fn other_values_are_not_objects() {
     let secret = secret();
-    let cut = &secret[..secret.len() / 2];
-    let values: [&[u8]; 6] = [b"", b"text", b"{}", b"k8s\0", b"k8s:enc:aescbc:v1:key:\x01", cut];
+    let truncated = &secret[..secret.len() / 2];
+    let values: [&[u8]; 6] =
+        [b"", b"text", b"{}", b"k8s\0", b"k8s:enc:aescbc:v1:key:\x01", truncated];
     for value in values {
         assert_eq!(to_yaml(value), None, "{value:?}");
     }
 }
 
 #[test]
-fn deep_messages_end_as_bytes() {
+fn deeply_nested_messages_fall_back_to_bytes() {
     let deep = (0..5000).fold(int(1, 1), |inner, _| bytes(99, inner));
     let yaml = to_yaml(&object("v1", "Pod", &[deep])).expect("it is an object");
     assert!(yaml.lines().count() < 50 && yaml.contains("!!binary"));
 }
 
 #[test]
-fn strings_stay_strings() {
+fn strings_that_yaml_could_misread_are_quoted() {
     for plain in ["web", "/a/b", "10.0.0.1", "128Mi", "--v=2", "a:b", "é", "two words", "e2"] {
         assert_eq!(scalar(plain), plain);
     }
@@ -185,12 +186,12 @@ fn strings_stay_strings() {
 }
 
 #[test]
-fn the_table_has_each_message_that_it_names() {
+fn the_schema_defines_every_message_that_it_references() {
     for (name, fields) in MESSAGES.iter() {
         assert!(!name.contains(':'), "{name} is a malformed field");
         assert!(fields.is_sorted_by(|one, next| one.number < next.number), "{name}");
         for field in fields {
-            if let FieldType::Message(inner) = field.of {
+            if let FieldType::Message(inner) = field.field_type {
                 assert!(MESSAGES.contains_key(inner), "{name} names {inner}");
             }
         }
@@ -198,9 +199,9 @@ fn the_table_has_each_message_that_it_names() {
 }
 
 #[test]
-fn damaged_objects_cause_no_panic_and_no_control_characters() {
+fn corrupt_objects_cause_no_panic_and_no_control_characters() {
     let (mut random, samples) = (fastrand::Rng::with_seed(1), [secret(), deployment()]);
-    let mut shown = 0;
+    let mut rendered = 0;
     for sample in samples.iter().cycle().take(5000) {
         let mut value = sample.clone();
         for _ in 0..random.usize(1..4) {
@@ -208,8 +209,8 @@ fn damaged_objects_cause_no_panic_and_no_control_characters() {
         }
         if let Some(yaml) = to_yaml(&value) {
             assert!(!yaml.contains(|one: char| one.is_control() && one != '\n'), "{value:?}");
-            shown += 1;
+            rendered += 1;
         }
     }
-    assert!(shown > 1000, "{shown}");
+    assert!(rendered > 1000, "{rendered}");
 }

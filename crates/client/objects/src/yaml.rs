@@ -32,16 +32,16 @@ pub fn scalar(text: &str) -> String {
 }
 
 /// A value in a document.
-pub(crate) enum Node {
-    List(Vec<Node>),
+pub(crate) enum YamlNode {
+    List(Vec<YamlNode>),
     /// A number, a boolean, null or tagged bytes, which is written as it is.
     Literal(String),
-    Map(BTreeMap<String, Node>),
+    Map(BTreeMap<String, YamlNode>),
     Text(String),
 }
 
 /// The lines of a map that is not empty.
-pub(crate) fn document(map: &BTreeMap<String, Node>) -> String {
+pub(crate) fn document(map: &BTreeMap<String, YamlNode>) -> String {
     let mut out = String::new();
     write_map(&mut out, map, 0);
     out
@@ -60,25 +60,28 @@ fn is_plain(text: &str) -> bool {
         || text.contains(": ")
         || text.contains(" #")
         || text.ends_with(':');
-    let is_changed = text.trim().len() < text.len() || text.contains(needs_escape);
+    let would_be_altered = text.trim().len() < text.len() || text.contains(needs_escape);
     let is_reserved = RESERVED.iter().any(|word| text.eq_ignore_ascii_case(word));
-    !(is_syntax || is_changed || is_reserved || may_be_number(text) || may_be_date(text))
+    !(is_syntax || would_be_altered || is_reserved || may_be_number(text) || may_be_date(text))
 }
 
 /// This is also true for the empty string and for a lone sign, which need quotes too.
 fn may_be_number(text: &str) -> bool {
     // Go's parser ignores underscores anywhere in a number.
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text).replace('_', "").to_lowercase();
-    let is_decimal = digits.chars().all(|one| one.is_ascii_digit() || ".:e+-".contains(one))
-        && digits.matches('.').count() <= 1
-        && !digits.starts_with('e');
+    let is_decimal =
+        digits.chars().all(|character| character.is_ascii_digit() || ".:e+-".contains(character))
+            && digits.matches('.').count() <= 1
+            && !digits.starts_with('e');
     is_decimal || ["0b", "0o", "0x", ".inf", ".nan"].iter().any(|start| digits.starts_with(start))
 }
 
 fn may_be_date(text: &str) -> bool {
-    let mut parts = text.split('-');
+    let mut components = text.split('-');
     let mut is_number = |digits_max: usize| {
-        parts.next().is_some_and(|part| part.len() <= digits_max && part.parse::<u16>().is_ok())
+        components.next().is_some_and(|component| {
+            component.len() <= digits_max && component.parse::<u16>().is_ok()
+        })
     };
     is_number(4) && is_number(2)
 }
@@ -93,10 +96,10 @@ fn fits_block(text: &str) -> bool {
 }
 
 /// Writes the entries of a map. The first line is already indented.
-fn write_map(out: &mut String, map: &BTreeMap<String, Node>, indent: usize) {
+fn write_map(out: &mut String, map: &BTreeMap<String, YamlNode>, indent: usize) {
     let margin = " ".repeat(indent);
-    for (nth, (key, value)) in map.iter().enumerate() {
-        if nth > 0 {
+    for (index, (key, value)) in map.iter().enumerate() {
+        if index > 0 {
             out.push_str(&margin);
         }
         let key = scalar(key);
@@ -105,12 +108,12 @@ fn write_map(out: &mut String, map: &BTreeMap<String, Node>, indent: usize) {
         } else {
             out.push_str(&key);
         }
-        let inner = match value {
-            Node::List(list) if !list.is_empty() => {
+        let child_indent = match value {
+            YamlNode::List(list) if !list.is_empty() => {
                 out.push_str(&format!(":\n{margin}"));
                 indent
             }
-            Node::Map(map) if !map.is_empty() => {
+            YamlNode::Map(map) if !map.is_empty() => {
                 out.push_str(&format!(":\n{margin}  "));
                 indent + 2
             }
@@ -119,31 +122,31 @@ fn write_map(out: &mut String, map: &BTreeMap<String, Node>, indent: usize) {
                 indent + 2
             }
         };
-        write(out, value, inner);
+        write(out, value, child_indent);
     }
 }
 
 /// Writes a value and ends its last line. The first line is already begun.
-fn write(out: &mut String, node: &Node, indent: usize) {
+fn write(out: &mut String, node: &YamlNode, indent: usize) {
     match node {
-        Node::List(list) if list.is_empty() => out.push_str("[]\n"),
-        Node::List(list) => {
-            for (nth, item) in list.iter().enumerate() {
-                out.push_str(&" ".repeat(if nth > 0 { indent } else { 0 }));
+        YamlNode::List(list) if list.is_empty() => out.push_str("[]\n"),
+        YamlNode::List(list) => {
+            for (index, item) in list.iter().enumerate() {
+                out.push_str(&" ".repeat(if index > 0 { indent } else { 0 }));
                 out.push_str("- ");
                 write(out, item, indent + 2);
             }
         }
-        Node::Literal(literal) => out.extend([literal.as_str(), "\n"]),
-        Node::Map(map) if map.is_empty() => out.push_str("{}\n"),
-        Node::Map(map) => write_map(out, map, indent),
-        Node::Text(text) if fits_block(text) => {
+        YamlNode::Literal(literal) => out.extend([literal.as_str(), "\n"]),
+        YamlNode::Map(map) if map.is_empty() => out.push_str("{}\n"),
+        YamlNode::Map(map) => write_map(out, map, indent),
+        YamlNode::Text(text) if fits_block(text) => {
             out.push_str(if text.ends_with('\n') { "|\n" } else { "|-\n" });
             for line in text.lines() {
                 out.push_str(&" ".repeat(if line.is_empty() { 0 } else { indent }));
                 out.extend([line, "\n"]);
             }
         }
-        Node::Text(text) => out.extend([scalar(text).as_str(), "\n"]),
+        YamlNode::Text(text) => out.extend([scalar(text).as_str(), "\n"]),
     }
 }

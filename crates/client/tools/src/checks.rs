@@ -1,7 +1,7 @@
 //! Measures a cluster under a load of puts, as etcd's `check perf` and `check datascale` do.
 //!
-//! [`Check::prepare`] accepts a prefix without keys. [`Check::start`] begins a [`Load`] below it,
-//! and [`RunningLoad::finish`] completes the [`Results`]. [`Check::delete`] removes the keys.
+//! [`LoadTest::prepare`] accepts a prefix without keys. [`LoadTest::start`] begins a [`Load`] below it,
+//! and [`RunningLoad::finish`] completes the [`LoadResults`]. [`LoadTest::delete`] removes the keys.
 
 mod check;
 mod error;
@@ -9,8 +9,8 @@ mod load;
 mod memory;
 mod results;
 
-pub use self::check::Check;
+pub use self::check::LoadTest;
 pub use self::error::{CheckError, MemoryError};
-pub use self::load::{Amount, Load, LoadSize, RunningLoad};
+pub use self::load::{Load, LoadSize, PutCount, RunningLoad};
 pub use self::memory::{MEMORY_METRIC, resident_bytes};
-pub use self::results::{FailedPuts, PerfResult, Results};
+pub use self::results::{FailedPuts, LoadResults, PerfResult};

@@ -1,8 +1,8 @@
 //! Inspects and copies keys.
 //!
-//! A [`View`] reads keys at one revision. [`usage()`], [`Diff`] and [`Export`] read views.
-//! [`import()`] writes what an export has read, and a [`Monitor`] reports the traffic of members.
-//! [`History`] lists past changes, and [`rollback`] reverts them.
+//! A [`RevisionView`] reads keys at one revision. [`usage()`], [`Diff`] and [`Export`] read views.
+//! [`import()`] writes what an export has read, and a [`TrafficMonitor`] reports the traffic of members.
+//! [`KeyHistory`] lists past changes, and [`rollback`] reverts them.
 
 mod cursor;
 mod diff;
@@ -18,15 +18,17 @@ pub mod rollback;
 mod top;
 mod usage;
 
-pub use self::cursor::{KeyScope, View};
-pub use self::diff::{Change, Diff, DiffOptions};
+pub use self::cursor::{KeyScope, RevisionView};
+pub use self::diff::{Diff, DiffOptions, KeyDiff};
 pub use self::encryption_keys::EncryptionKeys;
-pub use self::error::{ImportError, LineError, LineProblem, ReadError, TopError};
+pub use self::error::{ImportError, KeyReadError, LineError, LineProblem, TopError};
 pub use self::export::Export;
-pub use self::history::{History, HistoryError, HistoryItem};
-pub use self::import::{CheckedInput, ImportOptions, Imported, import};
-pub use self::json::{Cell, as_text, escape, json};
-pub use self::kubernetes::describe;
-pub use self::lines::{LEASE_TTL_MAX_S, Record};
-pub use self::top::{Measure, Monitor, Period, TopOptions};
-pub use self::usage::{Accuracy, Content, DEPTH_MAX, Entry, Size, UsageOptions, usage};
+pub use self::history::{HistoryError, HistoryItem, KeyHistory};
+pub use self::import::{CheckedInput, ImportOptions, ImportStats, import};
+pub use self::json::{Cell, as_text, escape, json_line};
+pub use self::kubernetes::describe_object;
+pub use self::lines::{ExportRecord, LEASE_TTL_MAX_S};
+pub use self::top::{RankBy, TopOptions, TrafficMonitor, TrafficReport};
+pub use self::usage::{
+    Accuracy, DEPTH_MAX, UsageEntry, UsageEntryKind, UsageOptions, UsageSize, usage,
+};

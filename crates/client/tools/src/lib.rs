@@ -32,6 +32,8 @@
 pub mod checks;
 #[cfg(feature = "doctor")]
 pub mod doctor;
+#[cfg(any(feature = "checks", feature = "doctor", feature = "migrate", feature = "probe"))]
+mod http_client;
 #[cfg(feature = "inspect")]
 pub mod inspect;
 #[cfg(any(feature = "doctor", feature = "migrate"))]
@@ -40,8 +42,6 @@ mod member_queries;
 pub mod migrate;
 #[cfg(feature = "mirror")]
 pub mod mirror;
-#[cfg(any(feature = "checks", feature = "doctor", feature = "migrate", feature = "probe"))]
-mod page;
 #[cfg(feature = "probe")]
 pub mod probe;
 mod query_error;

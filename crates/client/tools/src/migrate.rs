@@ -15,7 +15,7 @@ mod state;
 mod transitions;
 
 pub use self::examine::check;
-pub use self::findings::{Finding, Severity};
-pub use self::inventory::{MigrateError, MigrateOptions, Program};
-pub use self::progress::{ClusterState, MemberProgress, Progress, status};
+pub use self::findings::{MigrationFinding, MigrationSeverity};
+pub use self::inventory::{MemberSoftware, MigrateError, MigrateOptions};
+pub use self::progress::{MemberProgress, MigrationProgress, MigrationState, status};
 pub use self::transitions::{finish, reopen};

@@ -40,7 +40,7 @@ pub enum MirrorError {
 }
 
 /// A one-way copy of keys. It waits for a cluster that is down only if the client of that cluster
-/// has no timeout; see [`reachable`].
+/// has no timeout; see [`verify_and_remove_timeout`].
 #[derive(Debug)]
 pub struct Mirror {
     source: Client,
@@ -54,7 +54,7 @@ pub struct Mirror {
 /// # Errors
 ///
 /// If no member answers, for example because the address is wrong.
-pub async fn reachable(client: &Client) -> Result<Client, Error> {
+pub async fn verify_and_remove_timeout(client: &Client) -> Result<Client, Error> {
     match client.status().await {
         // The user may lack the permission for this request.
         Ok(_) | Err(Error::Refused { .. }) => Ok(client.with_timeout(None)),
@@ -73,29 +73,29 @@ impl Mirror {
         self.copied.load(Relaxed)
     }
 
-    /// Copies keys and changes. While a cluster is down, this function repeatedly calls `retrying`
+    /// Copies keys and changes. While a cluster is down, this function repeatedly calls `on_retry`
     /// with the reason.
     ///
     /// # Errors
     ///
     /// It ends only with an error, when a request fails.
-    pub async fn run(&self, retrying: impl Fn(&str)) -> Result<Infallible, MirrorError> {
+    pub async fn run(&self, on_retry: impl Fn(&str)) -> Result<Infallible, MirrorError> {
         let start = self.options.start_revision;
-        let start = if start > 1 { start } else { self.copy_keys(&retrying).await? + 1 };
+        let start = if start > 1 { start } else { self.copy_keys(&on_retry).await? + 1 };
         let watch = Watch::new(Keys::prefix(self.options.prefix.clone())).start_revision(start);
         let mut watcher = self.source.watch(watch).await?;
         loop {
             let events = watcher.next().await.ok_or(MirrorError::Canceled)??.events;
-            for events in self.transactions(&events) {
-                let txn = Txn::new().then(events.iter().map(|event| self.operation(event)));
-                until_sent(&retrying, || self.destination.txn(txn.clone())).await?;
+            for events in self.split_into_txns(&events) {
+                let txn = Txn::new().then(events.iter().map(|event| self.to_operation(event)));
+                retry_until_sent(&on_retry, || self.destination.txn(txn.clone())).await?;
                 self.copied.fetch_add(events.len(), Relaxed);
             }
         }
     }
 
     /// Splits events at each new revision, and at the limit of a transaction.
-    fn transactions<'a>(&self, events: &'a [Event]) -> Vec<&'a [Event]> {
+    fn split_into_txns<'a>(&self, events: &'a [Event]) -> Vec<&'a [Event]> {
         let operations_max = self.options.operations_max.map_or(usize::MAX, NonZero::get);
         let revision = |event: &Event| event.kv.as_ref().map(|record| record.mod_revision);
         let revisions = events.chunk_by(|one, next| revision(one) == revision(next));
@@ -103,17 +103,17 @@ impl Mirror {
     }
 
     /// Copies the keys of the newest revision, and returns this revision.
-    async fn copy_keys(&self, retrying: &impl Fn(&str)) -> Result<i64, Error> {
+    async fn copy_keys(&self, on_retry: &impl Fn(&str)) -> Result<i64, Error> {
         let (mut keys, mut revision) = (Keys::prefix(self.options.prefix.clone()), 0);
         loop {
             let get = Get::new(keys).revision(revision).limit(PAGE_KEYS);
-            let page = until_sent(retrying, || self.source.get(get.clone())).await?;
+            let page = retry_until_sent(on_retry, || self.source.get(get.clone())).await?;
             if revision == 0 {
                 revision = page.header.unwrap_or_default().revision;
             }
             for record in &page.kvs {
-                let put = Put::new(self.renamed(&record.key), record.value.clone());
-                until_sent(retrying, || self.destination.put(put.clone())).await?;
+                let put = Put::new(self.destination_key(&record.key), record.value.clone());
+                retry_until_sent(on_retry, || self.destination.put(put.clone())).await?;
                 self.copied.fetch_add(1, Relaxed);
             }
             let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(revision) };
@@ -121,16 +121,16 @@ impl Mirror {
         }
     }
 
-    fn operation(&self, event: &Event) -> Operation {
+    fn to_operation(&self, event: &Event) -> Operation {
         let record = event.kv.clone().unwrap_or_default();
-        let key = self.renamed(&record.key);
+        let key = self.destination_key(&record.key);
         match event.r#type() {
             EventType::Put => Put::new(key, record.value).into(),
             EventType::Delete => Delete::new(key).into(),
         }
     }
 
-    fn renamed(&self, key: &[u8]) -> Vec<u8> {
+    fn destination_key(&self, key: &[u8]) -> Vec<u8> {
         let MirrorOptions { prefix, new_prefix, .. } = &self.options;
         [&new_prefix[..], key.strip_prefix(&prefix[..]).unwrap_or(key)].concat()
     }
@@ -138,13 +138,13 @@ impl Mirror {
 
 /// Repeats a call for as long as its cluster is down. The call itself pauses between its attempts.
 /// A write that was sent is not repeated, because it could be applied after a later one.
-async fn until_sent<T, F>(retrying: &impl Fn(&str), call: impl Fn() -> F) -> Result<T, Error>
+async fn retry_until_sent<T, F>(on_retry: &impl Fn(&str), call: impl Fn() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
 {
     loop {
         match call().await {
-            Err(Error::Connect { message }) => retrying(&message),
+            Err(Error::Connect { message }) => on_retry(&message),
             outcome => return outcome,
         }
     }

@@ -9,14 +9,14 @@ use proto::RELEASE_HEADER;
 use tokio::time::{Instant, timeout_at};
 
 use crate::QueryError;
-use crate::page;
+use crate::http_client;
 
 /// A key of the v2 API that need not exist. A proxy may pass only the paths of keys.
 const V2_PATH: &str = "/v2/keys/_etcdctl";
 
 /// How long the other endpoints may take after one has answered without the v2 API. A frozen member
 /// delays each command by this time.
-const GRACE: Duration = Duration::from_secs(1);
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Whether members serve the v2 API. A later variant at one endpoint overrides an earlier one.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -27,7 +27,7 @@ pub enum V2Support {
     /// An endpoint does not speak HTTP with these settings, or its answer decides nothing.
     Unknown,
     /// An endpoint has not answered in time.
-    Silent,
+    TimedOut,
     /// An endpoint lacks the API, and none that answers has it.
     Absent,
     /// An endpoint serves it.
@@ -38,13 +38,13 @@ pub enum V2Support {
 ///
 /// # Errors
 ///
-/// Why the page `/version` cannot be read in the time `within`.
+/// Why the page `/version` cannot be read in the time `timeout`.
 pub async fn release(
     endpoint: &str,
     tls: Option<&tls::Settings>,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<Option<String>, QueryError> {
-    let (head, _) = page::with_head(endpoint, "/version", tls, within)
+    let (head, _) = http_client::get_with_head(endpoint, "/version", tls, timeout)
         .await
         .map_err(|error| QueryError::Http(error.message))?;
     if head.status != StatusCode::OK {
@@ -58,15 +58,16 @@ pub async fn release(
 pub async fn v2_support(
     endpoints: &[String],
     tls: Option<&tls::Settings>,
-    within: Duration,
+    timeout: Duration,
 ) -> V2Support {
-    let pages =
-        endpoints.iter().map(|endpoint| page::with_head(endpoint, V2_PATH, tls, Duration::MAX));
-    let mut pages: FuturesUnordered<_> = pages.collect();
-    let (mut support, mut deadline) = (V2Support::Unreachable, Instant::now() + within);
+    let responses = endpoints
+        .iter()
+        .map(|endpoint| http_client::get_with_head(endpoint, V2_PATH, tls, Duration::MAX));
+    let mut responses: FuturesUnordered<_> = responses.collect();
+    let (mut support, mut deadline) = (V2Support::Unreachable, Instant::now() + timeout);
     loop {
-        support = support.max(match timeout_at(deadline, pages.next()).await {
-            Err(_) => return support.max(V2Support::Silent),
+        support = support.max(match timeout_at(deadline, responses.next()).await {
+            Err(_) => return support.max(V2Support::TimedOut),
             Ok(None) => return support,
             Ok(Some(Ok((_, text))))
                 if text.contains("\"errorCode\"") || text.contains("\"action\"") =>
@@ -74,10 +75,10 @@ pub async fn v2_support(
                 return V2Support::Served;
             }
             Ok(Some(Ok((head, _)))) if head.status == StatusCode::NOT_FOUND => {
-                deadline = deadline.min(Instant::now() + GRACE);
+                deadline = deadline.min(Instant::now() + GRACE_PERIOD);
                 V2Support::Absent
             }
-            Ok(Some(Err(why))) if why.is_refused() => V2Support::Unreachable,
+            Ok(Some(Err(error))) if error.is_refused() => V2Support::Unreachable,
             Ok(Some(_)) => V2Support::Unknown,
         });
     }
@@ -91,10 +92,10 @@ mod tests {
 
     /// A stalled member may have the API, so it must not count as one that serves only gRPC.
     #[tokio::test]
-    async fn a_member_that_does_not_answer_is_silent() {
+    async fn an_unresponsive_member_is_reported_as_timed_out() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("there are free ports");
         let endpoint = listener.local_addr().expect("it is bound").to_string();
         let support = v2_support(&[endpoint], None, Duration::from_millis(50)).await;
-        assert_eq!(support, V2Support::Silent);
+        assert_eq!(support, V2Support::TimedOut);
     }
 }

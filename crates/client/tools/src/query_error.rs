@@ -7,7 +7,7 @@ use hyper::StatusCode;
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum QueryError {
     /// A call to the cluster failed.
-    #[error("{}", in_words(.0))]
+    #[error("{}", describe_error(.0))]
     Client(#[from] Error),
     /// An HTTP request failed, with this cause.
     #[error("{0}")]
@@ -61,8 +61,8 @@ impl QueryError {
 }
 
 /// Describes a failed call. For a timeout, it describes the last attempt.
-pub fn in_words(error: &Error) -> String {
-    match cause(error) {
+pub fn describe_error(error: &Error) -> String {
+    match last_attempt_error(error) {
         Error::Deadline { .. } => "no answer within the timeout".to_owned(),
         Error::Connect { message } if message.ends_with("server preface: i/o timeout") => {
             "the connection is accepted, but nothing answers".to_owned()
@@ -75,7 +75,7 @@ pub fn in_words(error: &Error) -> String {
 }
 
 /// Returns the error of the last attempt if a call has timed out.
-pub(crate) fn cause(error: &Error) -> &Error {
+pub(crate) fn last_attempt_error(error: &Error) -> &Error {
     match error {
         Error::Deadline { last: Some(last) } => last,
         error => error,

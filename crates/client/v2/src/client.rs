@@ -12,7 +12,7 @@ use tls::Connector;
 use tls::http1::Connection;
 use tokio::time::timeout;
 use tower_service::Service;
-use urls::Target;
+use urls::EndpointTarget;
 
 use crate::error::{Attempt, Error};
 use crate::message::{RawRequest, RawResponse};
@@ -227,7 +227,7 @@ struct V2Endpoint {
 impl V2Endpoint {
     fn parse(text: &str, options: &Options) -> Result<Self, Error> {
         let invalid = |reason: &str| Error::Invalid(format!("invalid endpoint {text:?}: {reason}"));
-        let target = Target::parse(text, options.tls.is_some()).map_err(invalid)?;
+        let target = EndpointTarget::parse(text, options.tls.is_some()).map_err(invalid)?;
         let uri = target.uri.parse::<Uri>().map_err(|error| invalid(&error.to_string()))?;
         // A connection would go to the default port instead of one that is not a number.
         let address = uri.authority().map_or("", |authority| authority.as_str());

@@ -51,11 +51,13 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
 pub fn parse_period(text: &str) -> Result<Duration, DurationError> {
     parse_duration(text).or_else(|error| {
         let span = SpanParser::new().parse_span(text).ok();
-        let signed = span.and_then(|it| it.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
+        let signed =
+            span.and_then(|value| value.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
         // Go's limit is 292 years.
-        let nanoseconds = signed.and_then(|it| i64::try_from(it.as_nanos()).ok());
+        let nanoseconds = signed.and_then(|value| i64::try_from(value.as_nanos()).ok());
         // `10:30` is a time of day.
-        let nanoseconds = nanoseconds.filter(|it| *it >= 0 && !text.contains(':')).ok_or(error)?;
+        let nanoseconds =
+            nanoseconds.filter(|value| *value >= 0 && !text.contains(':')).ok_or(error)?;
         Ok(Duration::from_nanos(nanoseconds.unsigned_abs()))
     })
 }
@@ -78,11 +80,11 @@ pub fn parse_nanoseconds(text: &str) -> Result<i64, DurationError> {
     if rest.is_empty() {
         return Err(invalid());
     }
-    let mut sum: u64 = 0;
+    let mut total_ns: u64 = 0;
     while !rest.is_empty() {
         let is_number = |c: char| c.is_ascii_digit() || c == '.';
-        let (number, behind) = split_at(rest, |c| !is_number(c));
-        let (unit, behind) = split_at(behind, is_number);
+        let (number, remainder) = split_at(rest, |c| !is_number(c));
+        let (unit, remainder) = split_at(remainder, is_number);
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
         if whole.len() + fraction.len() == 0 || fraction.contains('.') {
             return Err(invalid());
@@ -95,29 +97,32 @@ pub fn parse_nanoseconds(text: &str) -> Result<i64, DurationError> {
             return Err(DurationError::UnknownUnit(text.to_owned(), unit.to_owned()));
         };
         let whole = if whole.is_empty() { Some(0) } else { whole.parse::<u64>().ok() };
-        let more = whole
+        let term_ns = whole
             .and_then(|whole| whole.checked_mul(scale)?.checked_add(fraction_ns(fraction, scale)));
-        sum = more.and_then(|more| sum.checked_add(more)).ok_or_else(invalid)?;
-        rest = behind;
+        total_ns = term_ns.and_then(|term_ns| total_ns.checked_add(term_ns)).ok_or_else(invalid)?;
+        rest = remainder;
     }
-    let signed =
-        if negative { 0_i64.checked_sub_unsigned(sum) } else { 0_i64.checked_add_unsigned(sum) };
+    let signed = if negative {
+        0_i64.checked_sub_unsigned(total_ns)
+    } else {
+        0_i64.checked_add_unsigned(total_ns)
+    };
     signed.ok_or_else(invalid)
 }
 
 /// How many decimal places are read. Further ones are less than a nanosecond in every unit.
-const PLACES_MAX: usize = 18;
+const FRACTION_DIGITS_MAX: usize = 18;
 
 /// The nanoseconds in the decimal places of a value whose unit has `scale` nanoseconds. Uses
 /// floating point in the same way as Go, so that the results are equal.
 fn fraction_ns(digits: &str, scale: u64) -> u64 {
-    let digits = &digits[..digits.len().min(PLACES_MAX)];
+    let digits = &digits[..digits.len().min(FRACTION_DIGITS_MAX)];
     let value: u64 = digits.parse().unwrap_or(0);
     (value as f64 * (scale as f64 / 10_f64.powi(digits.len() as i32))) as u64
 }
 
-fn split_at(text: &str, ends: impl Fn(char) -> bool) -> (&str, &str) {
-    text.split_at(text.find(ends).unwrap_or(text.len()))
+fn split_at(text: &str, is_end: impl Fn(char) -> bool) -> (&str, &str) {
+    text.split_at(text.find(is_end).unwrap_or(text.len()))
 }
 
 /// Writes a duration such as `1m0s`, `1.004149833s` or `3.212464ms`.

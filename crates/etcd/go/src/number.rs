@@ -4,9 +4,9 @@ use super::quote::quote;
 
 /// The base in which a number is written.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Base {
+pub enum NumberBase {
     /// The prefix decides: `0x`, `0o`, `0`, `0b` or none. Underscores may separate digits.
-    AsWritten,
+    FromPrefix,
     /// Decimal, without a prefix.
     Ten,
     /// Hexadecimal, without a prefix.
@@ -25,7 +25,7 @@ pub struct NumberError {
 impl NumberError {
     /// The text that Go's `flag` package uses when the number is the value of a flag.
     #[must_use]
-    pub fn of_flag(&self) -> &'static str {
+    pub fn flag_message(&self) -> &'static str {
         if self.why == RANGE { RANGE } else { "parse error" }
     }
 }
@@ -41,7 +41,7 @@ const SIZE_UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
 /// # Errors
 ///
 /// When the text is not a number, or when the number is out of range.
-pub fn parse_int(text: &str, base: Base) -> Result<i64, NumberError> {
+pub fn parse_int(text: &str, base: NumberBase) -> Result<i64, NumberError> {
     let error = |why| NumberError { function: "ParseInt", text: text.to_owned(), why };
     let (negative, digits) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
@@ -59,7 +59,7 @@ pub fn parse_int(text: &str, base: Base) -> Result<i64, NumberError> {
 /// # Errors
 ///
 /// When the text is not a number, or when the number is out of range.
-pub fn parse_uint(text: &str, base: Base) -> Result<u64, NumberError> {
+pub fn parse_uint(text: &str, base: NumberBase) -> Result<u64, NumberError> {
     let error = |why| NumberError { function: "ParseUint", text: text.to_owned(), why };
     parse_digits(text, base, u64::MAX).map_err(error)
 }
@@ -69,7 +69,7 @@ pub fn parse_uint(text: &str, base: Base) -> Result<u64, NumberError> {
 /// # Errors
 ///
 /// When the text is not a number, or when the number is out of range.
-pub fn parse_uint32(text: &str, base: Base) -> Result<u32, NumberError> {
+pub fn parse_uint32(text: &str, base: NumberBase) -> Result<u32, NumberError> {
     let error = |why| NumberError { function: "ParseUint", text: text.to_owned(), why };
     let value = parse_digits(text, base, u32::MAX.into()).map_err(error)?;
     u32::try_from(value).map_err(|_| error(RANGE))
@@ -109,19 +109,19 @@ pub fn format_size(bytes: u64) -> String {
     if value < 10.0 { format!("{value:.1} {unit}") } else { format!("{value:.0} {unit}") }
 }
 
-fn parse_digits(text: &str, base: Base, max: u64) -> Result<u64, &'static str> {
+fn parse_digits(text: &str, base: NumberBase, max: u64) -> Result<u64, &'static str> {
     let (radix, digits, prefixed) = match base {
-        Base::Ten => (10, text, false),
-        Base::Sixteen => (16, text, false),
-        Base::AsWritten => split_prefix(text),
+        NumberBase::Ten => (10, text, false),
+        NumberBase::Sixteen => (16, text, false),
+        NumberBase::FromPrefix => split_prefix(text),
     };
     let mut value: u64 = 0;
-    let mut misplaced = false;
+    let mut bad_underscore = false;
     // An underscore may directly follow a prefix.
     let mut digit_before = prefixed;
     for character in digits.chars() {
-        if character == '_' && base == Base::AsWritten {
-            misplaced |= !digit_before;
+        if character == '_' && base == NumberBase::FromPrefix {
+            bad_underscore |= !digit_before;
             digit_before = false;
             continue;
         }
@@ -131,7 +131,7 @@ fn parse_digits(text: &str, base: Base, max: u64) -> Result<u64, &'static str> {
         value = next.filter(|next| *next <= max).ok_or(RANGE)?;
         digit_before = true;
     }
-    if digits.is_empty() || misplaced || !digit_before { Err(SYNTAX) } else { Ok(value) }
+    if digits.is_empty() || bad_underscore || !digit_before { Err(SYNTAX) } else { Ok(value) }
 }
 
 fn split_prefix(text: &str) -> (u32, &str, bool) {

@@ -7,7 +7,7 @@ pub fn quote(bytes: &[u8]) -> String {
     quoted.push('"');
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            push(&mut quoted, character);
+            push_escaped(&mut quoted, character);
         }
         for byte in chunk.invalid() {
             push_byte(&mut quoted, *byte);
@@ -32,7 +32,7 @@ fn push_byte(text: &mut String, byte: u8) {
     }
 }
 
-fn push(quoted: &mut String, character: char) {
+fn push_escaped(quoted: &mut String, character: char) {
     match character {
         '"' | '\\' => quoted.extend(['\\', character]),
         '\x07' => quoted.push_str("\\a"),
@@ -44,7 +44,7 @@ fn push(quoted: &mut String, character: char) {
         '\x0b' => quoted.push_str("\\v"),
         ' '..='~' => quoted.push(character),
         '\0'..='\x7f' => push_byte(quoted, character as u8),
-        character if prints(character) => quoted.push(character),
+        character if is_printable(character) => quoted.push(character),
         character => {
             let code = u32::from(character);
             quoted.push_str(&match code {
@@ -59,7 +59,7 @@ fn push(quoted: &mut String, character: char) {
 ///
 /// Rust's `escape_debug` escapes all other characters. It also escapes a combining mark at the
 /// beginning of a string, so this function puts a letter before the character.
-fn prints(character: char) -> bool {
+fn is_printable(character: char) -> bool {
     let mut text = [b'x'; 5];
     let length = 1 + character.encode_utf8(&mut text[1..]).len();
     str::from_utf8(&text[..length]).is_ok_and(|text| text.escape_debug().count() == 2)
@@ -89,9 +89,9 @@ pub fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
                     (b'"', rest) => return Some((value, rest)),
                     (b'\n', _) => return None,
                     (b'\\', escape) => rest = unescape(escape, &mut value)?,
-                    (byte, behind) => {
+                    (byte, remainder) => {
                         value.push(*byte);
-                        rest = behind;
+                        rest = remainder;
                     }
                 }
             }
@@ -113,16 +113,16 @@ fn unescape<'a>(text: &'a [u8], value: &mut Vec<u8>) -> Option<&'a [u8]> {
         b'v' => 0x0b,
         b'\\' | b'"' => *kind,
         b'x' => {
-            value.push(u8::try_from(number(rest, 2, 16)?).ok()?);
+            value.push(u8::try_from(parse_fixed_digits(rest, 2, 16)?).ok()?);
             return Some(&rest[2..]);
         }
         b'0'..=b'7' => {
-            value.push(u8::try_from(number(text, 3, 8)?).ok()?);
+            value.push(u8::try_from(parse_fixed_digits(text, 3, 8)?).ok()?);
             return Some(&text[3..]);
         }
         b'u' | b'U' => {
             let digits = if *kind == b'u' { 4 } else { 8 };
-            let character = char::from_u32(number(rest, digits, 16)?)?;
+            let character = char::from_u32(parse_fixed_digits(rest, digits, 16)?)?;
             value.extend(character.to_string().as_bytes());
             return Some(&rest[digits..]);
         }
@@ -133,7 +133,7 @@ fn unescape<'a>(text: &'a [u8], value: &mut Vec<u8>) -> Option<&'a [u8]> {
 }
 
 /// Reads a number of exactly this many digits.
-fn number(text: &[u8], digits: usize, radix: u32) -> Option<u32> {
+fn parse_fixed_digits(text: &[u8], digits: usize, radix: u32) -> Option<u32> {
     let digits = text.get(..digits)?.iter();
     digits
         .map(|digit| char::from(*digit).to_digit(radix))

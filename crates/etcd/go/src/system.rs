@@ -5,7 +5,7 @@ use std::io;
 /// The text of a system error as Go's programs print it: it begins with a lower-case letter and has
 /// no error number.
 #[must_use]
-pub fn system_words(error: &io::Error) -> String {
+pub fn os_error_message(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or(&text);
     let mut letters = text.chars();

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::{
-    Base, format_duration, format_size, hex16, parse_bool, parse_duration, parse_int,
+    NumberBase, format_duration, format_size, hex16, parse_bool, parse_duration, parse_int,
     parse_nanoseconds, parse_uint, parse_uint32, quote, quote_each, unquote,
 };
 
 #[test]
-fn strings_are_quoted_as_by_go() {
+fn string_quoting_matches_go() {
     let value = "\0\x07\x7fé\u{2028}😀\u{301}\u{200b}\u{fffd}\u{ad}\u{a0}\"\\'\n\t\x0b\x0c\r\x08";
     let mut bytes = value.as_bytes().to_vec();
     bytes.push(0xff);
@@ -40,8 +40,8 @@ fn unquoting_reverses_quoting() {
 }
 
 #[test]
-fn numbers_are_read_as_by_go() {
-    let int = |text| parse_int(text, Base::AsWritten).map_err(|error| error.to_string());
+fn number_parsing_matches_go() {
+    let int = |text| parse_int(text, NumberBase::FromPrefix).map_err(|error| error.to_string());
     assert_eq!(int("-5"), Ok(-5));
     assert_eq!(int("+7"), Ok(7));
     assert_eq!(int("0x1F"), Ok(31));
@@ -59,18 +59,18 @@ fn numbers_are_read_as_by_go() {
         let text = format!("strconv.ParseInt: parsing {large:?}: value out of range");
         assert_eq!(int(large), Err(text));
     }
-    let uint32 = |text| parse_uint32(text, Base::Ten).map_err(|error| error.to_string());
+    let uint32 = |text| parse_uint32(text, NumberBase::Ten).map_err(|error| error.to_string());
     assert_eq!(uint32("4294967295"), Ok(u32::MAX));
     let text = "strconv.ParseUint: parsing \"4294967296x\": value out of range";
     assert_eq!(uint32("4294967296x"), Err(text.to_owned()));
-    assert_eq!(parse_int("0x12", Base::Sixteen).map_err(|e| e.to_string()), syntax("0x12"));
-    assert_eq!(parse_int("-1", Base::Sixteen), Ok(-1));
-    assert_eq!(parse_int("7f", Base::Sixteen), Ok(127));
-    assert_eq!(parse_int("01", Base::Ten), Ok(1));
-    assert!(parse_int("1_0", Base::Ten).is_err());
-    assert_eq!(parse_uint("ffffffffffffffff", Base::Sixteen), Ok(u64::MAX));
+    assert_eq!(parse_int("0x12", NumberBase::Sixteen).map_err(|e| e.to_string()), syntax("0x12"));
+    assert_eq!(parse_int("-1", NumberBase::Sixteen), Ok(-1));
+    assert_eq!(parse_int("7f", NumberBase::Sixteen), Ok(127));
+    assert_eq!(parse_int("01", NumberBase::Ten), Ok(1));
+    assert!(parse_int("1_0", NumberBase::Ten).is_err());
+    assert_eq!(parse_uint("ffffffffffffffff", NumberBase::Sixteen), Ok(u64::MAX));
     assert_eq!(
-        parse_uint("-1", Base::Sixteen).map_err(|error| error.to_string()),
+        parse_uint("-1", NumberBase::Sixteen).map_err(|error| error.to_string()),
         Err("strconv.ParseUint: parsing \"-1\": invalid syntax".to_owned())
     );
     assert_eq!((parse_bool("T"), parse_bool("0")), (Ok(true), Ok(false)));
@@ -82,16 +82,16 @@ fn numbers_are_read_as_by_go() {
 }
 
 #[test]
-fn durations_are_read_and_written_as_by_go() {
-    let written = |nanos| format_duration(Duration::from_nanos(nanos));
-    assert_eq!(written(0), "0s");
-    assert_eq!(written(999), "999ns");
-    assert_eq!(written(1_500), "1.5µs");
-    assert_eq!(written(3_212_464), "3.212464ms");
-    assert_eq!(written(36_729_160), "36.72916ms");
-    assert_eq!(written(1_004_149_833), "1.004149833s");
-    assert_eq!(written(60_000_000_000), "1m0s");
-    assert_eq!(written(3_661_500_000_000), "1h1m1.5s");
+fn duration_parsing_and_formatting_match_go() {
+    let formatted = |nanos| format_duration(Duration::from_nanos(nanos));
+    assert_eq!(formatted(0), "0s");
+    assert_eq!(formatted(999), "999ns");
+    assert_eq!(formatted(1_500), "1.5µs");
+    assert_eq!(formatted(3_212_464), "3.212464ms");
+    assert_eq!(formatted(36_729_160), "36.72916ms");
+    assert_eq!(formatted(1_004_149_833), "1.004149833s");
+    assert_eq!(formatted(60_000_000_000), "1m0s");
+    assert_eq!(formatted(3_661_500_000_000), "1h1m1.5s");
 
     assert_eq!(parse_duration("0"), Ok(Duration::ZERO));
     assert_eq!(parse_duration("1h5m"), Ok(Duration::from_secs(3_900)));
@@ -119,7 +119,7 @@ fn durations_are_read_and_written_as_by_go() {
 }
 
 #[test]
-fn sizes_are_written_as_in_etcds_tables() {
+fn size_formatting_matches_etcds_tables() {
     assert_eq!(format_size(0), "0 B");
     assert_eq!(format_size(9), "9 B");
     assert_eq!(format_size(20), "20 B");

@@ -6,10 +6,10 @@ use jiff::tz::TimeZone;
 /// A time in the machine's zone, with so many digits of a second: `2025-03-01T10:00:00.123+0530`.
 #[must_use]
 pub fn log_time(time: Timestamp, digits: usize) -> String {
-    in_zone(time, digits, TimeZone::system())
+    format_in_zone(time, digits, TimeZone::system())
 }
 
-fn in_zone(time: Timestamp, digits: usize, zone: TimeZone) -> String {
+fn format_in_zone(time: Timestamp, digits: usize, zone: TimeZone) -> String {
     let time = time.to_zoned(zone);
     let offset =
         if time.offset().is_zero() { "Z".to_owned() } else { time.strftime("%z").to_string() };
@@ -23,9 +23,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_ends_with_its_offset() {
+    fn a_timestamp_ends_with_its_utc_offset() {
         let india = TimeZone::fixed(Offset::from_seconds(19_800).unwrap());
-        assert_eq!(in_zone(Timestamp::UNIX_EPOCH, 6, india), "1970-01-01T05:30:00.000000+0530");
-        assert_eq!(in_zone(Timestamp::UNIX_EPOCH, 0, TimeZone::UTC), "1970-01-01T00:00:00Z");
+        assert_eq!(
+            format_in_zone(Timestamp::UNIX_EPOCH, 6, india),
+            "1970-01-01T05:30:00.000000+0530"
+        );
+        assert_eq!(format_in_zone(Timestamp::UNIX_EPOCH, 0, TimeZone::UTC), "1970-01-01T00:00:00Z");
     }
 }

@@ -9,7 +9,7 @@ use crate::keyspace::Keyspace;
 
 /// A running watch. If it fails because revisions are compacted, its functions return `None`. The
 /// caller then reads the keys again.
-pub(crate) struct Changes<K: Keyspace> {
+pub(crate) struct WatchEvents<K: Keyspace> {
     watcher: K::Watcher,
     /// The header of the last response.
     header: ResponseHeader,
@@ -17,7 +17,7 @@ pub(crate) struct Changes<K: Keyspace> {
     events: vec::IntoIter<Event>,
 }
 
-impl<K: Keyspace> Changes<K> {
+impl<K: Keyspace> WatchEvents<K> {
     pub(crate) async fn start(
         keyspace: &K,
         request: WatchCreateRequest,
@@ -42,7 +42,7 @@ impl<K: Keyspace> Changes<K> {
     }
 
     /// Waits for the first event of a new watch.
-    pub(crate) async fn first(
+    pub(crate) async fn first_event(
         keyspace: &K,
         request: WatchCreateRequest,
     ) -> Result<Option<(ResponseHeader, Event)>, K::Error> {

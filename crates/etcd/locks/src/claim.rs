@@ -13,29 +13,29 @@ use proto::etcdserverpb::{
 };
 use proto::mvccpb::KeyValue;
 
-use crate::changes::Changes;
+use crate::changes::WatchEvents;
 use crate::keyspace::Keyspace;
 use crate::ownership::{Ownership, created_at, operation};
-use crate::queue::Queue;
-use crate::unfinished::Persistent;
+use crate::pending::DetachOnDrop;
+use crate::queue::KeyQueue;
 
 /// A session's key that may still have to wait. Dropping this value deletes the key in the
 /// background, so that the key of a caller that has gone does not block the others.
-pub(crate) struct Claim<K: Keyspace> {
+pub(crate) struct QueuedKey<K: Keyspace> {
     keyspace: K,
     ownership: Ownership,
     /// Whether the key stays when this value is dropped.
-    is_kept: bool,
+    keep_on_drop: bool,
 }
 
 /// The result of creating a session's key.
-pub(crate) struct Entered<K: Keyspace> {
-    pub(crate) claim: Claim<K>,
+pub(crate) struct Enqueued<K: Keyspace> {
+    pub(crate) claim: QueuedKey<K>,
     pub(crate) header: ResponseHeader,
     /// Whether the key is the oldest one, so that the session need not wait.
     pub(crate) is_first: bool,
     /// The value of the key if it existed before.
-    pub(crate) found: Option<Bytes>,
+    pub(crate) existing_value: Option<Bytes>,
 }
 
 /// Creates the key of the session with this lease. If the session already has a key in this queue,
@@ -43,42 +43,43 @@ pub(crate) struct Entered<K: Keyspace> {
 ///
 /// If the caller drops the future, the transaction completes in the background, because only its
 /// response shows whether there is a key to delete.
-pub(crate) async fn enter<K: Keyspace>(
+pub(crate) async fn enqueue<K: Keyspace>(
     keyspace: &K,
-    queue: &Queue,
+    queue: &KeyQueue,
     lease: i64,
     value: Bytes,
-) -> Result<Entered<K>, K::Error> {
+) -> Result<Enqueued<K>, K::Error> {
     let key = queue.key(lease);
-    keyspace.unfinished().wait(&key).await;
+    keyspace.pending_requests().wait(&key).await;
     let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
-    Persistent::new(keyspace, key, create(keyspace.clone(), put, queue.first())).await
+    DetachOnDrop::new(keyspace, key, create_key(keyspace.clone(), put, queue.oldest_request()))
+        .await
 }
 
-/// Executes the put if its key does not exist. `first` reads the oldest key of the queue.
-async fn create<K: Keyspace>(
+/// Executes the put if its key does not exist. `oldest` reads the oldest key of the queue.
+async fn create_key<K: Keyspace>(
     keyspace: K,
     put: PutRequest,
-    first: RangeRequest,
-) -> Result<Entered<K>, K::Error> {
+    oldest: RangeRequest,
+) -> Result<Enqueued<K>, K::Error> {
     let (key, lease) = (put.key.clone(), put.lease);
     let get = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-    let first = operation(Request::RequestRange(first));
+    let oldest = operation(Request::RequestRange(oldest));
     let request = TxnRequest {
         compare: vec![created_at(key.clone(), 0)],
-        success: vec![operation(Request::RequestPut(put)), first.clone()],
-        failure: vec![operation(Request::RequestRange(get)), first],
+        success: vec![operation(Request::RequestPut(put)), oldest.clone()],
+        failure: vec![operation(Request::RequestRange(get)), oldest],
     };
     let response = keyspace.txn(request).await?;
     let header = response.header.unwrap_or_default();
     let mut keys = response.responses.into_iter().map(first_key);
-    let (found, first) = (keys.next().flatten(), keys.next().flatten());
-    let revision = found.as_ref().map_or(header.revision, |kv| kv.create_revision);
-    let is_first = first.is_some_and(|kv| kv.create_revision == revision);
+    let (existing, oldest) = (keys.next().flatten(), keys.next().flatten());
+    let revision = existing.as_ref().map_or(header.revision, |kv| kv.create_revision);
+    let is_first = oldest.is_some_and(|kv| kv.create_revision == revision);
     // Another caller with the same lease may rely on a key that already owns the lock.
-    let is_kept = found.is_some() && is_first;
-    let claim = Claim { keyspace, ownership: Ownership { key, revision, lease }, is_kept };
-    Ok(Entered { claim, header, is_first, found: found.map(|kv| kv.value) })
+    let keep_on_drop = existing.is_some() && is_first;
+    let claim = QueuedKey { keyspace, ownership: Ownership { key, revision, lease }, keep_on_drop };
+    Ok(Enqueued { claim, header, is_first, existing_value: existing.map(|kv| kv.value) })
 }
 
 fn first_key(response: ResponseOp) -> Option<KeyValue> {
@@ -88,32 +89,32 @@ fn first_key(response: ResponseOp) -> Option<KeyValue> {
     }
 }
 
-impl<K: Keyspace> Claim<K> {
+impl<K: Keyspace> QueuedKey<K> {
     pub(crate) fn ownership(&self) -> &Ownership {
         &self.ownership
     }
 
     /// Leaves the key in place.
     pub(crate) fn keep(mut self) -> Ownership {
-        self.is_kept = true;
+        self.keep_on_drop = true;
         self.ownership.clone()
     }
 
     /// Deletes the key. If that fails, the key is deleted with its lease.
     pub(crate) async fn withdraw(self) -> Result<(), K::Error> {
-        if !self.is_kept {
+        if !self.keep_on_drop {
             let keyspace = self.keyspace.clone();
-            self.keep().end(&keyspace).await?;
+            self.keep().delete_key(&keyspace).await?;
         }
         Ok(())
     }
 
     /// Waits until the queue has no older keys. Returns `None` if the session's key was deleted.
-    pub(crate) async fn wait(
+    pub(crate) async fn wait_for_predecessors(
         self,
-        queue: &Queue,
+        queue: &KeyQueue,
     ) -> Result<Option<(Ownership, ResponseHeader)>, K::Error> {
-        match wait(&self.keyspace, queue, &self.ownership).await {
+        match wait_for_predecessors(&self.keyspace, queue, &self.ownership).await {
             Ok(header) => {
                 let ownership = self.keep();
                 Ok(header.map(|header| (ownership, header)))
@@ -127,27 +128,30 @@ impl<K: Keyspace> Claim<K> {
     }
 }
 
-impl<K: Keyspace> Drop for Claim<K> {
+impl<K: Keyspace> Drop for QueuedKey<K> {
     fn drop(&mut self) {
-        if !self.is_kept {
+        if !self.keep_on_drop {
             // The deletion runs in the background, because its future is dropped.
-            drop(self.ownership.end(&self.keyspace));
+            drop(self.ownership.delete_key(&self.keyspace));
         }
     }
 }
 
 /// Watches only the session's key and the one before it, so that a deletion wakes one session and
 /// not all. The session's key may disappear first. Returns `None` then.
-async fn wait<K: Keyspace>(
+async fn wait_for_predecessors<K: Keyspace>(
     keyspace: &K,
-    queue: &Queue,
-    own: &Ownership,
+    queue: &KeyQueue,
+    ownership: &Ownership,
 ) -> Result<Option<ResponseHeader>, K::Error> {
     loop {
-        let response = keyspace.range(queue.last_two(own.revision)).await?;
+        let response = keyspace.range(queue.predecessor_request(ownership.revision)).await?;
         let header = response.header.unwrap_or_default();
         let mut keys = response.kvs.into_iter();
-        if !keys.next().is_some_and(|kv| kv.key == own.key && kv.create_revision == own.revision) {
+        if !keys
+            .next()
+            .is_some_and(|kv| kv.key == ownership.key && kv.create_revision == ownership.revision)
+        {
             return Ok(None);
         }
         let Some(previous) = keys.next() else { return Ok(Some(header)) };
@@ -157,14 +161,14 @@ async fn wait<K: Keyspace>(
             filters: vec![FilterType::Noput.into()],
             ..WatchCreateRequest::default()
         };
-        let previous = Changes::first(keyspace, deletion(previous.key));
+        let previous = WatchEvents::first_event(keyspace, deletion(previous.key));
         // If the revisions are compacted, there is no event. The next read shows what has changed.
-        either(previous, Changes::first(keyspace, deletion(own.key.clone()))).await?;
+        race(previous, WatchEvents::first_event(keyspace, deletion(ownership.key.clone()))).await?;
     }
 }
 
 /// The output of the future that completes first.
-async fn either<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
+async fn race<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
     let mut one = pin!(one);
     let mut other = pin!(other);
     poll_fn(|context| match one.as_mut().poll(context) {

@@ -10,12 +10,12 @@ use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 use proto::v3electionpb::LeaderResponse;
 
-use crate::changes::Changes;
-use crate::claim::{Entered, enter};
+use crate::changes::WatchEvents;
+use crate::claim::{Enqueued, enqueue};
 use crate::error::Error;
 use crate::keyspace::Keyspace;
 use crate::ownership::Ownership;
-use crate::queue::Queue;
+use crate::queue::KeyQueue;
 
 /// Waits until the session with this lease leads the election. Observers see the value, for example
 /// the address of the leader. The header is that of the response that created the session's key.
@@ -33,9 +33,10 @@ pub async fn campaign<K: Keyspace>(
     lease: i64,
     value: Bytes,
 ) -> Result<(Ownership, ResponseHeader), Error<K::Error>> {
-    let queue = Queue::new(name);
-    let entered = enter(keyspace, &queue, lease, value.clone()).await.map_err(Error::Keyspace)?;
-    let Entered { claim, header, is_first, found } = entered;
+    let queue = KeyQueue::new(name);
+    let enqueued =
+        enqueue(keyspace, &queue, lease, value.clone()).await.map_err(Error::Keyspace)?;
+    let Enqueued { claim, header, is_first, existing_value: found } = enqueued;
     if found.is_some_and(|found| found != value)
         && let Err(error) = proclaim(keyspace, claim.ownership(), value).await
     {
@@ -46,7 +47,7 @@ pub async fn campaign<K: Keyspace>(
     if is_first {
         return Ok((claim.keep(), header));
     }
-    let won = claim.wait(&queue).await.map_err(Error::Keyspace)?;
+    let won = claim.wait_for_predecessors(&queue).await.map_err(Error::Keyspace)?;
     won.map(|(ownership, _)| (ownership, header)).ok_or(Error::NotLeader)
 }
 
@@ -63,7 +64,7 @@ pub async fn proclaim<K: Keyspace>(
 ) -> Result<ResponseHeader, Error<K::Error>> {
     let (key, lease) = (leadership.key.clone(), leadership.lease);
     let put = Request::RequestPut(PutRequest { key, value, lease, ..PutRequest::default() });
-    let response = leadership.execute(keyspace, put).await.map_err(Error::Keyspace)?;
+    let response = leadership.execute_if_owner(keyspace, put).await.map_err(Error::Keyspace)?;
     if response.succeeded { Ok(response.header.unwrap_or_default()) } else { Err(Error::NotLeader) }
 }
 
@@ -78,7 +79,7 @@ pub async fn resign<K: Keyspace>(
     keyspace: &K,
     leadership: &Ownership,
 ) -> Result<ResponseHeader, Error<K::Error>> {
-    let response = leadership.end(keyspace).await.map_err(Error::Keyspace)?;
+    let response = leadership.delete_key(keyspace).await.map_err(Error::Keyspace)?;
     Ok(response.header.unwrap_or_default())
 }
 
@@ -92,37 +93,43 @@ pub async fn leader<K: Keyspace>(
     keyspace: &K,
     name: &[u8],
 ) -> Result<LeaderResponse, Error<K::Error>> {
-    let response = keyspace.range(Queue::new(name).first()).await.map_err(Error::Keyspace)?;
+    let response =
+        keyspace.range(KeyQueue::new(name).oldest_request()).await.map_err(Error::Keyspace)?;
     let kv = response.kvs.into_iter().next().ok_or(Error::NoLeader)?;
     Ok(LeaderResponse { header: response.header, kv: Some(kv) })
 }
 
 /// Observes who leads an election, from the current leader on.
-pub fn observe<K: Keyspace>(keyspace: &K, name: &[u8]) -> Observer<K> {
-    Observer { keyspace: keyspace.clone(), queue: Queue::new(name), last: None, step: Step::Read }
+pub fn observe<K: Keyspace>(keyspace: &K, name: &[u8]) -> LeaderObserver<K> {
+    LeaderObserver {
+        keyspace: keyspace.clone(),
+        queue: KeyQueue::new(name),
+        last_returned: None,
+        step: ObserverStep::Read,
+    }
 }
 
 /// The leaders of an election and their values, in order. It may skip leaders and values that were
 /// replaced soon, but never the last one.
-pub struct Observer<K: Keyspace> {
+pub struct LeaderObserver<K: Keyspace> {
     keyspace: K,
-    queue: Queue,
+    queue: KeyQueue,
     /// The leader's key as it was last returned.
-    last: Option<KeyValue>,
-    step: Step<K>,
+    last_returned: Option<KeyValue>,
+    step: ObserverStep<K>,
 }
 
 /// What an observer does next.
-enum Step<K: Keyspace> {
+enum ObserverStep<K: Keyspace> {
     /// Read the leader.
     Read,
     /// Watch the leader's key.
     Watch(WatchCreateRequest),
     /// Wait for changes of the leader's key.
-    Wait(Changes<K>),
+    Wait(WatchEvents<K>),
 }
 
-impl<K: Keyspace> Observer<K> {
+impl<K: Keyspace> LeaderObserver<K> {
     /// Waits for the next leader, or for a new value of the current one. The response always
     /// contains a key. If the caller drops the future, the next call continues.
     ///
@@ -133,9 +140,9 @@ impl<K: Keyspace> Observer<K> {
         loop {
             let found = self.advance().await.map_err(Error::Keyspace)?;
             if let Some((header, kv)) = found
-                && self.last.as_ref() != Some(&kv)
+                && self.last_returned.as_ref() != Some(&kv)
             {
-                self.last = Some(kv.clone());
+                self.last_returned = Some(kv.clone());
                 return Ok(LeaderResponse { header: Some(header), kv: Some(kv) });
             }
         }
@@ -144,28 +151,28 @@ impl<K: Keyspace> Observer<K> {
     /// Does one step. Returns the leader's key if this step has read or received it.
     async fn advance(&mut self) -> Result<Option<(ResponseHeader, KeyValue)>, K::Error> {
         // The observer reads the leader again after a step that fails or is dropped.
-        match mem::replace(&mut self.step, Step::Read) {
-            Step::Read => {
-                let Some((header, kv)) = self.find().await? else { return Ok(None) };
-                self.step = Step::Watch(WatchCreateRequest {
+        match mem::replace(&mut self.step, ObserverStep::Read) {
+            ObserverStep::Read => {
+                let Some((header, kv)) = self.read_leader().await? else { return Ok(None) };
+                self.step = ObserverStep::Watch(WatchCreateRequest {
                     key: kv.key.clone(),
                     start_revision: header.revision + 1,
                     ..WatchCreateRequest::default()
                 });
                 Ok(Some((header, kv)))
             }
-            Step::Watch(request) => {
-                if let Some(changes) = Changes::start(&self.keyspace, request).await? {
-                    self.step = Step::Wait(changes);
+            ObserverStep::Watch(request) => {
+                if let Some(changes) = WatchEvents::start(&self.keyspace, request).await? {
+                    self.step = ObserverStep::Wait(changes);
                 }
                 Ok(None)
             }
-            Step::Wait(mut changes) => {
+            ObserverStep::Wait(mut changes) => {
                 let Some((header, event)) = changes.next().await? else { return Ok(None) };
                 if event.r#type() == EventType::Delete {
                     return Ok(None);
                 }
-                self.step = Step::Wait(changes);
+                self.step = ObserverStep::Wait(changes);
                 Ok(event.kv.map(|kv| (header, kv)))
             }
         }
@@ -173,8 +180,8 @@ impl<K: Keyspace> Observer<K> {
 
     /// Reads the leader. If there is none, waits for the first candidate. Returns `None` if the
     /// watch for it needs compacted revisions.
-    async fn find(&mut self) -> Result<Option<(ResponseHeader, KeyValue)>, K::Error> {
-        let response = self.keyspace.range(self.queue.first()).await?;
+    async fn read_leader(&mut self) -> Result<Option<(ResponseHeader, KeyValue)>, K::Error> {
+        let response = self.keyspace.range(self.queue.oldest_request()).await?;
         let header = response.header.unwrap_or_default();
         if let Some(kv) = response.kvs.into_iter().next() {
             return Ok(Some((header, kv)));
@@ -188,7 +195,7 @@ impl<K: Keyspace> Observer<K> {
             fragment: true,
             ..WatchCreateRequest::default()
         };
-        let first = Changes::first(&self.keyspace, candidates).await?;
+        let first = WatchEvents::first_event(&self.keyspace, candidates).await?;
         Ok(first.and_then(|(header, event)| {
             let kv = event.kv?;
             // The response may contain later events. They must be received again.

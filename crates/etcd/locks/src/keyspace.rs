@@ -4,7 +4,7 @@ use proto::etcdserverpb::{
     RangeRequest, RangeResponse, TxnRequest, TxnResponse, WatchCreateRequest, WatchResponse,
 };
 
-use crate::unfinished::Unfinished;
+use crate::pending::PendingLockRequests;
 
 /// Access to etcd's keys. A server implements it in its process, and a client over the network.
 ///
@@ -58,5 +58,5 @@ pub trait Keyspace: Clone + Send + Sync + 'static {
 
     /// The list of unfinished requests. All callers that may use the same lease must share one
     /// list: a server has one, and a client has one for all its clones.
-    fn unfinished(&self) -> &Unfinished;
+    fn pending_requests(&self) -> &PendingLockRequests;
 }

@@ -43,12 +43,12 @@ mod error;
 mod keyspace;
 mod mutex;
 mod ownership;
+mod pending;
 mod queue;
-mod unfinished;
 
-pub use self::election::{Observer, campaign, leader, observe, proclaim, resign};
+pub use self::election::{LeaderObserver, campaign, leader, observe, proclaim, resign};
 pub use self::error::Error;
 pub use self::keyspace::Keyspace;
 pub use self::mutex::{lock, try_lock, unlock};
 pub use self::ownership::Ownership;
-pub use self::unfinished::Unfinished;
+pub use self::pending::PendingLockRequests;

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use proto::etcdserverpb::ResponseHeader;
 
-use crate::claim::{Entered, enter};
+use crate::claim::{Enqueued, enqueue};
 use crate::error::Error;
 use crate::keyspace::Keyspace;
 use crate::ownership::Ownership;
-use crate::queue::Queue;
+use crate::queue::KeyQueue;
 
 /// Waits until the session with this lease holds the lock. The header is that of the response that
 /// proved it. If the session already holds the lock, this succeeds at once.
@@ -26,14 +26,14 @@ pub async fn lock<K: Keyspace>(
     name: &[u8],
     lease: i64,
 ) -> Result<(Ownership, ResponseHeader), Error<K::Error>> {
-    let queue = Queue::new(name);
-    let entered = enter(keyspace, &queue, lease, Bytes::new()).await.map_err(Error::Keyspace)?;
-    let Entered { claim, header, is_first, .. } = entered;
+    let queue = KeyQueue::new(name);
+    let enqueued = enqueue(keyspace, &queue, lease, Bytes::new()).await.map_err(Error::Keyspace)?;
+    let Enqueued { claim, header, is_first, .. } = enqueued;
     if is_first {
         return Ok((claim.keep(), header));
     }
-    let won = claim.wait(&queue).await.map_err(Error::Keyspace)?;
-    won.ok_or(Error::SessionExpired)
+    let acquired = claim.wait_for_predecessors(&queue).await.map_err(Error::Keyspace)?;
+    acquired.ok_or(Error::SessionExpired)
 }
 
 /// Takes the lock if no other session holds it or waits for it. Otherwise as [`lock`].
@@ -47,9 +47,9 @@ pub async fn try_lock<K: Keyspace>(
     name: &[u8],
     lease: i64,
 ) -> Result<(Ownership, ResponseHeader), Error<K::Error>> {
-    let queue = Queue::new(name);
-    let entered = enter(keyspace, &queue, lease, Bytes::new()).await.map_err(Error::Keyspace)?;
-    let Entered { claim, header, is_first, .. } = entered;
+    let queue = KeyQueue::new(name);
+    let enqueued = enqueue(keyspace, &queue, lease, Bytes::new()).await.map_err(Error::Keyspace)?;
+    let Enqueued { claim, header, is_first, .. } = enqueued;
     if is_first {
         return Ok((claim.keep(), header));
     }
@@ -69,6 +69,6 @@ pub async fn unlock<K: Keyspace>(
     keyspace: &K,
     lock: &Ownership,
 ) -> Result<ResponseHeader, Error<K::Error>> {
-    let response = lock.end(keyspace).await.map_err(Error::Keyspace)?;
+    let response = lock.delete_key(keyspace).await.map_err(Error::Keyspace)?;
     if response.succeeded { Ok(response.header.unwrap_or_default()) } else { Err(Error::Released) }
 }

@@ -6,7 +6,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{Compare, DeleteRangeRequest, RequestOp, TxnRequest, TxnResponse};
 
 use crate::keyspace::Keyspace;
-use crate::unfinished::Persistent;
+use crate::pending::DetachOnDrop;
 
 /// The key with which a session holds a lock or leads an election. The session loses it when the
 /// key is deleted, for example because its lease has expired. Dropping this value changes nothing.
@@ -30,20 +30,20 @@ impl Ownership {
 
     /// Deletes the key if the session still has this ownership. The deletion takes place even if
     /// the future is dropped.
-    pub(crate) fn end<'a, K: Keyspace>(
+    pub(crate) fn delete_key<'a, K: Keyspace>(
         &self,
         keyspace: &'a K,
-    ) -> Persistent<'a, K, Result<TxnResponse, K::Error>> {
-        let (ownership, owned) = (self.clone(), keyspace.clone());
-        Persistent::new(keyspace, self.key.clone(), async move {
+    ) -> DetachOnDrop<'a, K, Result<TxnResponse, K::Error>> {
+        let (ownership, owned_keyspace) = (self.clone(), keyspace.clone());
+        DetachOnDrop::new(keyspace, self.key.clone(), async move {
             let key = ownership.key.clone();
             let delete = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
-            ownership.execute(&owned, Request::RequestDeleteRange(delete)).await
+            ownership.execute_if_owner(&owned_keyspace, Request::RequestDeleteRange(delete)).await
         })
     }
 
     /// Executes an operation if the session still has this ownership.
-    pub(crate) async fn execute<K: Keyspace>(
+    pub(crate) async fn execute_if_owner<K: Keyspace>(
         &self,
         keyspace: &K,
         request: Request,

@@ -7,14 +7,14 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 /// The keys that begin with the name of a lock or an election and `/`. The oldest one belongs to
 /// the session that holds the lock or leads. The others wait in the order of their creation.
 #[derive(Clone, Debug)]
-pub(crate) struct Queue {
+pub(crate) struct KeyQueue {
     /// The first key that could be in the queue.
     pub(crate) start: Bytes,
     /// The first key after the queue.
     pub(crate) end: Bytes,
 }
 
-impl Queue {
+impl KeyQueue {
     pub(crate) fn new(name: &[u8]) -> Self {
         // `0` is the byte after `/`.
         Self { start: [name, b"/"].concat().into(), end: [name, b"0"].concat().into() }
@@ -29,22 +29,22 @@ impl Queue {
     }
 
     /// Reads the oldest key.
-    pub(crate) fn first(&self) -> RangeRequest {
-        RangeRequest { limit: 1, ..self.sorted(SortOrder::Ascend) }
+    pub(crate) fn oldest_request(&self) -> RangeRequest {
+        RangeRequest { limit: 1, ..self.sorted_request(SortOrder::Ascend) }
     }
 
     /// Reads the names of the key that this revision has created, and of the last one before it, in
     /// this order.
-    pub(crate) fn last_two(&self, revision: i64) -> RangeRequest {
+    pub(crate) fn predecessor_request(&self, revision: i64) -> RangeRequest {
         RangeRequest {
             limit: 2,
             max_create_revision: revision,
             keys_only: true,
-            ..self.sorted(SortOrder::Descend)
+            ..self.sorted_request(SortOrder::Descend)
         }
     }
 
-    fn sorted(&self, order: SortOrder) -> RangeRequest {
+    fn sorted_request(&self, order: SortOrder) -> RangeRequest {
         RangeRequest {
             key: self.start.clone(),
             range_end: self.end.clone(),
@@ -59,11 +59,11 @@ impl Queue {
 mod tests {
     //! The names of keys, which every client and server must agree on.
 
-    use super::Queue;
+    use super::KeyQueue;
 
     #[test]
-    fn keys_are_named_as_by_etcd() {
-        let queue = Queue::new(b"my");
+    fn key_names_match_those_of_etcd() {
+        let queue = KeyQueue::new(b"my");
         assert_eq!(queue.key(0x5849_a201_be6c_3b6b), "my/5849a201be6c3b6b");
         assert_eq!(queue.key(0xab), "my/ab");
         assert_eq!(queue.key(-1), "my/-1");

@@ -11,7 +11,9 @@ pub struct Error(pub(crate) String);
 impl Error {
     /// Converts the error of an attempt to `verb` a file.
     pub(crate) fn file(verb: &str, path: &Path) -> impl Fn(io::Error) -> Self {
-        move |cause| Self(format!("cannot {verb} {}: {}", path.display(), go::system_words(&cause)))
+        move |cause| {
+            Self(format!("cannot {verb} {}: {}", path.display(), go::os_error_message(&cause)))
+        }
     }
 }
 

@@ -33,23 +33,27 @@ pub fn cut(mut text: String) -> String {
 /// Describes a range.
 #[must_use]
 pub fn range(request: &RangeRequest) -> String {
-    let mut words = Words::default();
-    words.bytes("key", &request.key);
-    words.bytes("range_end", &request.range_end);
-    words.number("limit", request.limit);
-    words.number("revision", request.revision);
+    let mut fields = LogFieldWriter::default();
+    fields.bytes("key", &request.key);
+    fields.bytes("range_end", &request.range_end);
+    fields.number("limit", request.limit);
+    fields.number("revision", request.revision);
     let order = SortOrder::try_from(request.sort_order).ok();
-    words.choice("sort_order", request.sort_order, order.map(|order| order.as_str_name()));
+    fields.enumeration("sort_order", request.sort_order, order.map(|order| order.as_str_name()));
     let target = SortTarget::try_from(request.sort_target).ok();
-    words.choice("sort_target", request.sort_target, target.map(|target| target.as_str_name()));
-    words.flag("serializable", request.serializable);
-    words.flag("keys_only", request.keys_only);
-    words.flag("count_only", request.count_only);
-    words.number("min_mod_revision", request.min_mod_revision);
-    words.number("max_mod_revision", request.max_mod_revision);
-    words.number("min_create_revision", request.min_create_revision);
-    words.number("max_create_revision", request.max_create_revision);
-    words.0
+    fields.enumeration(
+        "sort_target",
+        request.sort_target,
+        target.map(|target| target.as_str_name()),
+    );
+    fields.flag("serializable", request.serializable);
+    fields.flag("keys_only", request.keys_only);
+    fields.flag("count_only", request.count_only);
+    fields.number("min_mod_revision", request.min_mod_revision);
+    fields.number("max_mod_revision", request.max_mod_revision);
+    fields.number("min_create_revision", request.min_create_revision);
+    fields.number("max_create_revision", request.max_create_revision);
+    fields.0
 }
 
 /// Describes a transaction, with nested ones.
@@ -68,24 +72,24 @@ pub fn txn(request: &TxnRequest) -> String {
 /// Describes a put.
 #[must_use]
 pub fn put(request: &PutRequest) -> String {
-    let mut words = Words::default();
-    words.bytes("key", &request.key);
-    words.size("value_size", &request.value);
-    words.number("lease", request.lease);
-    words.flag("prev_kv", request.prev_kv);
-    words.flag("ignore_value", request.ignore_value);
-    words.flag("ignore_lease", request.ignore_lease);
-    words.0
+    let mut fields = LogFieldWriter::default();
+    fields.bytes("key", &request.key);
+    fields.size("value_size", &request.value);
+    fields.number("lease", request.lease);
+    fields.flag("prev_kv", request.prev_kv);
+    fields.flag("ignore_value", request.ignore_value);
+    fields.flag("ignore_lease", request.ignore_lease);
+    fields.0
 }
 
 /// Describes a deletion.
 #[must_use]
 pub fn delete_range(request: &DeleteRangeRequest) -> String {
-    let mut words = Words::default();
-    words.bytes("key", &request.key);
-    words.bytes("range_end", &request.range_end);
-    words.flag("prev_kv", request.prev_kv);
-    words.0
+    let mut fields = LogFieldWriter::default();
+    fields.bytes("key", &request.key);
+    fields.bytes("range_end", &request.range_end);
+    fields.flag("prev_kv", request.prev_kv);
+    fields.0
 }
 
 fn op(op: &RequestOp) -> String {
@@ -101,66 +105,66 @@ fn op(op: &RequestOp) -> String {
 }
 
 fn compare(compare: &Compare) -> String {
-    let mut words = Words::default();
+    let mut fields = LogFieldWriter::default();
     let result = CompareResult::try_from(compare.result).ok();
-    words.choice("result", compare.result, result.map(|result| result.as_str_name()));
+    fields.enumeration("result", compare.result, result.map(|result| result.as_str_name()));
     let target = CompareTarget::try_from(compare.target).ok();
-    words.choice("target", compare.target, target.map(|target| target.as_str_name()));
-    words.bytes("key", &compare.key);
+    fields.enumeration("target", compare.target, target.map(|target| target.as_str_name()));
+    fields.bytes("key", &compare.key);
     match &compare.target_union {
-        Some(TargetUnion::CreateRevision(create)) => words.say("create_revision", create),
-        Some(TargetUnion::Lease(lease)) => words.say("lease", lease),
-        Some(TargetUnion::ModRevision(modified)) => words.say("mod_revision", modified),
-        Some(TargetUnion::Value(value)) => words.size("value_size", value),
-        Some(TargetUnion::Version(version)) => words.say("version", version),
+        Some(TargetUnion::CreateRevision(create)) => fields.push("create_revision", create),
+        Some(TargetUnion::Lease(lease)) => fields.push("lease", lease),
+        Some(TargetUnion::ModRevision(modified)) => fields.push("mod_revision", modified),
+        Some(TargetUnion::Value(value)) => fields.size("value_size", value),
+        Some(TargetUnion::Version(version)) => fields.push("version", version),
         None => {}
     }
-    words.bytes("range_end", &compare.range_end);
-    words.0
+    fields.bytes("range_end", &compare.range_end);
+    fields.0
 }
 
 /// Collects fields as `name:value`, separated by spaces. Fields with their default value are left
 /// out.
 #[derive(Default)]
-struct Words(String);
+struct LogFieldWriter(String);
 
-impl Words {
-    fn say(&mut self, name: &str, value: impl Display) {
+impl LogFieldWriter {
+    fn push(&mut self, name: &str, value: impl Display) {
         let space = if self.0.is_empty() { "" } else { " " };
         write!(self.0, "{space}{name}:{value}").expect("a string takes everything");
     }
 
     fn bytes(&mut self, name: &str, value: &[u8]) {
         if !value.is_empty() {
-            let shown = value[..value.len().min(KEY_BYTES_MAX)].escape_ascii();
-            let rest = if value.len() > KEY_BYTES_MAX { "..." } else { "" };
-            self.say(name, format_args!("\"{shown}\"{rest}"));
+            let escaped = value[..value.len().min(KEY_BYTES_MAX)].escape_ascii();
+            let ellipsis = if value.len() > KEY_BYTES_MAX { "..." } else { "" };
+            self.push(name, format_args!("\"{escaped}\"{ellipsis}"));
         }
     }
 
     /// Adds the length of a value instead of the value.
     fn size(&mut self, name: &str, value: &[u8]) {
         if !value.is_empty() {
-            self.say(name, value.len());
+            self.push(name, value.len());
         }
     }
 
     fn number(&mut self, name: &str, value: i64) {
         if value != 0 {
-            self.say(name, value);
+            self.push(name, value);
         }
     }
 
     fn flag(&mut self, name: &str, value: bool) {
         if value {
-            self.say(name, true);
+            self.push(name, true);
         }
     }
 
     /// Adds an enum field, by its name if the number is known.
-    fn choice(&mut self, name: &str, number: i32, known: Option<&str>) {
-        match known {
-            Some(known) if number != 0 => self.say(name, known),
+    fn enumeration(&mut self, name: &str, number: i32, variant: Option<&str>) {
+        match variant {
+            Some(variant) if number != 0 => self.push(name, variant),
             _ => self.number(name, number.into()),
         }
     }

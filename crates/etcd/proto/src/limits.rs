@@ -61,8 +61,9 @@ impl LimitList {
     /// limit changes.
     #[must_use]
     pub fn to_record(&self) -> Vec<u8> {
-        let unused = |quota: &PrefixQuota| PrefixQuota { bytes: 0, keys: 0, ..quota.clone() };
-        let quotas = self.quotas.iter().map(unused).collect();
+        let without_usage =
+            |quota: &PrefixQuota| PrefixQuota { bytes: 0, keys: 0, ..quota.clone() };
+        let quotas = self.quotas.iter().map(without_usage).collect();
         Self { quotas, users: self.users.clone() }.encode_to_vec()
     }
 
@@ -114,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_survives_its_request() {
+    fn a_change_round_trips_through_a_downgrade_request() {
         for change in [
             LimitChange::SetQuota(PrefixQuota::new(&b"\xff/"[..], Some(0), None)),
             LimitChange::DeleteQuota(Bytes::new()),
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_has_the_usage_and_a_record_lacks_it() {
+    fn usage_is_in_responses_but_not_in_snapshot_records() {
         let list = |bytes| LimitList {
             quotas: vec![PrefixQuota { bytes, ..PrefixQuota::new("a/", Some(9), None) }],
             users: vec![UserLimit::new("ann", Some(5), None)],

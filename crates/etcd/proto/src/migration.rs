@@ -18,12 +18,12 @@ impl MemberProgram {
     /// The member with the program of this [name](Self::name).
     #[must_use]
     pub fn named(id: u64, name: &str) -> Self {
-        let (program, release) = match name.strip_prefix("etcd ") {
+        let (software, release) = match name.strip_prefix("etcd ") {
             Some(release) => (Program::Etcd, release),
             None if name == "etcdd" => (Program::Etcdd, ""),
             None => (Program::Unreachable, ""),
         };
-        Self { id, program: program.into(), etcd_release: release.to_owned() }
+        Self { id, program: software.into(), etcd_release: release.to_owned() }
     }
 
     /// `etcd` with its release, `etcdd` or `unreachable`.

@@ -38,7 +38,7 @@ const FAILURE: u32 = 3;
 const REQUEST_TXN: u32 = 4;
 
 /// A field that is being decoded.
-struct Field {
+struct FieldHeader {
     tag: u32,
     wire_type: WireType,
     /// `prost`'s own limit on nesting. Nested transactions do not count towards it.
@@ -59,7 +59,7 @@ impl Message for TxnRequest {
         buf: &mut impl Buf,
         context: DecodeContext,
     ) -> Result<(), DecodeError> {
-        self.merge_within(Field { tag, wire_type, context }, buf, NESTING_MAX)
+        self.merge_with_depth(FieldHeader { tag, wire_type, context }, buf, NESTING_MAX)
     }
 
     fn encoded_len(&self) -> usize {
@@ -75,13 +75,13 @@ impl Message for TxnRequest {
 
 impl TxnRequest {
     /// Merges a field, which may contain up to `levels` levels of transactions.
-    fn merge_within(
+    fn merge_with_depth(
         &mut self,
-        field: Field,
+        field: FieldHeader,
         buf: &mut impl Buf,
         levels: usize,
     ) -> Result<(), DecodeError> {
-        let Field { tag, wire_type, context } = field;
+        let FieldHeader { tag, wire_type, context } = field;
         let ops = match tag {
             COMPARE => {
                 let compare = &mut self.compare;
@@ -92,7 +92,9 @@ impl TxnRequest {
             _ => return encoding::skip_field(wire_type, tag, buf, context),
         };
         let mut op = RequestOp::default();
-        each_field(wire_type, buf, &context, |field, buf| merge_op(&mut op, field, buf, levels))?;
+        for_each_field(wire_type, buf, &context, |field, buf| {
+            merge_op(&mut op, field, buf, levels)
+        })?;
         ops.push(op);
         Ok(())
     }
@@ -100,11 +102,11 @@ impl TxnRequest {
 
 fn merge_op(
     op: &mut RequestOp,
-    field: Field,
+    field: FieldHeader,
     buf: &mut Bytes,
     levels: usize,
 ) -> Result<(), DecodeError> {
-    let Field { tag, wire_type, context } = field;
+    let FieldHeader { tag, wire_type, context } = field;
     if tag != REQUEST_TXN {
         return op.merge_field(tag, wire_type, buf, context);
     }
@@ -114,21 +116,21 @@ fn merge_op(
         op.request = Some(Request::RequestTxn(TxnRequest::default()));
     }
     let Some(Request::RequestTxn(txn)) = &mut op.request else { return Ok(()) };
-    each_field(wire_type, buf, &context, |field, buf| txn.merge_within(field, buf, levels))
+    for_each_field(wire_type, buf, &context, |field, buf| txn.merge_with_depth(field, buf, levels))
 }
 
 /// Passes each field of an embedded message to `merge`.
-fn each_field(
+fn for_each_field(
     wire_type: WireType,
     buf: &mut impl Buf,
     context: &DecodeContext,
-    mut merge: impl FnMut(Field, &mut Bytes) -> Result<(), DecodeError>,
+    mut merge: impl FnMut(FieldHeader, &mut Bytes) -> Result<(), DecodeError>,
 ) -> Result<(), DecodeError> {
     let mut message = Bytes::new();
     encoding::bytes::merge(wire_type, &mut message, buf, context.clone())?;
     while message.has_remaining() {
         let (tag, wire_type) = encoding::decode_key(&mut message)?;
-        merge(Field { tag, wire_type, context: context.clone() }, &mut message)?;
+        merge(FieldHeader { tag, wire_type, context: context.clone() }, &mut message)?;
     }
     Ok(())
 }

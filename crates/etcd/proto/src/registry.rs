@@ -22,16 +22,16 @@ impl Registry {
 
     /// The user certificates that are neither revoked nor replaced. They may have expired.
     pub fn certificates_in_use(&self) -> impl Iterator<Item = &Certificate> {
-        let counts = |it: &Certificate| !it.is_revoked && !it.is_unconfirmed;
+        let is_confirmed = |it: &Certificate| !it.is_revoked && !it.is_unconfirmed;
         // Another replacement counts only if its file was written, as a later renewal shows.
         let written = BTreeSet::from_iter(self.certificates.iter().map(|it| &it.replaces));
         let replacing =
-            self.certificates.iter().filter(|it| counts(it) || written.contains(&it.serial));
+            self.certificates.iter().filter(|it| is_confirmed(it) || written.contains(&it.serial));
         let replaced = BTreeSet::from_iter(replacing.map(|it| &it.replaces));
         let valid = self
             .certificates
             .iter()
-            .filter(move |it| counts(it) || !it.is_revoked && written.contains(&it.serial));
+            .filter(move |it| is_confirmed(it) || !it.is_revoked && written.contains(&it.serial));
         valid.filter(move |it| !replaced.contains(&it.serial))
     }
 
@@ -50,15 +50,15 @@ impl Registry {
             return None;
         }
         let others = users.iter().filter(|(name, _)| *name != user);
-        let displaced = others.min_by_key(|(name, time)| (is_user(name), **time))?.0.clone();
-        users.remove_entry(&displaced).map(|(name, _)| name)
+        let evicted = others.min_by_key(|(name, time)| (is_user(name), **time))?.0.clone();
+        users.remove_entry(&evicted).map(|(name, _)| name)
     }
 
     /// The registry of a cluster that is restored from this one; `None` if nothing remains.
     #[must_use]
     pub fn for_snapshot(&self) -> Option<Self> {
         let origin = if self.history.is_empty() { &self.restored_from } else { &self.history };
-        let kept = Self {
+        let restored = Self {
             replaced: Vec::new(),
             replaced_urls: BTreeMap::new(),
             drained: Vec::new(),
@@ -66,7 +66,7 @@ impl Registry {
             restored_from: origin.clone(),
             ..self.clone()
         };
-        (kept != Self { version: self.version, ..Self::default() }).then_some(kept)
+        (restored != Self { version: self.version, ..Self::default() }).then_some(restored)
     }
 }
 
@@ -74,7 +74,7 @@ impl CaRotateRequest {
     /// Whether it names a lost machine or a backup key.
     #[doc(hidden)]
     #[must_use]
-    pub fn names_leaks(&self) -> bool {
+    pub fn has_compromised_keys(&self) -> bool {
         let lists = [&self.lost_machines, &self.leaked_recipients, &self.new_recipients];
         lists.iter().any(|list| !list.is_empty())
     }
@@ -84,9 +84,9 @@ impl Certificate {
     /// Whether a quarter of its life or less is left, and at most 30 days. Renewals come earlier.
     #[must_use]
     pub fn is_expiring(&self, now_s: i64) -> bool {
-        const NOTICE_MAX_S: i64 = 30 * 24 * 3_600;
-        let notice_s = if self.life_seconds > 0 { self.life_seconds / 4 } else { NOTICE_MAX_S };
-        self.expires.saturating_sub(now_s) <= notice_s.min(NOTICE_MAX_S)
+        const WARNING_MAX_S: i64 = 30 * 24 * 3_600;
+        let warning_s = if self.life_seconds > 0 { self.life_seconds / 4 } else { WARNING_MAX_S };
+        self.expires.saturating_sub(now_s) <= warning_s.min(WARNING_MAX_S)
     }
 }
 
@@ -103,10 +103,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mistyped_and_deleted_names_do_not_displace_the_revocation_of_a_user() {
+    fn revoking_unknown_names_does_not_evict_the_revocation_of_a_real_user() {
         let (mut registry, is_user) = (Registry::default(), |name: &str| name == "al");
         assert_eq!(registry.revoke_user("al", 0, is_user), None);
-        let revoke = |at: i64| registry.revoke_user(&alloc::format!("typo{at}"), at, is_user);
+        let revoke =
+            |index: i64| registry.revoke_user(&alloc::format!("typo{index}"), index, is_user);
         assert_eq!(Vec::from_iter((1..=501).filter_map(revoke)), ["typo1", "typo2"]);
         assert_eq!(registry.revoke_user("bo", 0, |name| name != "bo").as_deref(), Some("al"));
     }

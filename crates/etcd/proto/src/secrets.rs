@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_are_not_shown() {
+    fn secrets_are_omitted_from_debug_output() {
         let (name, secret) = ("ann", "xyzzy");
         let user = User { name: name.into(), password: secret.into(), ..User::default() };
         let add = AuthUserAddRequest {

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use crate::resolver::Resolver;
+use crate::resolver::DnsResolver;
 
 /// The place of a cluster's records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,20 +38,21 @@ impl Domain {
     /// Looks up the URLs with `https`, and those with `http`. Each list is sorted by priority, and
     /// is not empty. The errors have Go's words.
     pub fn urls(&self, service: Service) -> [Result<Vec<String>, String>; 2] {
-        let urls = |records: Vec<WeightedUrl>| records.into_iter().map(|one| one.url).collect();
+        let urls =
+            |records: Vec<WeightedUrl>| records.into_iter().map(|record| record.url).collect();
         self.records(service).map(|found| found.map(urls))
     }
 
     /// The same as [`urls`](Self::urls), with priorities and weights.
     pub fn records(&self, service: Service) -> [Result<Vec<WeightedUrl>, String>; 2] {
-        let resolver = Resolver::configured();
-        let stem = match service {
+        let resolver = DnsResolver::from_system();
+        let service_name = match service {
             Service::Clients => "etcd-client",
             Service::Peers => "etcd-server",
         };
         let dash = if self.suffix.is_empty() { "" } else { "-" };
         [("https", "-ssl"), ("http", "")].map(|(scheme, ssl)| {
-            let label = format!("_{stem}{ssl}{dash}{}", self.suffix);
+            let label = format!("_{service_name}{ssl}{dash}{}", self.suffix);
             let found = resolver
                 .as_ref()
                 .map_err(ToString::to_string)?

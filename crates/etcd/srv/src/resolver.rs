@@ -10,11 +10,11 @@ use simple_dns::rdata::{OPT, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE, header_buffer};
 
 /// The variable with the address of a name server that replaces the system's settings.
-const VARIABLE: &str = "ETCDD_DNS_SERVER";
+const DNS_SERVER_ENV: &str = "ETCDD_DNS_SERVER";
 
-const SETTINGS: &str = "/etc/resolv.conf";
+const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-const PORT: u16 = 53;
+const DNS_PORT: u16 = 53;
 
 /// The length of a message's header, in bytes.
 const HEADER_BYTES: usize = 12;
@@ -28,7 +28,7 @@ const DATAGRAMS_MAX: usize = 4;
 
 /// An SRV record. The order of the fields is the order of preference.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Record {
+pub(crate) struct SrvRecord {
     pub(crate) priority: u16,
     /// The target, without a final dot.
     pub(crate) host: String,
@@ -37,16 +37,16 @@ pub(crate) struct Record {
 }
 
 /// Takes the records of one type from an answer.
-type ReadAnswer<T> = fn(&Packet<'_>) -> io::Result<Vec<T>>;
+type ExtractRecords<T> = fn(&Packet<'_>) -> io::Result<Vec<T>>;
 
 /// Why a DNS lookup failed. The messages are Go's.
 #[derive(Debug, thiserror::Error)]
 pub enum LookupError {
     /// The environment variable that names the DNS server has this invalid value.
-    #[error("{VARIABLE}={0:?} is not an IP address")]
+    #[error("{DNS_SERVER_ENV}={0:?} is not an IP address")]
     InvalidServer(String),
     /// `/etc/resolv.conf` cannot be read.
-    #[error("open {SETTINGS}: {}", go::system_words(.0))]
+    #[error("open {RESOLV_CONF}: {}", go::os_error_message(.0))]
     UnreadableSettings(io::Error),
     /// The name cannot be encoded in a query.
     #[error(transparent)]
@@ -66,7 +66,7 @@ pub enum LookupError {
 #[derive(Debug, thiserror::Error)]
 #[error("{server}: {}", match .error.kind() {
     ErrorKind::WouldBlock => "i/o timeout".to_owned(),
-    _ => go::system_words(.error),
+    _ => go::os_error_message(.error),
 })]
 pub struct ServerFailure {
     server: SocketAddr,
@@ -74,21 +74,22 @@ pub struct ServerFailure {
 }
 
 /// Name servers, and how they are asked.
-pub(crate) struct Resolver {
+pub(crate) struct DnsResolver {
     servers: Vec<SocketAddr>,
-    settings: resolv_conf::Config,
+    config: resolv_conf::Config,
 }
 
-impl Resolver {
+impl DnsResolver {
     /// The resolver of the variable, or that of the system.
-    pub(crate) fn configured() -> Result<Self, LookupError> {
-        if let Some(text) = env::var_os(VARIABLE).filter(|text| !text.is_empty()) {
+    pub(crate) fn from_system() -> Result<Self, LookupError> {
+        if let Some(text) = env::var_os(DNS_SERVER_ENV).filter(|text| !text.is_empty()) {
             let text = text.to_string_lossy();
-            let server = text.parse().or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, PORT)));
+            let server =
+                text.parse().or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, DNS_PORT)));
             let server = server.map_err(|_| LookupError::InvalidServer(text.to_string()))?;
-            return Ok(Self { servers: vec![server], settings: resolv_conf::Config::new() });
+            return Ok(Self { servers: vec![server], config: resolv_conf::Config::new() });
         }
-        match fs::read(SETTINGS) {
+        match fs::read(RESOLV_CONF) {
             Ok(text) => Ok(Self::parse(&text)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::parse(b"")),
             Err(error) => Err(LookupError::UnreadableSettings(error)),
@@ -97,35 +98,35 @@ impl Resolver {
 
     fn parse(text: &[u8]) -> Self {
         // The C library also skips the lines that it does not know.
-        let (settings, _) = resolv_conf::Config::parse_with_errors(text);
-        let servers = settings.get_nameservers_or_local();
-        let servers = servers.iter().map(|ip| SocketAddr::new(ip.into(), PORT)).collect();
-        Self { servers, settings }
+        let (config, _) = resolv_conf::Config::parse_with_errors(text);
+        let servers = config.get_nameservers_or_local();
+        let servers = servers.iter().map(|ip| SocketAddr::new(ip.into(), DNS_PORT)).collect();
+        Self { servers, config }
     }
 
     /// The records of a name, sorted. It is an error if there are none.
-    pub(crate) fn lookup(&self, name: &str) -> Result<Vec<Record>, LookupError> {
-        let mut failure = None;
+    pub(crate) fn lookup(&self, name: &str) -> Result<Vec<SrvRecord>, LookupError> {
+        let mut last_error = None;
         for candidate in self.candidates(name) {
             // A name that is too long has no records.
             let Ok(candidate) = Name::new(&candidate) else { continue };
-            match self.ask_any(&candidate, TYPE::SRV, records) {
+            match self.query_any_server(&candidate, TYPE::SRV, srv_records) {
                 Ok(records) if records.is_empty() => {}
                 Ok(records) => return Ok(records),
-                Err(why) => failure = Some(why),
+                Err(why) => last_error = Some(why),
             }
         }
-        Err(match failure {
+        Err(match last_error {
             Some(why) => LookupError::Failed(name.to_owned(), why),
             None => LookupError::NotFound(name.to_owned()),
         })
     }
 
     /// The targets of the PTR records of a name.
-    pub(crate) fn pointers(&self, name: &str) -> Result<Vec<String>, LookupError> {
+    pub(crate) fn lookup_ptr(&self, name: &str) -> Result<Vec<String>, LookupError> {
         let name = Name::new(name).map_err(LookupError::InvalidName)?;
-        self.ask_any(&name, TYPE::PTR, |answer| {
-            let targets = answer.answers.iter().filter_map(|record| match &record.rdata {
+        self.query_any_server(&name, TYPE::PTR, |response| {
+            let targets = response.answers.iter().filter_map(|record| match &record.rdata {
                 RData::PTR(target) => Some(target.to_string()),
                 _ => None,
             });
@@ -139,91 +140,99 @@ impl Resolver {
         if let Some(absolute) = name.strip_suffix('.') {
             return vec![absolute.to_owned()];
         }
-        let domains = self.settings.get_last_search_or_domain();
+        let domains = self.config.get_last_search_or_domain();
         let mut names: Vec<String> = domains
             .map(|domain| format!("{name}.{domain}").trim_end_matches('.').to_owned())
             .collect();
-        let is_short = name.matches('.').count() < self.settings.ndots as usize;
+        let is_short = name.matches('.').count() < self.config.ndots as usize;
         names.insert(if is_short { names.len() } else { 0 }, name.to_owned());
         names
     }
 
     /// Asks one server after the other, until one knows whether the name has records.
-    fn ask_any<T>(
+    fn query_any_server<T>(
         &self,
         name: &Name<'_>,
-        kind: TYPE,
-        read: ReadAnswer<T>,
+        record_type: TYPE,
+        extract: ExtractRecords<T>,
     ) -> Result<Vec<T>, ServerFailure> {
-        let mut failure = None;
+        let mut last_error = None;
         // The limit is that of resolv.conf(5).
-        for server in (0..self.settings.attempts.clamp(1, 5)).flat_map(|_| &self.servers) {
-            match self.ask(*server, name, kind, read) {
+        for server in (0..self.config.attempts.clamp(1, 5)).flat_map(|_| &self.servers) {
+            match self.query_server(*server, name, record_type, extract) {
                 Ok(records) => return Ok(records),
-                Err(error) => failure = Some(ServerFailure { server: *server, error }),
+                Err(error) => last_error = Some(ServerFailure { server: *server, error }),
             }
         }
-        Err(failure.expect("a resolver has at least one server"))
+        Err(last_error.expect("a resolver has at least one server"))
     }
 
-    fn ask<T>(
+    fn query_server<T>(
         &self,
         server: SocketAddr,
         name: &Name<'_>,
-        kind: TYPE,
-        read: ReadAnswer<T>,
+        record_type: TYPE,
+        extract: ExtractRecords<T>,
     ) -> io::Result<Vec<T>> {
         // The id must be unpredictable, so that answers are hard to forge. The hasher's keys are.
         let mut query = Packet::new_query(RandomState::new().hash_one(server) as u16);
         query.set_flags(PacketFlag::RECURSION_DESIRED);
-        query.questions.push(Question::new(name.clone(), kind.into(), CLASS::IN.into(), false));
+        query.questions.push(Question::new(
+            name.clone(),
+            record_type.into(),
+            CLASS::IN.into(),
+            false,
+        ));
         *query.opt_mut() =
             Some(OPT { opt_codes: Vec::new(), udp_packet_size: DATAGRAM_BYTES_MAX, version: 0 });
-        let mut answer = self.exchange(server, &query)?;
+        let mut response = self.exchange(server, &query)?;
         // A server without EDNS0 rejects the query.
-        if matches!(header_buffer::rcode(&answer), Ok(RCODE::FormatError | RCODE::NotImplemented)) {
+        if matches!(header_buffer::rcode(&response), Ok(RCODE::FormatError | RCODE::NotImplemented))
+        {
             *query.opt_mut() = None;
-            answer = self.exchange(server, &query)?;
+            response = self.exchange(server, &query)?;
         }
-        let answer =
-            Packet::parse(&answer).map_err(|_| io::Error::other("cannot unmarshal DNS message"))?;
-        let is_asked = |question: &Question<'_>| {
+        let response = Packet::parse(&response)
+            .map_err(|_| io::Error::other("cannot unmarshal DNS message"))?;
+        let is_our_question = |question: &Question<'_>| {
             question.qname.to_string().eq_ignore_ascii_case(&name.to_string())
         };
-        if !answer.has_flags(PacketFlag::RESPONSE) || !answer.questions.iter().any(is_asked) {
+        if !response.has_flags(PacketFlag::RESPONSE)
+            || !response.questions.iter().any(is_our_question)
+        {
             return Err(misbehaving());
         }
         // Only a server that has the zone or asks others can know that a name has no records.
-        let can_know = answer.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
-            || answer.has_flags(PacketFlag::RECURSION_AVAILABLE);
-        match answer.rcode() {
-            RCODE::NoError if answer.answers.is_empty() && !can_know => {
+        let is_conclusive = response.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
+            || response.has_flags(PacketFlag::RECURSION_AVAILABLE);
+        match response.rcode() {
+            RCODE::NoError if response.answers.is_empty() && !is_conclusive => {
                 Err(io::Error::other("lame referral"))
             }
-            RCODE::NoError | RCODE::NameError => read(&answer),
+            RCODE::NoError | RCODE::NameError => extract(&response),
             _ => Err(misbehaving()),
         }
     }
 
     fn exchange(&self, server: SocketAddr, query: &Packet<'_>) -> io::Result<Vec<u8>> {
         // The limit is that of resolv.conf(5).
-        let timeout = Duration::from_secs(self.settings.timeout.clamp(1, 30).into());
+        let timeout = Duration::from_secs(self.config.timeout.clamp(1, 30).into());
         let query = query.build_bytes_vec().map_err(io::Error::other)?;
-        if !self.settings.use_vc {
-            let answer = over_udp(server, &query, timeout)?;
-            if !header_buffer::has_flags(&answer, PacketFlag::TRUNCATION)
+        if !self.config.use_vc {
+            let response = exchange_udp(server, &query, timeout)?;
+            if !header_buffer::has_flags(&response, PacketFlag::TRUNCATION)
                 .map_err(io::Error::other)?
             {
-                return Ok(answer);
+                return Ok(response);
             }
         }
-        over_tcp(server, &query, timeout)
+        exchange_tcp(server, &query, timeout)
     }
 }
 
-fn records(answer: &Packet<'_>) -> io::Result<Vec<Record>> {
+fn srv_records(response: &Packet<'_>) -> io::Result<Vec<SrvRecord>> {
     let mut records = Vec::new();
-    for record in &answer.answers {
+    for record in &response.answers {
         let RData::SRV(srv) = &record.rdata else { continue };
         let host = srv.target.to_string();
         // The host becomes a part of a URL, in which other characters have a meaning.
@@ -233,44 +242,44 @@ fn records(answer: &Packet<'_>) -> io::Result<Vec<Record>> {
         // The root as a target means that the service does not exist (RFC 2782).
         if !host.is_empty() {
             let (priority, port, weight) = (srv.priority, srv.port, srv.weight);
-            records.push(Record { priority, host, port, weight });
+            records.push(SrvRecord { priority, host, port, weight });
         }
     }
     records.sort();
     Ok(records)
 }
 
-fn over_udp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
+fn exchange_udp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
     let any: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect(server)?;
     socket.set_read_timeout(Some(timeout))?;
     socket.send(query)?;
-    let mut answer = vec![0; usize::from(u16::MAX)];
+    let mut response = vec![0; usize::from(u16::MAX)];
     for _ in 0..DATAGRAMS_MAX {
-        let length = match socket.recv(&mut answer) {
+        let length = match socket.recv(&mut response) {
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             other => other?,
         };
         // A message begins with its id.
-        if length >= HEADER_BYTES && answer[..2] == query[..2] {
-            answer.truncate(length);
-            return Ok(answer);
+        if length >= HEADER_BYTES && response[..2] == query[..2] {
+            response.truncate(length);
+            return Ok(response);
         }
     }
     Err(misbehaving())
 }
 
-fn over_tcp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
+fn exchange_tcp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect_timeout(&server, timeout)?;
     stream.set_read_timeout(Some(timeout))?;
     let mut length = u16::try_from(query.len()).map_err(io::Error::other)?.to_be_bytes();
     stream.write_all(&[&length[..], query].concat())?;
     stream.read_exact(&mut length)?;
-    let mut answer = vec![0; usize::from(u16::from_be_bytes(length))];
-    stream.read_exact(&mut answer)?;
-    Ok(answer)
+    let mut response = vec![0; usize::from(u16::from_be_bytes(length))];
+    stream.read_exact(&mut response)?;
+    Ok(response)
 }
 
 fn misbehaving() -> io::Error {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::IpAddr;
 
-use crate::resolver::{LookupError, Resolver};
+use crate::resolver::{DnsResolver, LookupError};
 
 /// The names of an address in `/etc/hosts`, or else in DNS, as Go finds them. This blocks.
 ///
@@ -13,11 +13,15 @@ use crate::resolver::{LookupError, Resolver};
 pub fn reverse_names(address: IpAddr) -> Result<Vec<String>, LookupError> {
     // The file is optional.
     let hosts = fs::read("/etc/hosts").unwrap_or_default();
-    let names = in_hosts(&String::from_utf8_lossy(&hosts), address);
-    if names.is_empty() { Resolver::configured()?.pointers(&reversed(address)) } else { Ok(names) }
+    let names = names_in_hosts_file(&String::from_utf8_lossy(&hosts), address);
+    if names.is_empty() {
+        DnsResolver::from_system()?.lookup_ptr(&ptr_name(address))
+    } else {
+        Ok(names)
+    }
 }
 
-fn in_hosts(text: &str, address: IpAddr) -> Vec<String> {
+fn names_in_hosts_file(text: &str, address: IpAddr) -> Vec<String> {
     let names = text.lines().filter_map(|line| {
         let mut words = line.split('#').next()?.split_whitespace();
         (words.next()?.parse::<IpAddr>().ok()?.to_canonical() == address).then_some(words)
@@ -26,7 +30,7 @@ fn in_hosts(text: &str, address: IpAddr) -> Vec<String> {
 }
 
 /// The name whose PTR records belong to an address.
-fn reversed(address: IpAddr) -> String {
+fn ptr_name(address: IpAddr) -> String {
     match address {
         IpAddr::V4(address) => {
             let [a, b, c, d] = address.octets();
@@ -44,10 +48,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_name_on_each_line_of_an_address_counts() {
+    fn all_names_of_an_address_in_the_hosts_file_are_returned() {
         let hosts = "10.0.0.1\ta b # c\r\n10.0.0.2 d\n# 10.0.0.1 e\n::ffff:10.0.0.1 f";
-        assert_eq!(in_hosts(hosts, [10, 0, 0, 1].into()), ["a", "b", "f"]);
-        assert_eq!(reversed([10, 0, 0, 1].into()), "1.0.0.10.in-addr.arpa");
-        assert!(reversed([0xfe80, 0, 0, 0, 0, 0, 0, 0x12].into()).starts_with("2.1.0.0."));
+        assert_eq!(names_in_hosts_file(hosts, [10, 0, 0, 1].into()), ["a", "b", "f"]);
+        assert_eq!(ptr_name([10, 0, 0, 1].into()), "1.0.0.10.in-addr.arpa");
+        assert!(ptr_name([0xfe80, 0, 0, 0, 0, 0, 0, 0x12].into()).starts_with("2.1.0.0."));
     }
 }

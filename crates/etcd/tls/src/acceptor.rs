@@ -14,11 +14,11 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::address::check_address;
+use crate::go_messages::{HandshakeFailure, in_words};
 use crate::names::Names;
 use crate::reloading::Reloading;
 use crate::revocations::Revocations;
-use crate::verify::{OfClients, Refusal, Rules};
-use crate::words::{Failure, in_words};
+use crate::verify::{CertificateRules, ClientVerifier, RejectionSlot};
 use crate::{Error, Handshake, Protocol, Refused, Settings, read};
 
 /// How long a handshake may take, as in etcd.
@@ -28,11 +28,11 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// allowed. Clones share the contents of the files.
 #[derive(Clone, Debug)]
 pub struct Acceptor {
-    prepared: Arc<Reloading<Prepared>>,
+    loaded: Arc<Reloading<LoadedServerTls>>,
     checks_addresses: bool,
     revocations: Revocations,
     /// The protocol whose clients need no certificate.
-    guests: Option<&'static [u8]>,
+    anonymous_protocol: Option<&'static [u8]>,
 }
 
 /// Why a connection was rejected.
@@ -54,18 +54,18 @@ impl Acceptor {
     /// files yet. [`config`](Self::config) tells whether they are usable.
     #[must_use]
     pub fn new(settings: &Settings, protocols: &[&[u8]]) -> Self {
-        let files = settings.files_of_servers();
+        let files = settings.server_files();
         let checks_addresses = settings.checks_addresses;
         let settings = settings.clone();
         let protocols: Vec<Vec<u8>> = protocols.iter().map(|name| name.to_vec()).collect();
         let revocations = Revocations::default();
         let shared = revocations.clone();
-        let make = move || Prepared::read(&settings, &protocols, &shared);
+        let load = move || LoadedServerTls::load(&settings, &protocols, &shared);
         Self {
-            prepared: Arc::new(Reloading::new(files, make)),
+            loaded: Arc::new(Reloading::new(files, load)),
             checks_addresses,
             revocations,
-            guests: None,
+            anonymous_protocol: None,
         }
     }
 
@@ -74,7 +74,7 @@ impl Acceptor {
     /// strangers.**
     #[must_use]
     pub fn with_guests(self, protocol: &'static [u8]) -> Self {
-        Self { guests: Some(protocol), ..self }
+        Self { anonymous_protocol: Some(protocol), ..self }
     }
 
     /// The certificates that this acceptor refuses, besides those in the file of its settings.
@@ -99,8 +99,8 @@ impl Acceptor {
     ///
     /// When the files are not usable and never were.
     pub fn handshake(&self) -> Result<Handshake<ServerConfig>, Error> {
-        let prepared = self.prepared.current()?;
-        Handshake::new(|refusal| prepared.configure(refusal))
+        let loaded = self.loaded.current()?;
+        Handshake::new(|slot| loaded.configure(slot))
     }
 
     /// Performs the handshake with a client. `from` is the client's address, or `None` if it has
@@ -118,40 +118,49 @@ impl Acceptor {
             // This acceptor stops after the client's first message. It contains the server name,
             // with which a rejection is reported.
             let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream);
-            let start = start.await.map_err(|error| Failure::of(&error, None))?;
-            let named = start.client_hello().server_name().unwrap_or_default().to_owned();
+            let start =
+                start.await.map_err(|error| HandshakeFailure::from_io_error(&error, None))?;
+            let sni = start.client_hello().server_name().unwrap_or_default().to_owned();
             // The name is stored outside of this future, because a timeout drops the future.
-            server_name.clone_from(&named);
+            server_name.clone_from(&sni);
             let offers = |name: &&[u8]| {
                 start.client_hello().alpn().is_some_and(|mut all| all.any(|it| it == *name))
             };
-            let handshake = match self.guests.filter(offers) {
-                Some(protocol) => self.handshake_with_guest(protocol),
+            let handshake = match self.anonymous_protocol.filter(offers) {
+                Some(protocol) => self.anonymous_handshake(protocol),
                 None => self.handshake(),
             };
-            let handshake = handshake.map_err(|error| Failure::new(error.to_string()))?;
+            let handshake = handshake.map_err(|error| HandshakeFailure::new(error.to_string()))?;
             let stream = start.into_stream(handshake.config()).await;
-            let stream = stream.map_err(|error| Failure::of(&error, handshake.refused()))?;
-            self.check(&stream, from).await?;
-            Ok::<_, Failure>(stream)
+            let stream = stream
+                .map_err(|error| HandshakeFailure::from_io_error(&error, handshake.refused()))?;
+            self.check_client_address(&stream, from).await?;
+            Ok::<_, HandshakeFailure>(stream)
         });
-        let Failure { why, names, was_silent } = match accepted.await {
+        let HandshakeFailure { why, names, was_silent } = match accepted.await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(failure)) => failure,
-            Err(_) => Failure::new("i/o timeout".to_owned()),
+            Err(_) => HandshakeFailure::new("i/o timeout".to_owned()),
         };
         Err(Rejected { server_name, names, why, was_silent })
     }
 
-    fn handshake_with_guest(&self, protocol: &[u8]) -> Result<Handshake<ServerConfig>, Error> {
-        let usual = Prepared::clone(&*self.prepared.current()?);
-        let open =
-            Prepared { clients: None, application_protocols: vec![protocol.into()], ..usual };
-        Handshake::new(|refusal| open.configure(refusal))
+    fn anonymous_handshake(&self, protocol: &[u8]) -> Result<Handshake<ServerConfig>, Error> {
+        let regular = LoadedServerTls::clone(&*self.loaded.current()?);
+        let anonymous = LoadedServerTls {
+            client_rules: None,
+            application_protocols: vec![protocol.into()],
+            ..regular
+        };
+        Handshake::new(|slot| anonymous.configure(slot))
     }
 
     /// Checks that the certificate is valid for the client's address, if the settings require that.
-    async fn check<S>(&self, stream: &TlsStream<S>, from: Option<IpAddr>) -> Result<(), Refused> {
+    async fn check_client_address<S>(
+        &self,
+        stream: &TlsStream<S>,
+        from: Option<IpAddr>,
+    ) -> Result<(), Refused> {
         let (_, connection) = stream.get_ref();
         match (connection.peer_certificates().and_then(<[_]>::first), from) {
             (Some(certificate), Some(from)) if self.checks_addresses => {
@@ -164,17 +173,17 @@ impl Acceptor {
 
 /// The contents of the files, parsed for handshakes.
 #[derive(Clone)]
-struct Prepared {
+struct LoadedServerTls {
     provider: Arc<CryptoProvider>,
     protocol: Protocol,
     application_protocols: Vec<Vec<u8>>,
-    own: Arc<dyn ResolvesServerCert>,
+    cert_resolver: Arc<dyn ResolvesServerCert>,
     /// The rules for certificates of clients, or `None` if clients need no certificate.
-    clients: Option<Arc<Rules>>,
+    client_rules: Option<Arc<CertificateRules>>,
 }
 
-impl Prepared {
-    fn read(
+impl LoadedServerTls {
+    fn load(
         settings: &Settings,
         application_protocols: &[Vec<u8>],
         revocations: &Revocations,
@@ -188,32 +197,33 @@ impl Prepared {
         }
         let algorithms = provider.signature_verification_algorithms;
         let rules = || {
-            Rules::read(settings, algorithms).map(|it| Arc::new(it.with_revocations(revocations)))
+            CertificateRules::load(settings, algorithms)
+                .map(|it| Arc::new(it.with_revocations(revocations)))
         };
-        let prepared = Self {
-            clients: settings.wants_certificates().then(rules).transpose()?,
+        let loaded = Self {
+            client_rules: settings.requires_client_certs().then(rules).transpose()?,
             provider,
             protocol: settings.protocol.clone(),
             application_protocols: application_protocols.to_vec(),
-            own,
+            cert_resolver: own,
         };
         // This reports settings that `rustls` does not accept before the first handshake needs
         // them.
-        prepared.configure(&Refusal::default())?;
-        Ok(prepared)
+        loaded.configure(&RejectionSlot::default())?;
+        Ok(loaded)
     }
 
-    fn configure(&self, refusal: &Refusal) -> Result<ServerConfig, Error> {
+    fn configure(&self, slot: &RejectionSlot) -> Result<ServerConfig, Error> {
         let builder = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(self.protocol.versions())
             .map_err(|error| Error::Tls(in_words(&error)))?;
-        let builder = match &self.clients {
+        let builder = match &self.client_rules {
             Some(rules) => {
-                builder.with_client_cert_verifier(Arc::new(OfClients::new(rules, refusal)))
+                builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(rules, slot)))
             }
             None => builder.with_no_client_auth(),
         };
-        let mut config = builder.with_cert_resolver(Arc::clone(&self.own));
+        let mut config = builder.with_cert_resolver(Arc::clone(&self.cert_resolver));
         config.alpn_protocols.clone_from(&self.application_protocols);
         // A resumed session would skip the verification of the client's certificate.
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -223,7 +233,7 @@ impl Prepared {
 }
 
 impl Settings {
-    fn files_of_servers(&self) -> Vec<PathBuf> {
+    fn server_files(&self) -> Vec<PathBuf> {
         let pair = self.own.iter().flat_map(|pair| [&pair.certificate, &pair.key]);
         pair.chain(&self.trusted).chain(&self.revoked).cloned().collect()
     }

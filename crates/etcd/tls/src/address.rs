@@ -17,11 +17,12 @@ use crate::{Names, Refused};
 ///
 /// When the certificate is not valid for the address, or when it cannot be read.
 pub async fn check_address(certificate: &CertificateDer<'_>, from: IpAddr) -> Result<(), Refused> {
-    let unread = |why| Refused { why, names: Names::default() };
-    let names = Names::of(certificate).map_err(unread)?;
+    let parse_error = |why| Refused { why, names: Names::default() };
+    let names = Names::of(certificate).map_err(parse_error)?;
     let from = from.to_canonical();
-    let is_silent = names.addresses.is_empty() && names.hosts.is_empty();
-    if is_silent || names.addresses.contains(&from) || is_any_of(from, &names.hosts).await {
+    let has_no_sans = names.addresses.is_empty() && names.hosts.is_empty();
+    if has_no_sans || names.addresses.contains(&from) || matches_any_host(from, &names.hosts).await
+    {
         return Ok(());
     }
     let why = if names.hosts.is_empty() {
@@ -36,14 +37,14 @@ pub async fn check_address(certificate: &CertificateDer<'_>, from: IpAddr) -> Re
 }
 
 /// Whether one of the hosts, which may begin with `*`, has this address.
-async fn is_any_of(address: IpAddr, hosts: &[String]) -> bool {
+async fn matches_any_host(address: IpAddr, hosts: &[String]) -> bool {
     if hosts.is_empty() {
         return false;
     }
     for host in hosts.iter().filter(|host| !host.starts_with("*.")) {
         // A host that cannot be resolved has no address.
         let mut addresses = lookup_host((host.as_str(), 0)).await.into_iter().flatten();
-        if addresses.any(|known| known.ip().to_canonical() == address) {
+        if addresses.any(|resolved| resolved.ip().to_canonical() == address) {
             return true;
         }
     }
@@ -57,9 +58,9 @@ async fn is_any_of(address: IpAddr, hosts: &[String]) -> bool {
         })
     };
     // The C library knows further sources of names, but returns only one name.
-    let looking = spawn_blocking(move || {
+    let reverse_lookup = spawn_blocking(move || {
         dns_lookup::lookup_addr(&address).is_ok_and(|name| matches(&name))
             || srv::reverse_names(address).is_ok_and(|names| names.iter().any(matches))
     });
-    looking.await.unwrap_or(false)
+    reverse_lookup.await.unwrap_or(false)
 }

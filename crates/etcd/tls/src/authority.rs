@@ -120,7 +120,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let now = date_time_ymd(1970, 1, 1) + since_1970();
+        let now = date_time_ymd(1970, 1, 1) + since_unix_epoch();
         params.not_before = now - 2 * DAY;
         params.not_after = if subject.is_expired { now - DAY } else { now + DAY };
         let key = KeyPair::generate().expect("the system has entropy");
@@ -134,7 +134,7 @@ impl Authority {
     ///
     /// When the list cannot be signed.
     pub fn revoke(&self, serials: &[u64]) -> Vec<u8> {
-        let now = date_time_ymd(1970, 1, 1) + since_1970();
+        let now = date_time_ymd(1970, 1, 1) + since_unix_epoch();
         let revoked = serials.iter().map(|serial| RevokedCertParams {
             serial_number: SerialNumber::from(*serial),
             revocation_time: now,
@@ -153,6 +153,6 @@ impl Authority {
     }
 }
 
-fn since_1970() -> Duration {
+fn since_unix_epoch() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

@@ -37,9 +37,9 @@ impl ConnectError {
     /// [`ConnectErrorKind::Other`].
     #[must_use]
     pub fn of(error: &(dyn Error + 'static)) -> Self {
-        let own = iter::successors(Some(error), |&error| error.source())
+        let connect_error = iter::successors(Some(error), |&error| error.source())
             .find_map(|error| error.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref::<Self>());
-        own.cloned().unwrap_or_else(|| innermost(error).into())
+        connect_error.cloned().unwrap_or_else(|| innermost(error).into())
     }
 
     /// Whether nothing listens at the address.

@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{io, vec};
 
-use go::system_words;
+use go::os_error_message;
 use http::Uri;
 use http::uri::Scheme;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -29,12 +29,12 @@ use tokio::time;
 use tokio_rustls::TlsConnector;
 use tower_service::Service;
 
-use crate::proxy::{ProxyRules, authority};
+use crate::go_messages::{HandshakeFailure, in_words};
+use crate::proxy::{ProxyRules, tunnel_uri};
 use crate::reloading::Reloading;
 use crate::revocations::Revocations;
 use crate::secured::Secured;
-use crate::verify::{HostCheck, OfServers, Refusal, Rules};
-use crate::words::{Failure, in_words};
+use crate::verify::{CertificateRules, HostCheck, RejectionSlot, ServerVerifier};
 use crate::{ConnectError, Error, Handshake, Pair, Refused, Settings, read};
 
 /// The default ports of URLs.
@@ -48,17 +48,17 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 /// The kernel closes the connection after three probes without an answer. That is a minute after
 /// the server has vanished.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-const KEEPALIVE_TESTS: u32 = 3;
+const KEEPALIVE_PROBES: u32 = 3;
 
 /// Opens connections. Clones share the contents of the TLS files.
 ///
 /// As a [`Service`] it connects to the host of a URI, with TLS if the scheme is `https`.
 #[derive(Clone, Debug)]
 pub struct Connector {
-    prepared: Arc<Reloading<Prepared>>,
+    loaded: Arc<Reloading<LoadedClientTls>>,
     connect_timeout: Option<Duration>,
     local_address: Option<IpAddr>,
-    route: Route,
+    target: DialTarget,
     server_name: Option<String>,
     host_check: HostCheck,
     proxy: ProxyRules,
@@ -67,7 +67,7 @@ pub struct Connector {
 
 /// What a connection is opened to.
 #[derive(Clone, Debug)]
-enum Route {
+enum DialTarget {
     /// The addresses to which the system resolves the host.
     Host,
     /// These addresses, regardless of the host.
@@ -90,7 +90,7 @@ impl Connector {
     /// does not read the files yet. [`config`](Self::config) tells whether they are usable.
     #[must_use]
     pub fn new(settings: &Settings, protocols: &[&[u8]]) -> Self {
-        Self::presenting(read::identity, settings, protocols)
+        Self::with_identity_reader(read::identity, settings, protocols)
     }
 
     /// The same as [`new`](Self::new), but it never presents a certificate with a common name,
@@ -98,21 +98,25 @@ impl Connector {
     /// if it replaces another one.
     #[must_use]
     pub fn anonymous(settings: &Settings, protocols: &[&[u8]]) -> Self {
-        Self::presenting(read::anonymous_identity, settings, protocols)
+        Self::with_identity_reader(read::anonymous_identity, settings, protocols)
     }
 
-    fn presenting(identity: ReadIdentity, settings: &Settings, protocols: &[&[u8]]) -> Self {
-        let files = settings.files_of_clients();
+    fn with_identity_reader(
+        identity: ReadIdentity,
+        settings: &Settings,
+        protocols: &[&[u8]],
+    ) -> Self {
+        let files = settings.client_files();
         let server_name = settings.server_name.clone();
         let settings = settings.clone();
         let protocols: Vec<Vec<u8>> = protocols.iter().map(|name| name.to_vec()).collect();
-        let make = move || Prepared::read(identity, &settings, &protocols);
-        let prepared = Arc::new(Reloading::new(files, make));
+        let load = move || LoadedClientTls::load(identity, &settings, &protocols);
+        let loaded = Arc::new(Reloading::new(files, load));
         Self {
-            prepared,
+            loaded,
             connect_timeout: None,
             local_address: None,
-            route: Route::Host,
+            target: DialTarget::Host,
             server_name,
             host_check: HostCheck::Required,
             proxy: ProxyRules::default(),
@@ -138,14 +142,14 @@ impl Connector {
     /// valid for the URI's host.
     #[must_use]
     pub fn with_unix_socket(self, path: impl Into<PathBuf>) -> Self {
-        Self { route: Route::UnixSocket(path.into()), ..self }
+        Self { target: DialTarget::UnixSocket(path.into()), ..self }
     }
 
     /// As a service, connects through the proxy in `HTTPS_PROXY`, as etcd's client does. `NO_PROXY`
     /// lists exceptions.
     #[must_use]
     pub fn with_proxy_of_environment(self) -> Self {
-        Self { proxy: ProxyRules::of_environment(), ..self }
+        Self { proxy: ProxyRules::from_env(), ..self }
     }
 
     /// Accepts a server's valid certificate for any host, as PostgreSQL's `verify-ca` does. That is
@@ -178,8 +182,8 @@ impl Connector {
     ///
     /// When the files are not usable and never were.
     pub fn handshake(&self) -> Result<Handshake<ClientConfig>, Error> {
-        let prepared = self.prepared.current()?;
-        Handshake::new(|refusal| Ok(prepared.configure(refusal, self.host_check)))
+        let loaded = self.loaded.current()?;
+        Handshake::new(|slot| Ok(loaded.configure(slot, self.host_check)))
     }
 
     /// Connects to a host, which is a name or an address, with TLS.
@@ -198,23 +202,23 @@ impl Connector {
     ///
     /// When the host cannot be reached.
     pub async fn connect_plain(&self, host: &str, port: u16) -> io::Result<TcpStream> {
-        let stream = match self.addresses(host, port).await {
+        let stream = match self.resolve(host, port).await {
             Ok(addresses) => self.connect_any(addresses, port).await,
             Err(error) => Err(error),
         };
         stream.map_err(|error| {
             let why = match error.kind() {
                 io::ErrorKind::TimedOut => "i/o timeout".to_owned(),
-                _ => system_words(&error),
+                _ => os_error_message(&error),
             };
             let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
             ConnectError::dial(error.kind(), format!("dial tcp {host}:{port}: {why}"))
         })
     }
 
-    async fn addresses(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         #[cfg(test)]
-        if let Route::Addresses(addresses) = &self.route {
+        if let DialTarget::Addresses(addresses) = &self.target {
             return Ok(addresses.clone());
         }
         // RFC 6874 writes the zone of a link-local address as `%25eth0`.
@@ -226,18 +230,18 @@ impl Connector {
     /// addresses of the first one's family are tried in order. After 300 ms, those of the other
     /// family are tried at the same time.
     async fn connect_any(&self, addresses: Vec<SocketAddr>, port: u16) -> io::Result<TcpStream> {
-        let mut tcp = HttpConnector::new_with_resolver(Resolved(addresses));
+        let mut tcp = HttpConnector::new_with_resolver(StaticResolver(addresses));
         tcp.set_connect_timeout(self.connect_timeout);
         tcp.set_local_address(self.local_address);
         tcp.set_nodelay(true);
         tcp.set_keepalive(Some(KEEPALIVE_IDLE));
         tcp.set_keepalive_interval(Some(KEEPALIVE_INTERVAL));
-        tcp.set_keepalive_retries(Some(KEEPALIVE_TESTS));
+        tcp.set_keepalive_retries(Some(KEEPALIVE_PROBES));
         // `HttpConnector` only accepts URIs. `Resolved` ignores the name in this one.
         let uri = Uri::try_from(format!("http://server:{port}")).map_err(io::Error::other)?;
         match tcp.call(uri).await {
             Ok(stream) => Ok(stream.into_inner()),
-            Err(error) => Err(system_error(&error)),
+            Err(error) => Err(root_io_error(&error)),
         }
     }
 
@@ -259,14 +263,14 @@ impl Connector {
         let connector = TlsConnector::from(handshake.config());
         let secured = connector.connect(name, stream).await.map(Secured).map_err(|error| {
             let refused = handshake.refused().map(Refused::with_subject);
-            let why = refused.unwrap_or_else(|| Failure::of(&error, None).why);
+            let why = refused.unwrap_or_else(|| HandshakeFailure::from_io_error(&error, None).why);
             ConnectError::handshake(
                 &handshake,
                 &error,
                 format!("authentication handshake failed: {why}"),
             )
         })?;
-        if self.revocations.as_ref().is_some_and(|it| it.excludes(secured.server_chain())) {
+        if self.revocations.as_ref().is_some_and(|it| it.rejects(secured.server_chain())) {
             let why = "authentication handshake failed: the server's certificate is revoked";
             return Err(io::Error::other(ConnectError::from(why.to_owned())));
         }
@@ -275,34 +279,37 @@ impl Connector {
 
     /// Connects to the host of a URI, within the configured time.
     async fn open(&self, uri: &Uri) -> io::Result<Box<dyn Stream>> {
-        let Some(timeout) = self.connect_timeout else { return self.open_untimed(uri).await };
-        time::timeout(timeout, self.open_untimed(uri)).await.unwrap_or_else(|_| {
-            let place = uri.authority().map_or("", |authority| authority.as_str());
+        let Some(timeout) = self.connect_timeout else {
+            return self.open_without_timeout(uri).await;
+        };
+        time::timeout(timeout, self.open_without_timeout(uri)).await.unwrap_or_else(|_| {
+            let host_port = uri.authority().map_or("", |authority| authority.as_str());
             Err(ConnectError::dial(
                 io::ErrorKind::TimedOut,
-                format!("dial tcp {place}: i/o timeout"),
+                format!("dial tcp {host_port}: i/o timeout"),
             ))
         })
     }
 
-    async fn open_untimed(&self, uri: &Uri) -> io::Result<Box<dyn Stream>> {
+    async fn open_without_timeout(&self, uri: &Uri) -> io::Result<Box<dyn Stream>> {
         let is_secure = uri.scheme() == Some(&Scheme::HTTPS);
         let host = uri.host().unwrap_or_default();
         // An IPv6 address in a URI has brackets.
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-        if let Route::UnixSocket(path) = &self.route {
+        if let DialTarget::UnixSocket(path) = &self.target {
             let stream = UnixStream::connect(path).await.map_err(|error| {
-                let why = system_words(&error);
+                let why = os_error_message(&error);
                 ConnectError::dial(error.kind(), format!("dial unix {}: {why}", path.display()))
             })?;
             return if is_secure {
-                Ok(self.guarded(self.over(stream, host).await?))
+                Ok(self.close_on_revocation(self.over(stream, host).await?))
             } else {
                 Ok(Box::new(stream))
             };
         }
         let port = uri.port_u16().unwrap_or(if is_secure { HTTPS_PORT } else { HTTP_PORT });
-        if let Some((proxy, server)) = self.proxy.proxy_for(host, port).zip(authority(host, port)) {
+        if let Some((proxy, server)) = self.proxy.proxy_for(host, port).zip(tunnel_uri(host, port))
+        {
             let direct = Self { proxy: ProxyRules::default(), ..self.clone() };
             let mut tunnel = Tunnel::new(proxy.uri().clone(), direct);
             if let Some(credentials) = proxy.basic_auth() {
@@ -315,19 +322,19 @@ impl Connector {
             })?;
             let stream = stream.into_inner();
             return if is_secure {
-                Ok(self.guarded(self.over(stream, host).await?))
+                Ok(self.close_on_revocation(self.over(stream, host).await?))
             } else {
                 Ok(stream)
             };
         }
         if is_secure {
-            Ok(self.guarded(self.connect(host, port).await?))
+            Ok(self.close_on_revocation(self.connect(host, port).await?))
         } else {
             Ok(Box::new(self.connect_plain(host, port).await?))
         }
     }
 
-    fn guarded(&self, stream: Secured<impl Stream + 'static>) -> Box<dyn Stream> {
+    fn close_on_revocation(&self, stream: Secured<impl Stream + 'static>) -> Box<dyn Stream> {
         let Some(revocations) = &self.revocations else { return Box::new(stream) };
         let chain = stream.server_chain().to_vec();
         Box::new(revocations.guard_chain(stream, &chain))
@@ -351,9 +358,9 @@ impl Service<Uri> for Connector {
 
 /// A resolver for a name whose addresses are known.
 #[derive(Clone)]
-struct Resolved(Vec<SocketAddr>);
+struct StaticResolver(Vec<SocketAddr>);
 
-impl Service<Name> for Resolved {
+impl Service<Name> for StaticResolver {
     type Response = vec::IntoIter<SocketAddr>;
     type Error = Infallible;
     type Future = Ready<Result<Self::Response, Infallible>>;
@@ -368,7 +375,7 @@ impl Service<Name> for Resolved {
 }
 
 /// The operating system's error inside another error.
-fn system_error(error: &(dyn StdError + 'static)) -> io::Error {
+fn root_io_error(error: &(dyn StdError + 'static)) -> io::Error {
     let mut cause = Some(error);
     while let Some(error) = cause {
         if let Some(error) = error.downcast_ref::<io::Error>() {
@@ -384,27 +391,27 @@ fn system_error(error: &(dyn StdError + 'static)) -> io::Error {
 }
 
 /// The contents of the files, parsed for handshakes.
-struct Prepared {
+struct LoadedClientTls {
     config: ClientConfig,
     /// The rules for certificates of servers, or `None` if every certificate is accepted.
-    servers: Option<Arc<Rules>>,
+    server_rules: Option<Arc<CertificateRules>>,
 }
 
-impl Prepared {
-    fn read(
+impl LoadedClientTls {
+    fn load(
         identity: ReadIdentity,
         settings: &Settings,
         application_protocols: &[Vec<u8>],
     ) -> Result<Self, Error> {
         let provider = settings.protocol.provider();
         let algorithms = provider.signature_verification_algorithms;
-        let rules = || Rules::read(settings, algorithms).map(Arc::new);
+        let rules = || CertificateRules::load(settings, algorithms).map(Arc::new);
         let servers = (!settings.trusts_any_server).then(rules).transpose()?;
         let own = settings.client.as_ref().or(settings.own.as_ref());
         let own = own.map(|pair| identity(pair, &provider)).transpose()?;
         // `configure` replaces this verifier for each handshake, to find out why it refuses a
         // certificate.
-        let verifier = OfServers::new(servers.as_ref(), algorithms, &Refusal::default());
+        let verifier = ServerVerifier::new(servers.as_ref(), algorithms, &RejectionSlot::default());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(settings.protocol.versions())
             .map_err(|error| Error::Tls(in_words(&error)))?
@@ -417,13 +424,13 @@ impl Prepared {
         config.alpn_protocols = application_protocols.to_vec();
         // A resumed session would skip the verification of the server's certificate.
         config.resumption = Resumption::disabled();
-        Ok(Self { config, servers })
+        Ok(Self { config, server_rules: servers })
     }
 
-    fn configure(&self, refusal: &Refusal, host_check: HostCheck) -> ClientConfig {
+    fn configure(&self, slot: &RejectionSlot, host_check: HostCheck) -> ClientConfig {
         let mut config = self.config.clone();
         let algorithms = config.crypto_provider().signature_verification_algorithms;
-        let verifier = OfServers::new(self.servers.as_ref(), algorithms, refusal);
+        let verifier = ServerVerifier::new(self.server_rules.as_ref(), algorithms, slot);
         let verifier = verifier.with_host_check(host_check);
         config.dangerous().set_certificate_verifier(Arc::new(verifier));
         config
@@ -431,7 +438,7 @@ impl Prepared {
 }
 
 impl Settings {
-    fn files_of_clients(&self) -> Vec<PathBuf> {
+    fn client_files(&self) -> Vec<PathBuf> {
         let pair = self.client.as_ref().or(self.own.as_ref());
         let pair = pair.into_iter().flat_map(|pair| [&pair.certificate, &pair.key]);
         pair.chain(&self.trusted).chain(&self.revoked).cloned().collect()

@@ -34,7 +34,7 @@ pub enum Error {
 
 impl Error {
     pub(crate) fn open(path: &Path, error: &io::Error) -> Self {
-        Self::Open { path: path.to_owned(), why: go::system_words(error) }
+        Self::Open { path: path.to_owned(), why: go::os_error_message(error) }
     }
 
     pub(crate) fn content(path: &Path, why: impl ToString) -> Self {

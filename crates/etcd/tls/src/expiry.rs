@@ -26,7 +26,7 @@ impl Expiry {
     ///
     /// When the file cannot be read, or has no valid certificates.
     pub fn of_file(file: &Path) -> Result<Vec<Self>, Error> {
-        Self::of_all(&read::certificates(file)?).map_err(|why| Error::content(file, why))
+        Self::from_chain(&read::certificates(file)?).map_err(|why| Error::content(file, why))
     }
 
     /// The expiries of the certificates that a server presents. They are not verified, so expired
@@ -39,15 +39,18 @@ impl Expiry {
         let settings = Settings { trusts_any_server: true, ..settings.clone() };
         let stream = Connector::new(&settings, &[]).connect(host, port).await?;
         let (_, connection) = stream.get_ref();
-        Self::of_all(connection.peer_certificates().unwrap_or_default()).map_err(io::Error::other)
+        Self::from_chain(connection.peer_certificates().unwrap_or_default())
+            .map_err(io::Error::other)
     }
 
-    fn of_all(certificates: &[CertificateDer<'_>]) -> Result<Vec<Self>, CertificateSyntaxError> {
-        certificates.iter().map(|der| Self::of(der)).collect()
+    fn from_chain(
+        certificates: &[CertificateDer<'_>],
+    ) -> Result<Vec<Self>, CertificateSyntaxError> {
+        certificates.iter().map(|der| Self::from_der(der)).collect()
     }
 
-    fn of(der: &[u8]) -> Result<Self, CertificateSyntaxError> {
-        let certificate = Certificate::read(der)?;
+    fn from_der(der: &[u8]) -> Result<Self, CertificateSyntaxError> {
+        let certificate = Certificate::parse(der)?;
         let since_epoch = Duration::from_secs(certificate.not_after().as_secs());
         let common_name = certificate.common_name().to_owned();
         Ok(Self { common_name, not_after: SystemTime::UNIX_EPOCH + since_epoch })

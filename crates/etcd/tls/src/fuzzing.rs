@@ -6,7 +6,7 @@ use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::UnixTime;
 
 use crate::read;
-use crate::x509::{Authorities, Certificate, Usage};
+use crate::x509::{Certificate, CertificateRole, TrustStore};
 
 /// Verifies the first of the `sent` certificates: for a server with this host, or for a client if
 /// the host is empty. Returns the common name.
@@ -17,18 +17,19 @@ pub fn verify(
     now: UnixTime,
 ) -> Result<String, Box<dyn std::error::Error>> {
     let read_all = |all: &[Vec<u8>]| {
-        all.iter().map(|der| Certificate::read(der)).collect::<Result<Vec<_>, _>>()
+        all.iter().map(|der| Certificate::parse(der)).collect::<Result<Vec<_>, _>>()
     };
-    let (sent, authorities) = (read_all(sent)?, Authorities::new(read_all(trusted)?));
-    let (certificate, others) = sent.split_first().ok_or("there is no certificate")?;
-    assert!(!certificate.title().is_empty(), "the log can name every certificate");
-    let usage = if host.is_empty() { Usage::Client } else { Usage::Server(host) };
+    let (sent, trust_store) = (read_all(sent)?, TrustStore::new(read_all(trusted)?));
+    let (certificate, intermediates) = sent.split_first().ok_or("there is no certificate")?;
+    assert!(!certificate.display_name().is_empty(), "the log can name every certificate");
+    let usage =
+        if host.is_empty() { CertificateRole::Client } else { CertificateRole::Server(host) };
     let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
-    authorities.verify(certificate, others, usage, now, algorithms)?;
+    trust_store.verify(certificate, intermediates, usage, now, algorithms)?;
     Ok(certificate.common_name().to_owned())
 }
 
 /// Whether the contents of a file are a revocation list.
 pub fn is_revocation_list(bytes: &[u8]) -> bool {
-    read::revoked_in(Path::new("list"), bytes.to_vec()).is_ok()
+    read::parse_crl(Path::new("list"), bytes.to_vec()).is_ok()
 }

@@ -47,6 +47,7 @@ mod error;
 mod expiry;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod go_messages;
 pub mod http1;
 mod names;
 mod parsed;
@@ -57,10 +58,9 @@ mod reloading;
 mod revocations;
 mod secured;
 #[cfg(feature = "self-made")]
-mod self_made;
+mod self_signed;
 mod settings;
 mod verify;
-mod words;
 mod x509;
 
 pub use rustls;
@@ -71,14 +71,14 @@ pub use self::connect_error::{ConnectError, ConnectErrorKind};
 pub use self::connector::{Connector, Stream};
 pub use self::error::{Error, innermost};
 pub use self::expiry::Expiry;
+pub use self::go_messages::in_words;
 pub use self::names::Names;
 pub use self::parsed::ParsedCertificate;
 pub use self::protocol::{BadProtocol, Protocol};
 pub use self::revocations::{Revocable, RevocationRules, Revocations};
 pub use self::secured::Secured;
 #[cfg(feature = "self-made")]
-pub use self::self_made::self_made;
+pub use self::self_signed::self_made;
 pub use self::settings::{Allowed, BadSettings, Pair, Settings};
 pub use self::verify::{Handshake, Refused};
-pub use self::words::in_words;
 pub use self::x509::has_valid_lengths;

@@ -26,14 +26,14 @@ impl Names {
     ///
     /// When the certificate is malformed. The error is in Go's words.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, String> {
-        Ok(Self::from(&Certificate::read(certificate).map_err(|error| error.to_string())?))
+        Ok(Self::from(&Certificate::parse(certificate).map_err(|error| error.to_string())?))
     }
 }
 
 impl From<&Certificate> for Names {
     fn from(certificate: &Certificate) -> Self {
         Self {
-            subject: certificate.title(),
+            subject: certificate.display_name(),
             common_name: certificate.common_name().to_owned(),
             hosts: certificate.hosts().to_vec(),
             addresses: certificate.addresses().to_vec(),

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::UnixTime;
 
-use crate::x509::{Authorities, Certificate, Usage};
+use crate::x509::{Certificate, CertificateRole, TrustStore};
 use crate::{Error, Names, Protocol, read};
 
 /// A well-formed certificate. It has not been verified.
@@ -20,7 +20,7 @@ impl ParsedCertificate {
     ///
     /// When it is malformed.
     pub fn from_der(der: &[u8]) -> Result<Self, String> {
-        Certificate::read(der).map(Self).map_err(|error| error.to_string())
+        Certificate::parse(der).map(Self).map_err(|error| error.to_string())
     }
 
     /// Parses the certificates in a PEM file. There is at least one.
@@ -48,7 +48,7 @@ impl ParsedCertificate {
     /// The `SubjectPublicKeyInfo` in lower-case hexadecimal.
     #[must_use]
     pub fn public_key(&self) -> String {
-        hex(self.0.key_der())
+        hex(self.0.spki_der())
     }
 
     /// The subject and the SANs.
@@ -77,10 +77,11 @@ impl ParsedCertificate {
     ///
     /// When a handshake would refuse it.
     pub fn verify(&self, issuers: &[Self], host: Option<&str>) -> Result<(), String> {
-        let mut others = Vec::from_iter(issuers.iter().map(|issuer| issuer.0.clone()));
-        let trusted = Authorities::new(others.pop().into_iter().collect());
-        let usage = host.map_or(Usage::Client, Usage::Server);
-        let verified = trusted.verify(&self.0, &others, usage, UnixTime::now(), algorithms());
+        let mut intermediates = Vec::from_iter(issuers.iter().map(|issuer| issuer.0.clone()));
+        let trusted = TrustStore::new(intermediates.pop().into_iter().collect());
+        let usage = host.map_or(CertificateRole::Client, CertificateRole::Server);
+        let verified =
+            trusted.verify(&self.0, &intermediates, usage, UnixTime::now(), algorithms());
         verified.map_err(|invalid| invalid.to_string())
     }
 }

@@ -6,10 +6,10 @@ use rustls::crypto::{CipherSuiteCommon, CryptoProvider, aws_lc_rs};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite};
 
-use crate::x509::SmallKeys;
+use crate::x509::SmallRsaKeyProvider;
 
 /// The names of versions in etcd's flags.
-const NAMES: [&str; 2] = ["TLS1.2", "TLS1.3"];
+const VERSION_NAMES: [&str; 2] = ["TLS1.2", "TLS1.3"];
 
 /// Cipher suites by their names in Go, which are also the names in etcd's flags.
 const SUITES: [(&str, SupportedCipherSuite); 11] = {
@@ -43,7 +43,7 @@ const SUITES: [(&str, SupportedCipherSuite); 11] = {
 
 /// The suites that Go has and `rustls` does not: those with RC4, 3DES or CBC, and those without
 /// forward secrecy.
-const ONLY_GOS: [&str; 16] = [
+const GO_ONLY_SUITES: [&str; 16] = [
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256",
     "TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA",
@@ -67,27 +67,29 @@ const ONLY_GOS: [&str; 16] = [
 /// With AES-GCM the limit is 2^24 records, which a busy member sends within hours. TLS 1.3 changes
 /// its keys at that point, but TLS 1.2 cannot. All calls on the connection would then fail. Go has
 /// no such limit.
-static UNLIMITED: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
-    let of_12 = SUITES.iter().filter_map(|(_, suite)| match suite {
+static UNLIMITED_TLS12_SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
+    let tls12_suites = SUITES.iter().filter_map(|(_, suite)| match suite {
         SupportedCipherSuite::Tls12(suite) => Some(*suite),
         SupportedCipherSuite::Tls13(_) => None,
     });
-    let unlimited = of_12.map(|Tls12CipherSuite { common, prf_provider, kx, sign, aead_alg }| {
-        let CipherSuiteCommon { suite, hash_provider, .. } = *common;
-        let common = CipherSuiteCommon { suite, hash_provider, confidentiality_limit: u64::MAX };
-        let (prf_provider, kx, sign, aead_alg) = (*prf_provider, *kx, *sign, *aead_alg);
-        // `rustls` needs suites with a static lifetime. There are eight, so this leaks little.
-        let suite = Tls12CipherSuite { common, prf_provider, kx, sign, aead_alg };
-        SupportedCipherSuite::Tls12(Box::leak(Box::new(suite)))
-    });
+    let unlimited =
+        tls12_suites.map(|Tls12CipherSuite { common, prf_provider, kx, sign, aead_alg }| {
+            let CipherSuiteCommon { suite, hash_provider, .. } = *common;
+            let common =
+                CipherSuiteCommon { suite, hash_provider, confidentiality_limit: u64::MAX };
+            let (prf_provider, kx, sign, aead_alg) = (*prf_provider, *kx, *sign, *aead_alg);
+            // `rustls` needs suites with a static lifetime. There are eight, so this leaks little.
+            let suite = Tls12CipherSuite { common, prf_provider, kx, sign, aead_alg };
+            SupportedCipherSuite::Tls12(Box::leak(Box::new(suite)))
+        });
     unlimited.collect()
 });
 
 type Versions = [&'static SupportedProtocolVersion];
 
-static BOTH: &Versions = &[&TLS13, &TLS12];
-static ONLY_12: &Versions = &[&TLS12];
-static ONLY_13: &Versions = &[&TLS13];
+static ALL_VERSIONS: &Versions = &[&TLS13, &TLS12];
+static TLS12_ONLY: &Versions = &[&TLS12];
+static TLS13_ONLY: &Versions = &[&TLS13];
 
 /// The enabled versions and cipher suites. By default, all are enabled.
 #[derive(Clone, Debug, PartialEq)]
@@ -124,13 +126,13 @@ pub enum BadProtocol {
     #[error("cipher suites cannot be configured when only TLS1.3 is enabled")]
     SuitesOf13,
     /// The version does not exist or is not supported.
-    #[error("unexpected TLS version {0:?} (must be one of: {all})", all = NAMES.join(", "))]
+    #[error("unexpected TLS version {0:?} (must be one of: {all})", all = VERSION_NAMES.join(", "))]
     Version(String),
 }
 
 impl Default for Protocol {
     fn default() -> Self {
-        Self { versions: BOTH, suites: None, unsupported: Vec::new() }
+        Self { versions: ALL_VERSIONS, suites: None, unsupported: Vec::new() }
     }
 }
 
@@ -144,27 +146,27 @@ impl Protocol {
     /// When a value is invalid, or when `rustls` has none of the suites.
     pub fn of(min: &str, max: &str, suites: &[String]) -> Result<Self, BadProtocol> {
         let position = |name: &str| {
-            let found = NAMES.iter().position(|known| *known == name);
+            let found = VERSION_NAMES.iter().position(|known| *known == name);
             found.ok_or_else(|| BadProtocol::Version(name.to_owned()))
         };
-        let least = if min.is_empty() { 0 } else { position(min)? };
-        let most = if max.is_empty() { NAMES.len() - 1 } else { position(max)? };
-        let versions = match (least, most) {
-            (0, 0) => ONLY_12,
-            (0, _) => BOTH,
+        let min_index = if min.is_empty() { 0 } else { position(min)? };
+        let max_index = if max.is_empty() { VERSION_NAMES.len() - 1 } else { position(max)? };
+        let versions = match (min_index, max_index) {
+            (0, 0) => TLS12_ONLY,
+            (0, _) => ALL_VERSIONS,
             (_, 0) => {
                 let (min, max) = (min.to_owned(), max.to_owned());
                 return Err(BadProtocol::MinAboveMax { min, max });
             }
             _ if !suites.is_empty() => return Err(BadProtocol::SuitesOf13),
-            _ => ONLY_13,
+            _ => TLS13_ONLY,
         };
         let mut supported = Vec::new();
         let mut unsupported = Vec::new();
         for name in suites {
             match SUITES.iter().find(|(known, _)| known == name) {
                 Some((_, suite)) => supported.push(*suite),
-                None if ONLY_GOS.contains(&name.as_str()) => unsupported.push(name.clone()),
+                None if GO_ONLY_SUITES.contains(&name.as_str()) => unsupported.push(name.clone()),
                 None => return Err(BadProtocol::Suite(name.clone())),
             }
         }
@@ -204,13 +206,14 @@ impl Protocol {
     /// The cryptography for `rustls`, with the enabled suites.
     pub(crate) fn provider(&self) -> Arc<CryptoProvider> {
         let mut provider =
-            CryptoProvider { key_provider: &SmallKeys, ..aws_lc_rs::default_provider() };
+            CryptoProvider { key_provider: &SmallRsaKeyProvider, ..aws_lc_rs::default_provider() };
         if let Some(chosen) = &self.suites {
             provider.cipher_suites.retain(|suite| suite.tls13().is_some());
             provider.cipher_suites.extend(chosen.iter().filter(|suite| suite.tls13().is_none()));
         }
         for suite in &mut provider.cipher_suites {
-            let unlimited = UNLIMITED.iter().find(|unlimited| unlimited.suite() == suite.suite());
+            let unlimited =
+                UNLIMITED_TLS12_SUITES.iter().find(|unlimited| unlimited.suite() == suite.suite());
             *suite = *unlimited.unwrap_or(suite);
         }
         Arc::new(provider)

@@ -10,16 +10,16 @@ use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 #[derive(Clone, Default)]
 pub(crate) struct ProxyRules {
     proxy: String,
-    exceptions: String,
+    no_proxy: String,
 }
 
 impl ProxyRules {
-    pub(crate) fn of_environment() -> Self {
-        let variable = |name: &str| {
+    pub(crate) fn from_env() -> Self {
+        let read_env = |name: &str| {
             let values = [name.to_owned(), name.to_lowercase()].map(env::var);
             values.into_iter().flatten().find(|value| !value.is_empty()).unwrap_or_default()
         };
-        Self { proxy: variable("HTTPS_PROXY"), exceptions: variable("NO_PROXY") }
+        Self { proxy: read_env("HTTPS_PROXY"), no_proxy: read_env("NO_PROXY") }
     }
 
     /// The proxy for a server, if it has one. This machine has none.
@@ -29,24 +29,24 @@ impl ProxyRules {
             return None;
         }
         // The library knows no ports among the exceptions, and no `*` before a domain.
-        let exceptions = self.exceptions.split(',').map(str::trim).filter_map(|one| {
-            let one = one.strip_prefix('*').filter(|rest| !rest.is_empty()).unwrap_or(one);
-            match one
+        let no_proxy = self.no_proxy.split(',').map(str::trim).filter_map(|entry| {
+            let entry = entry.strip_prefix('*').filter(|rest| !rest.is_empty()).unwrap_or(entry);
+            match entry
                 .rsplit_once(':')
                 .filter(|(name, _)| name.ends_with(']') || !name.contains(':'))
             {
-                Some((name, only)) => {
-                    (only.parse() == Ok(port)).then(|| name.trim_matches(['[', ']']))
+                Some((name, entry_port)) => {
+                    (entry_port.parse() == Ok(port)).then(|| name.trim_matches(['[', ']']))
                 }
-                None => Some(one),
+                None => Some(entry),
             }
         });
-        let exceptions: Vec<&str> = exceptions.collect();
-        if exceptions.contains(&"*") {
+        let no_proxy: Vec<&str> = no_proxy.collect();
+        if no_proxy.contains(&"*") {
             return None;
         }
-        let matcher = Matcher::builder().https(self.proxy.clone()).no(exceptions.join(",")).build();
-        matcher.intercept(&authority(host, port)?)
+        let matcher = Matcher::builder().https(self.proxy.clone()).no(no_proxy.join(",")).build();
+        matcher.intercept(&tunnel_uri(host, port)?)
     }
 }
 
@@ -58,7 +58,7 @@ impl std::fmt::Debug for ProxyRules {
 }
 
 /// The URI of a server, as the request `CONNECT` needs it.
-pub(crate) fn authority(host: &str, port: u16) -> Option<Uri> {
+pub(crate) fn tunnel_uri(host: &str, port: u16) -> Option<Uri> {
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     format!("https://{host}:{port}").parse().ok()
 }
@@ -68,9 +68,9 @@ mod tests {
     use super::ProxyRules;
 
     #[test]
-    fn exceptions_and_this_machine_are_reached_directly() {
-        let exceptions = "a.test, *.b.test,c.test:2379,10.0.0.0/8,[fd00::1]:2379".to_owned();
-        let rules = ProxyRules { proxy: "proxy.test:3128".to_owned(), exceptions };
+    fn loopback_and_no_proxy_hosts_bypass_the_proxy() {
+        let no_proxy = "a.test, *.b.test,c.test:2379,10.0.0.0/8,[fd00::1]:2379".to_owned();
+        let rules = ProxyRules { proxy: "proxy.test:3128".to_owned(), no_proxy };
         let has_proxy = |host, port| rules.proxy_for(host, port).is_some();
         for host in [
             "localhost",
@@ -87,7 +87,7 @@ mod tests {
         assert!(
             has_proxy("c.test", 2380) && has_proxy("xa.test", 2379) && has_proxy("11.0.0.1", 1)
         );
-        let all = ProxyRules { exceptions: "*".to_owned(), ..rules.clone() };
+        let all = ProxyRules { no_proxy: "*".to_owned(), ..rules.clone() };
         assert!(all.proxy_for("11.0.0.1", 1).is_none());
     }
 }

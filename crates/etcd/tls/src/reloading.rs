@@ -13,45 +13,50 @@ use crate::Error;
 
 /// The coarsest resolution of time stamps in file systems. Within this time after a change, a file
 /// may change again and keep its time stamp.
-const TICK_NS: i128 = 2_000_000_000;
+const TIMESTAMP_RESOLUTION_NS: i128 = 2_000_000_000;
 
 /// A value that is made from files. Checking whether the files have changed takes microseconds, so
 /// every handshake can do it.
 pub(crate) struct Reloading<T> {
     files: Vec<PathBuf>,
-    make: Box<dyn Fn() -> Result<T, Error> + Send + Sync>,
-    state: Mutex<State<T>>,
+    load: Box<dyn Fn() -> Result<T, Error> + Send + Sync>,
+    state: Mutex<ReloadState<T>>,
 }
 
-struct State<T> {
-    made: Option<Arc<T>>,
+struct ReloadState<T> {
+    value: Option<Arc<T>>,
     /// The metadata of the files just before the last attempt to make the value.
-    looks: Vec<Option<Look>>,
+    stamps: Vec<Option<FileStamp>>,
     /// Whether every further change of a file changes its metadata. This is not so shortly after a
-    /// change, see [`TICK_NS`].
-    is_settled: bool,
+    /// change, see [`TIMESTAMP_RESOLUTION_NS`].
+    are_stamps_reliable: bool,
     /// The last error, so that it is logged once.
-    complaint: Option<Error>,
+    logged_error: Option<Error>,
 }
 
 /// The metadata that shows whether a file has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Look {
+struct FileStamp {
     device: u64,
     inode: u64,
     bytes: u64,
-    modified_ns: i128,
-    changed_ns: i128,
+    mtime_ns: i128,
+    ctime_ns: i128,
 }
 
 impl<T> Reloading<T> {
     /// Does not read the files yet.
     pub(crate) fn new(
         files: Vec<PathBuf>,
-        make: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
+        load: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
     ) -> Self {
-        let state = State { made: None, looks: Vec::new(), is_settled: false, complaint: None };
-        Self { files, make: Box::new(make), state: Mutex::new(state) }
+        let state = ReloadState {
+            value: None,
+            stamps: Vec::new(),
+            are_stamps_reliable: false,
+            logged_error: None,
+        };
+        Self { files, load: Box::new(load), state: Mutex::new(state) }
     }
 
     /// The value for the current contents of the files. If they are not usable, returns the last
@@ -66,37 +71,40 @@ impl<T> Reloading<T> {
 
     fn current_at(&self, now: SystemTime) -> Result<Arc<T>, Error> {
         let mut state = self.state.lock();
-        let looks: Vec<_> = self.files.iter().map(|file| Look::at(file)).collect();
-        let is_same = looks == state.looks;
-        if let Some(made) = state.made.as_ref().filter(|_| is_same && state.is_settled) {
-            return Ok(Arc::clone(made));
+        let stamps: Vec<_> = self.files.iter().map(|file| FileStamp::read(file)).collect();
+        let is_unchanged = stamps == state.stamps;
+        if let Some(value) =
+            state.value.as_ref().filter(|_| is_unchanged && state.are_stamps_reliable)
+        {
+            return Ok(Arc::clone(value));
         }
         // This stores the metadata from before the files are read. If a file is written while it is
         // read, the next call notices a difference.
         let now_ns = nanoseconds(now);
-        state.is_settled = looks.iter().flatten().all(|look| look.changed_ns + TICK_NS < now_ns);
-        state.looks = looks;
-        match (self.make)() {
-            Ok(made) => {
-                let made = Arc::new(made);
-                let former = state.made.replace(Arc::clone(&made));
-                state.complaint = None;
+        state.are_stamps_reliable =
+            stamps.iter().flatten().all(|stamp| stamp.ctime_ns + TIMESTAMP_RESOLUTION_NS < now_ns);
+        state.stamps = stamps;
+        match (self.load)() {
+            Ok(value) => {
+                let value = Arc::new(value);
+                let previous = state.value.replace(Arc::clone(&value));
+                state.logged_error = None;
                 // Shortly after a change, files are read again although their metadata is the same.
-                if former.is_some() && !is_same {
+                if previous.is_some() && !is_unchanged {
                     info!("files" = ?self.files, "using changed TLS files");
                 }
-                Ok(made)
+                Ok(value)
             }
             Err(error) => {
-                let Some(former) = state.made.clone() else { return Err(error) };
-                if state.complaint.as_ref() != Some(&error) {
+                let Some(previous) = state.value.clone() else { return Err(error) };
+                if state.logged_error.as_ref() != Some(&error) {
                     warn!(
                         "error" = %error,
                         "failed to use changed TLS files; the former ones stay in use"
                     );
-                    state.complaint = Some(error);
+                    state.logged_error = Some(error);
                 }
-                Ok(former)
+                Ok(previous)
             }
         }
     }
@@ -108,17 +116,17 @@ impl<T> fmt::Debug for Reloading<T> {
     }
 }
 
-impl Look {
+impl FileStamp {
     /// The metadata of a file, or `None` if it cannot be read.
-    fn at(file: &Path) -> Option<Self> {
-        let found = fs::metadata(file).ok()?;
-        let ns = |seconds: i64, rest: i64| i128::from(seconds) * 1_000_000_000 + i128::from(rest);
+    fn read(file: &Path) -> Option<Self> {
+        let metadata = fs::metadata(file).ok()?;
+        let ns = |seconds: i64, nanos: i64| i128::from(seconds) * 1_000_000_000 + i128::from(nanos);
         Some(Self {
-            device: found.dev(),
-            inode: found.ino(),
-            bytes: found.size(),
-            modified_ns: ns(found.mtime(), found.mtime_nsec()),
-            changed_ns: ns(found.ctime(), found.ctime_nsec()),
+            device: metadata.dev(),
+            inode: metadata.ino(),
+            bytes: metadata.size(),
+            mtime_ns: ns(metadata.mtime(), metadata.mtime_nsec()),
+            ctime_ns: ns(metadata.ctime(), metadata.ctime_nsec()),
         })
     }
 }

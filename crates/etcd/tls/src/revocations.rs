@@ -70,15 +70,15 @@ struct ConnectionGroup {
 #[derive(Debug)]
 struct CloseSignal {
     is_set: AtomicBool,
-    reader: AtomicWaker,
-    opened: SystemTime,
+    read_waker: AtomicWaker,
+    opened_at: SystemTime,
 }
 
 /// Removes a connection from its table when it is dropped.
 #[derive(Debug)]
 struct Registration {
     revocations: Revocations,
-    group: Arc<[u8]>,
+    group_key: Arc<[u8]>,
     id: u64,
     signal: Arc<CloseSignal>,
 }
@@ -95,33 +95,35 @@ impl Revocations {
         if table.rules == rules {
             return;
         }
-        for (_, group) in table.groups.extract_if(.., |_, group| rules.excludes(&group.chain)) {
+        for (_, group) in table.groups.extract_if(.., |_, group| rules.rejects(&group.chain)) {
             group.signals.values().for_each(|signal| signal.set());
         }
         table.rules = rules;
     }
 
     /// Watches over a connection whose client has presented this certificate.
-    pub fn guard<S>(&self, stream: S, shown: Option<&CertificateDer<'_>>) -> Revocable<S> {
-        self.guard_chain(stream, shown.map(slice::from_ref).unwrap_or_default())
+    pub fn guard<S>(&self, stream: S, presented: Option<&CertificateDer<'_>>) -> Revocable<S> {
+        self.guard_chain(stream, presented.map(slice::from_ref).unwrap_or_default())
     }
 
     /// Like [`guard`](Self::guard), with the intermediate certificates.
-    pub fn guard_chain<S>(&self, stream: S, shown: &[CertificateDer<'_>]) -> Revocable<S> {
-        let encoded: Arc<[u8]> = shown.iter().flat_map(|der| der.iter().copied()).collect();
-        let chain = Vec::from_iter(shown.iter().flat_map(|der| ParsedCertificate::from_der(der)));
-        let (is_set, reader, opened) = (false.into(), AtomicWaker::new(), SystemTime::now());
-        let (signal, mut table) = (Arc::new(CloseSignal { is_set, reader, opened }), self.0.lock());
+    pub fn guard_chain<S>(&self, stream: S, presented: &[CertificateDer<'_>]) -> Revocable<S> {
+        let encoded: Arc<[u8]> = presented.iter().flat_map(|der| der.iter().copied()).collect();
+        let chain =
+            Vec::from_iter(presented.iter().flat_map(|der| ParsedCertificate::from_der(der)));
+        let (is_set, reader, opened_at) = (false.into(), AtomicWaker::new(), SystemTime::now());
+        let (signal, mut table) =
+            (Arc::new(CloseSignal { is_set, read_waker: reader, opened_at }), self.0.lock());
         // The rules may have changed during the handshake.
-        if table.rules.excludes(&chain) {
+        if table.rules.rejects(&chain) {
             signal.set();
         }
         table.last_id += 1;
         let (id, entry) = (table.last_id, table.groups.entry(encoded));
         let group = Arc::clone(entry.key());
-        let members = entry.or_insert(ConnectionGroup { chain, signals: BTreeMap::new() });
-        members.signals.insert(id, Arc::clone(&signal));
-        let registration = Registration { revocations: self.clone(), group, id, signal };
+        let connections = entry.or_insert(ConnectionGroup { chain, signals: BTreeMap::new() });
+        connections.signals.insert(id, Arc::clone(&signal));
+        let registration = Registration { revocations: self.clone(), group_key: group, id, signal };
         Revocable { stream, registration }
     }
 
@@ -137,17 +139,18 @@ impl Revocations {
     pub fn connected_before(&self, time: SystemTime) -> Vec<Option<ParsedCertificate>> {
         let table = self.0.lock();
         let is_earlier =
-            |group: &&ConnectionGroup| group.signals.values().any(|it| it.opened < time);
+            |group: &&ConnectionGroup| group.signals.values().any(|it| it.opened_at < time);
         table.groups.values().filter(is_earlier).map(|group| group.chain.first().cloned()).collect()
     }
 
-    pub(crate) fn excludes(&self, shown: &[CertificateDer<'_>]) -> bool {
-        let chain = Vec::from_iter(shown.iter().flat_map(|der| ParsedCertificate::from_der(der)));
-        self.0.lock().rules.excludes(&chain)
+    pub(crate) fn rejects(&self, presented: &[CertificateDer<'_>]) -> bool {
+        let chain =
+            Vec::from_iter(presented.iter().flat_map(|der| ParsedCertificate::from_der(der)));
+        self.0.lock().rules.rejects(&chain)
     }
 
     pub(crate) fn contains(&self, serial: &str) -> bool {
-        self.0.lock().rules.revokes(serial)
+        self.0.lock().rules.revokes_serial(serial)
     }
 
     pub(crate) fn admits_anonymous(&self) -> bool {
@@ -156,27 +159,28 @@ impl Revocations {
 }
 
 impl RevocationRules {
-    fn revokes(&self, serial: &str) -> bool {
+    fn revokes_serial(&self, serial: &str) -> bool {
         self.serials.contains(serial)
             || self.serial_prefixes.iter().any(|it| serial.starts_with(it))
     }
 
-    fn revokes_name(&self, leaf: &ParsedCertificate) -> bool {
-        let Some(limit) = self.common_names.get(&leaf.names().common_name) else { return false };
+    fn revokes_common_name(&self, leaf: &ParsedCertificate) -> bool {
+        let Some(cutoff) = self.common_names.get(&leaf.names().common_name) else { return false };
         let serial = leaf.serial();
         let backdated = (self.backdating_cas.iter())
             .find(|(ca, _)| serial.ends_with(&self.backdated_suffix) && leaf.is_signed_by(ca));
-        *limit >= leaf.validity()[0] + backdated.map_or(Duration::ZERO, |(_, span)| *span)
+        *cutoff
+            >= leaf.validity()[0] + backdated.map_or(Duration::ZERO, |(_, backdating)| *backdating)
             && !self.exempt_serials.contains(&serial)
             && !self.exempt_prefixes.iter().any(|it| serial.starts_with(it))
     }
 
-    fn excludes(&self, chain: &[ParsedCertificate]) -> bool {
+    fn rejects(&self, chain: &[ParsedCertificate]) -> bool {
         let Some(leaf) = chain.first() else { return self.admits_anonymous == Some(false) };
         let is_retired =
             self.retired_cas.iter().any(|ca| chain.iter().any(|it| it.is_signed_by(ca)));
-        self.revokes(&leaf.serial())
-            || self.revokes_name(leaf)
+        self.revokes_serial(&leaf.serial())
+            || self.revokes_common_name(leaf)
             || is_retired && !self.spared_keys.contains(&leaf.public_key())
     }
 }
@@ -184,23 +188,23 @@ impl RevocationRules {
 impl CloseSignal {
     fn set(&self) {
         self.is_set.store(true, Ordering::Release);
-        self.reader.wake();
+        self.read_waker.wake();
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
         let groups = &mut self.revocations.0.lock().groups;
-        let Some(group) = groups.get_mut(&self.group) else { return };
+        let Some(group) = groups.get_mut(&self.group_key) else { return };
         group.signals.remove(&self.id);
         if group.signals.is_empty() {
-            groups.remove(&self.group);
+            groups.remove(&self.group_key);
         }
     }
 }
 
 impl<S: Unpin> Revocable<S> {
-    fn unless_revoked(self: Pin<&mut Self>) -> io::Result<Pin<&mut S>> {
+    fn stream_unless_revoked(self: Pin<&mut Self>) -> io::Result<Pin<&mut S>> {
         if self.registration.signal.is_set.load(Ordering::Acquire) {
             return Err(io::Error::other("the other side's certificate is revoked"));
         }
@@ -214,8 +218,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Revocable<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.registration.signal.reader.register(context.waker());
-        self.unless_revoked()?.poll_read(context, buffer)
+        self.registration.signal.read_waker.register(context.waker());
+        self.stream_unless_revoked()?.poll_read(context, buffer)
     }
 }
 
@@ -225,7 +229,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Revocable<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.unless_revoked()?.poll_write(context, bytes)
+        self.stream_unless_revoked()?.poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -233,7 +237,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Revocable<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.unless_revoked()?.poll_write_vectored(context, slices)
+        self.stream_unless_revoked()?.poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -241,10 +245,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Revocable<S> {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.unless_revoked()?.poll_flush(context)
+        self.stream_unless_revoked()?.poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.unless_revoked()?.poll_shutdown(context)
+        self.stream_unless_revoked()?.poll_shutdown(context)
     }
 }

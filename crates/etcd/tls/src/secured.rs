@@ -45,11 +45,11 @@ impl<S> From<Secured<S>> for TlsStream<S> {
     }
 }
 
-fn worded<T>(result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+fn with_go_message<T>(result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
     result.map_err(|error| {
-        let known = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
-        match known.map(in_words) {
-            Some(words) => io::Error::new(error.kind(), words),
+        let tls_error = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
+        match tls_error.map(in_words) {
+            Some(message) => io::Error::new(error.kind(), message),
             None => error,
         }
     })
@@ -61,7 +61,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Secured<S> {
         context: &mut Context<'_>,
         bytes: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        worded(Pin::new(&mut self.0).poll_read(context, bytes))
+        with_go_message(Pin::new(&mut self.0).poll_read(context, bytes))
     }
 }
 
@@ -71,15 +71,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Secured<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        worded(Pin::new(&mut self.0).poll_write(context, bytes))
+        with_go_message(Pin::new(&mut self.0).poll_write(context, bytes))
     }
 
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
+        slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        worded(Pin::new(&mut self.0).poll_write_vectored(context, pieces))
+        with_go_message(Pin::new(&mut self.0).poll_write_vectored(context, slices))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -87,10 +87,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Secured<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        worded(Pin::new(&mut self.0).poll_flush(context))
+        with_go_message(Pin::new(&mut self.0).poll_flush(context))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        worded(Pin::new(&mut self.0).poll_shutdown(context))
+        with_go_message(Pin::new(&mut self.0).poll_shutdown(context))
     }
 }

@@ -139,7 +139,7 @@ impl Allowed {
 
 impl Settings {
     /// Whether clients must present a certificate.
-    pub(crate) fn wants_certificates(&self) -> bool {
+    pub(crate) fn requires_client_certs(&self) -> bool {
         self.asks_clients || self.trusted.is_some()
     }
 }
@@ -147,7 +147,7 @@ impl Settings {
 impl fmt::Display for Settings {
     /// Writes the settings as etcd logs them.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = |file: Option<&PathBuf>| {
+        let display = |file: Option<&PathBuf>| {
             file.map_or_else(String::new, |file| file.display().to_string())
         };
         let (own, client) = (self.own.as_ref(), self.client.as_ref());
@@ -155,13 +155,13 @@ impl fmt::Display for Settings {
             f,
             "cert = {}, key = {}, client-cert={}, client-key={}, trusted-ca = {}, \
              client-cert-auth = {}, crl-file = {}",
-            shown(own.map(|pair| &pair.certificate)),
-            shown(own.map(|pair| &pair.key)),
-            shown(client.map(|pair| &pair.certificate)),
-            shown(client.map(|pair| &pair.key)),
-            shown(self.trusted.as_ref()),
+            display(own.map(|pair| &pair.certificate)),
+            display(own.map(|pair| &pair.key)),
+            display(client.map(|pair| &pair.certificate)),
+            display(client.map(|pair| &pair.key)),
+            display(self.trusted.as_ref()),
             self.asks_clients,
-            shown(self.revoked.as_ref())
+            display(self.revoked.as_ref())
         )
     }
 }

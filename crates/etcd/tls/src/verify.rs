@@ -12,7 +12,8 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Signatu
 use crate::parsed::hex;
 use crate::revocations::Revocations;
 use crate::x509::{
-    self, Authorities, Certificate, CertificateSyntaxError, Problem, Usage, Version,
+    self, Certificate, CertificateRole, CertificateSyntaxError, InvalidCertificateKind, TlsVersion,
+    TrustStore,
 };
 use crate::{Allowed, Error, Names, Settings, read};
 
@@ -50,18 +51,20 @@ impl Refused {
 #[derive(Clone, Debug)]
 pub struct Handshake<C> {
     config: Arc<C>,
-    refusal: Refusal,
+    slot: RejectionSlot,
 }
 
 /// The place where a verifier stores why it refused a certificate.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Refusal(Arc<OnceLock<(Fault, Refused)>>);
+pub(crate) struct RejectionSlot(Arc<OnceLock<(CertRejectionKind, Refused)>>);
 
 impl<C> Handshake<C> {
     /// Passes the place for a refusal to `configure`, which makes the configuration.
-    pub(crate) fn new<E>(configure: impl FnOnce(&Refusal) -> Result<C, E>) -> Result<Self, E> {
-        let refusal = Refusal::default();
-        Ok(Self { config: Arc::new(configure(&refusal)?), refusal })
+    pub(crate) fn new<E>(
+        configure: impl FnOnce(&RejectionSlot) -> Result<C, E>,
+    ) -> Result<Self, E> {
+        let slot = RejectionSlot::default();
+        Ok(Self { config: Arc::new(configure(&slot)?), slot })
     }
 
     /// The configuration, for one connection.
@@ -73,62 +76,70 @@ impl<C> Handshake<C> {
     /// The certificate of the other side that was refused, if one was.
     #[must_use]
     pub fn refused(&self) -> Option<&Refused> {
-        self.refusal.0.get().map(|(_, refused)| refused)
+        self.slot.0.get().map(|(_, refused)| refused)
     }
 
     /// Whether the certificate was refused because no trusted CA has signed it.
     pub(crate) fn has_unknown_ca(&self) -> bool {
-        matches!(self.refusal.0.get(), Some((Fault::Invalid(Problem::UnknownAuthority), _)))
+        matches!(
+            self.slot.0.get(),
+            Some((CertRejectionKind::Invalid(InvalidCertificateKind::UnknownCa), _))
+        )
     }
 }
 
-impl Refusal {
+impl RejectionSlot {
     /// Stores the reason. Returns the error with which `rustls` sends the right alert.
-    fn keep(&self, fault: Fault, refused: Refused, alert: CertificateError) -> rustls::Error {
+    fn record(
+        &self,
+        kind: CertRejectionKind,
+        refused: Refused,
+        alert: CertificateError,
+    ) -> rustls::Error {
         // The place is still free, because a handshake refuses at most one certificate.
-        self.0.get_or_init(|| (fault, refused));
+        self.0.get_or_init(|| (kind, refused));
         alert.into()
     }
 }
 
 /// The rules for certificates of the other side.
 #[derive(Debug)]
-pub(crate) struct Rules {
-    authorities: Authorities,
+pub(crate) struct CertificateRules {
+    trust_store: TrustStore,
     /// The names of the authorities. A server sends them, so that clients can choose a certificate.
-    subjects: Vec<DistinguishedName>,
+    ca_subjects: Vec<DistinguishedName>,
     allowed: Allowed,
     /// Serial numbers. Like etcd, this crate does not compare the issuer.
-    revoked: BTreeSet<Vec<u8>>,
+    crl_serials: BTreeSet<Vec<u8>>,
     revocations: Revocations,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 /// What is wrong with a certificate.
 #[derive(Debug)]
-enum Fault {
+enum CertRejectionKind {
     /// It violates the rules of X.509.
-    Invalid(Problem),
+    Invalid(InvalidCertificateKind),
     /// It is valid, but the settings do not allow its names.
     NotAllowed,
     /// It is valid, but revoked.
     Revoked,
 }
 
-impl Rules {
+impl CertificateRules {
     /// Reads the files with the authorities and the revoked certificates.
-    pub(crate) fn read(
+    pub(crate) fn load(
         settings: &Settings,
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<Self, Error> {
-        let revoked = settings.revoked.as_deref().map(read::revoked).transpose()?;
-        let authorities = read::authorities(settings.trusted.as_deref())?;
-        let subjects = authorities.iter().map(|known| known.subject_der().to_vec().into());
+        let revoked = settings.revoked.as_deref().map(read::revoked_serials).transpose()?;
+        let trust_store = read::trust_store(settings.trusted.as_deref())?;
+        let ca_subjects = trust_store.iter().map(|ca| ca.subject_der().to_vec().into());
         Ok(Self {
-            subjects: subjects.collect(),
-            authorities,
+            ca_subjects: ca_subjects.collect(),
+            trust_store,
             allowed: settings.allowed.clone(),
-            revoked: revoked.unwrap_or_default(),
+            crl_serials: revoked.unwrap_or_default(),
             revocations: Revocations::default(),
             algorithms,
         })
@@ -141,39 +152,47 @@ impl Rules {
     fn check(
         &self,
         certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
-        usage: Usage<'_>,
+        intermediates: &[CertificateDer<'_>],
+        usage: CertificateRole<'_>,
         now: UnixTime,
-    ) -> Result<(), (Fault, Box<Refused>)> {
+    ) -> Result<(), (CertRejectionKind, Box<Refused>)> {
         let malformed = |why: CertificateSyntaxError| {
-            let whose = match usage {
-                Usage::Client => "client certificate",
-                Usage::Server(_) | Usage::AnyServer => "certificate from server",
+            let role = match usage {
+                CertificateRole::Client => "client certificate",
+                CertificateRole::Server(_) | CertificateRole::AnyServer => {
+                    "certificate from server"
+                }
             };
-            let why = format!("tls: failed to parse {whose}: {why}");
-            (Fault::Invalid(Problem::Other), Box::new(Refused { why, names: Names::default() }))
+            let why = format!("tls: failed to parse {role}: {why}");
+            (
+                CertRejectionKind::Invalid(InvalidCertificateKind::Other),
+                Box::new(Refused { why, names: Names::default() }),
+            )
         };
-        let certificate = Certificate::read(certificate).map_err(malformed)?;
-        let others = others.iter().map(|other| Certificate::read(other));
-        let others = others.collect::<Result<Vec<_>, _>>().map_err(malformed)?;
-        let refuse =
-            |fault, why| (fault, Box::new(Refused { why, names: Names::from(&certificate) }));
-        let valid = self.authorities.verify(&certificate, &others, usage, now, self.algorithms);
-        valid.map_err(|invalid| {
+        let certificate = Certificate::parse(certificate).map_err(malformed)?;
+        let intermediates = intermediates.iter().map(|other| Certificate::parse(other));
+        let intermediates = intermediates.collect::<Result<Vec<_>, _>>().map_err(malformed)?;
+        let reject =
+            |kind, why| (kind, Box::new(Refused { why, names: Names::from(&certificate) }));
+        let result =
+            self.trust_store.verify(&certificate, &intermediates, usage, now, self.algorithms);
+        result.map_err(|invalid| {
             let why = format!("tls: failed to verify certificate: {invalid}");
-            refuse(Fault::Invalid(invalid.problem), why)
+            reject(CertRejectionKind::Invalid(invalid.kind), why)
         })?;
         if !self.allows(&certificate) {
             let why = "client certificate authentication failed".to_owned();
-            return Err(refuse(Fault::NotAllowed, why));
+            return Err(reject(CertRejectionKind::NotAllowed, why));
         }
         // Like etcd, this checks every certificate that the other side sent, even if the chain does
         // not need it.
-        let mut serials = [&certificate].into_iter().chain(&others).map(Certificate::serial);
-        match serials.find(|it| self.revoked.contains(*it) || self.revocations.contains(&hex(it))) {
+        let mut serials = [&certificate].into_iter().chain(&intermediates).map(Certificate::serial);
+        match serials
+            .find(|it| self.crl_serials.contains(*it) || self.revocations.contains(&hex(it)))
+        {
             Some(serial) => {
                 let why = format!("transport: certificate serial {} revoked", hex(serial));
-                Err(refuse(Fault::Revoked, why))
+                Err(reject(CertRejectionKind::Revoked, why))
             }
             None => Ok(()),
         }
@@ -194,43 +213,48 @@ impl Rules {
 
 /// Verifies the certificates of clients.
 #[derive(Debug)]
-pub(crate) struct OfClients {
-    rules: Arc<Rules>,
-    refusal: Refusal,
+pub(crate) struct ClientVerifier {
+    rules: Arc<CertificateRules>,
+    slot: RejectionSlot,
 }
 
-impl OfClients {
-    pub(crate) fn new(rules: &Arc<Rules>, refusal: &Refusal) -> Self {
-        Self { rules: Arc::clone(rules), refusal: refusal.clone() }
+impl ClientVerifier {
+    pub(crate) fn new(rules: &Arc<CertificateRules>, slot: &RejectionSlot) -> Self {
+        Self { rules: Arc::clone(rules), slot: slot.clone() }
     }
 }
 
-impl ClientCertVerifier for OfClients {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         !self.rules.revocations.admits_anonymous()
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.rules.subjects
+        &self.rules.ca_subjects
     }
 
     /// Sends the same alerts as Go's `processCertsFromClient`.
     fn verify_client_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let checked = self.rules.check(certificate, others, Usage::Client, now);
-        checked.map(|()| ClientCertVerified::assertion()).map_err(|(fault, refused)| {
-            let alert = match fault {
-                Fault::Invalid(Problem::Expired) => CertificateError::Expired,
-                Fault::Invalid(Problem::UnknownAuthority) => CertificateError::UnknownIssuer,
+        let checked = self.rules.check(certificate, intermediates, CertificateRole::Client, now);
+        checked.map(|()| ClientCertVerified::assertion()).map_err(|(kind, refused)| {
+            let alert = match kind {
+                CertRejectionKind::Invalid(InvalidCertificateKind::Expired) => {
+                    CertificateError::Expired
+                }
+                CertRejectionKind::Invalid(InvalidCertificateKind::UnknownCa) => {
+                    CertificateError::UnknownIssuer
+                }
                 // etcd sends no alert here. It closes the connection after the handshake.
-                Fault::Revoked => CertificateError::Revoked,
-                Fault::Invalid(Problem::Other) | Fault::NotAllowed => BAD_CERTIFICATE,
+                CertRejectionKind::Revoked => CertificateError::Revoked,
+                CertRejectionKind::Invalid(InvalidCertificateKind::Other)
+                | CertRejectionKind::NotAllowed => BAD_CERTIFICATE,
             };
-            self.refusal.keep(fault, *refused, alert)
+            self.slot.record(kind, *refused, alert)
         })
     }
 
@@ -240,7 +264,7 @@ impl ClientCertVerifier for OfClients {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_handshake(self.rules.algorithms, certificate, Version::Tls12, message, signed)
+        verify_handshake(self.rules.algorithms, certificate, TlsVersion::Tls12, message, signed)
     }
 
     fn verify_tls13_signature(
@@ -249,7 +273,7 @@ impl ClientCertVerifier for OfClients {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_handshake(self.rules.algorithms, certificate, Version::Tls13, message, signed)
+        verify_handshake(self.rules.algorithms, certificate, TlsVersion::Tls13, message, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -259,11 +283,11 @@ impl ClientCertVerifier for OfClients {
 
 /// Verifies the certificates of servers.
 #[derive(Debug)]
-pub(crate) struct OfServers {
+pub(crate) struct ServerVerifier {
     /// `None` if every certificate is accepted. The server must still have the certificate's key.
-    rules: Option<Arc<Rules>>,
+    rules: Option<Arc<CertificateRules>>,
     algorithms: WebPkiSupportedAlgorithms,
-    refusal: Refusal,
+    slot: RejectionSlot,
     host_check: HostCheck,
 }
 
@@ -274,14 +298,14 @@ pub(crate) enum HostCheck {
     Skipped,
 }
 
-impl OfServers {
+impl ServerVerifier {
     pub(crate) fn new(
-        rules: Option<&Arc<Rules>>,
+        rules: Option<&Arc<CertificateRules>>,
         algorithms: WebPkiSupportedAlgorithms,
-        refusal: &Refusal,
+        slot: &RejectionSlot,
     ) -> Self {
         let host_check = HostCheck::Required;
-        Self { rules: rules.cloned(), algorithms, refusal: refusal.clone(), host_check }
+        Self { rules: rules.cloned(), algorithms, slot: slot.clone(), host_check }
     }
 
     pub(crate) fn with_host_check(self, host_check: HostCheck) -> Self {
@@ -289,11 +313,11 @@ impl OfServers {
     }
 }
 
-impl ServerCertVerifier for OfServers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         _ocsp: &[u8],
         now: UnixTime,
@@ -301,13 +325,12 @@ impl ServerCertVerifier for OfServers {
         if let Some(rules) = &self.rules {
             let name = name.to_str();
             let usage = match self.host_check {
-                HostCheck::Required => Usage::Server(&name),
-                HostCheck::Skipped => Usage::AnyServer,
+                HostCheck::Required => CertificateRole::Server(&name),
+                HostCheck::Skipped => CertificateRole::AnyServer,
             };
-            let checked = rules.check(certificate, others, usage, now);
+            let checked = rules.check(certificate, intermediates, usage, now);
             // Go's clients send the same alert for every problem.
-            checked
-                .map_err(|(fault, refused)| self.refusal.keep(fault, *refused, BAD_CERTIFICATE))?;
+            checked.map_err(|(kind, refused)| self.slot.record(kind, *refused, BAD_CERTIFICATE))?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -318,7 +341,7 @@ impl ServerCertVerifier for OfServers {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_handshake(self.algorithms, certificate, Version::Tls12, message, signed)
+        verify_handshake(self.algorithms, certificate, TlsVersion::Tls12, message, signed)
     }
 
     fn verify_tls13_signature(
@@ -327,7 +350,7 @@ impl ServerCertVerifier for OfServers {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_handshake(self.algorithms, certificate, Version::Tls13, message, signed)
+        verify_handshake(self.algorithms, certificate, TlsVersion::Tls13, message, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -341,11 +364,11 @@ const BAD_CERTIFICATE: CertificateError = CertificateError::BadEncoding;
 fn verify_handshake(
     algorithms: WebPkiSupportedAlgorithms,
     certificate: &CertificateDer<'_>,
-    version: Version,
+    version: TlsVersion,
     message: &[u8],
     signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, rustls::Error> {
-    let certificate = Certificate::read(certificate).map_err(|_| BAD_CERTIFICATE)?;
+    let certificate = Certificate::parse(certificate).map_err(|_| BAD_CERTIFICATE)?;
     x509::verify_handshake(algorithms, &certificate, version, message, signed)?;
     Ok(HandshakeSignatureValid::assertion())
 }

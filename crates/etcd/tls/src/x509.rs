@@ -32,19 +32,19 @@ mod reader;
 mod rsa;
 mod signature;
 
-pub(crate) use self::certificate::{Certificate, significant};
-pub(crate) use self::chain::{Authorities, Problem, Usage};
+pub(crate) use self::certificate::{Certificate, strip_leading_zeros};
+pub(crate) use self::chain::{CertificateRole, InvalidCertificateKind, TrustStore};
 pub(crate) use self::error::CertificateSyntaxError;
-pub(crate) use self::reader::{Reader, SEQUENCE};
-pub(crate) use self::rsa::SmallKeys;
-pub(crate) use self::signature::{Version, schemes, verify_handshake};
+pub(crate) use self::reader::{DerReader, SEQUENCE};
+pub(crate) use self::rsa::SmallRsaKeyProvider;
+pub(crate) use self::signature::{TlsVersion, schemes, verify_handshake};
 
 /// Whether each element of some DER ends within the one around it. The library `x509-cert`
 /// allocates the length that an element claims before it reads the element, so its input needs this
 /// check.
 #[must_use]
 pub fn has_valid_lengths(der: &[u8]) -> bool {
-    Reader::new(der).has_valid_lengths()
+    DerReader::new(der).has_valid_lengths()
 }
 
 #[cfg(test)]

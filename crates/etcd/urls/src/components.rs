@@ -13,12 +13,12 @@ use crate::BadUrl;
 ///
 /// When Go rejects the URL, or its escapes are not UTF-8.
 pub fn host_of(url: &str) -> Result<String, BadUrl> {
-    Components::of(url).map(|components| components.host)
+    UrlComponents::parse(url).map(|components| components.host)
 }
 
 /// The components of a URL, without escapes.
 #[derive(Debug)]
-pub(super) struct Components {
+pub(super) struct UrlComponents {
     /// The scheme in lower case, or an empty string.
     pub(super) scheme: String,
     /// A name or an address, with its port if there is one. An IPv6 address is in brackets.
@@ -30,7 +30,7 @@ pub(super) struct Components {
 
 /// A component of a URL. Each has its own rules for escapes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Component {
+enum UrlComponentKind {
     Fragment,
     Host,
     Path,
@@ -66,23 +66,23 @@ enum UrlSyntaxError {
     InvalidUtf8(String),
 }
 
-impl Components {
-    pub(super) fn of(text: &str) -> Result<Self, BadUrl> {
+impl UrlComponents {
+    pub(super) fn parse(text: &str) -> Result<Self, BadUrl> {
         let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
         let syntax = |url: &str| {
             let url = url.to_owned();
             |why: UrlSyntaxError| BadUrl::Syntax { url, why: why.to_string() }
         };
-        let mut components = Self::without_fragment(url).map_err(syntax(url))?;
+        let mut components = Self::parse_without_fragment(url).map_err(syntax(url))?;
         if !fragment.is_empty() {
             components.text.push('#');
-            let fragment = rewritten(fragment, Component::Fragment).map_err(syntax(text))?;
+            let fragment = normalize(fragment, UrlComponentKind::Fragment).map_err(syntax(text))?;
             components.text.push_str(&fragment);
         }
         Ok(components)
     }
 
-    fn without_fragment(url: &str) -> Result<Self, UrlSyntaxError> {
+    fn parse_without_fragment(url: &str) -> Result<Self, UrlSyntaxError> {
         if url.contains(|c: char| c.is_ascii_control()) {
             return Err(UrlSyntaxError::ControlCharacter);
         }
@@ -102,25 +102,26 @@ impl Components {
                 Some((user, address)) => (Some(user), address),
                 None => (None, authority),
             };
-            host = read_host(&scheme, address)?;
+            host = parse_host(&scheme, address)?;
             if !rest.is_empty() {
                 text.push_str("//");
             }
             if let Some(user) = user {
-                text.push_str(&rewritten_user(user)?);
+                text.push_str(&normalize_userinfo(user)?);
                 text.push('@');
             }
-            text.push_str(&escaped(&host, Component::Host));
+            text.push_str(&escape(&host, UrlComponentKind::Host));
         }
         // Go does not change a path that does not begin with a slash.
         let is_opaque = !scheme.is_empty() && !rest.starts_with('/');
         if is_opaque {
             text.push_str(path);
         } else {
-            text.push_str(&rewritten(path, Component::Path)?);
+            text.push_str(&normalize(path, UrlComponentKind::Path)?);
         }
         text.push_str(query);
-        let path = if is_opaque { path.to_owned() } else { unescaped(path, Component::Path)? };
+        let path =
+            if is_opaque { path.to_owned() } else { unescape(path, UrlComponentKind::Path)? };
         Ok(Self { scheme, host, path, text })
     }
 }
@@ -140,25 +141,25 @@ fn split_scheme(url: &str) -> Result<(&str, &str), UrlSyntaxError> {
 }
 
 /// Reads a host with its port, without the escapes.
-fn read_host(scheme: &str, text: &str) -> Result<String, UrlSyntaxError> {
+fn parse_host(scheme: &str, text: &str) -> Result<String, UrlSyntaxError> {
     match text.rfind('[') {
         None => {}
-        Some(0) => return read_literal(&text[1..]),
+        Some(0) => return parse_ip_literal(&text[1..]),
         Some(_) => return Err(UrlSyntaxError::InvalidIpLiteral),
     }
     let is_strict = matches!(scheme, "http" | "https");
     let colon = if is_strict { text.find(':') } else { text.rfind(':') };
     check_port(&text[colon.unwrap_or(text.len())..])?;
-    unescaped(text, Component::Host)
+    unescape(text, UrlComponentKind::Host)
 }
 
 /// Reads an IPv6 address, whose opening bracket the caller has removed.
-fn read_literal(text: &str) -> Result<String, UrlSyntaxError> {
+fn parse_ip_literal(text: &str) -> Result<String, UrlSyntaxError> {
     let (address, port) = text.rsplit_once(']').ok_or(UrlSyntaxError::MissingBracket)?;
     check_port(port)?;
     let (address, zone) = address.split_at(address.find("%25").unwrap_or(address.len()));
-    let address = unescaped(address, Component::Host)?;
-    let zone = unescaped(zone, Component::Zone)?;
+    let address = unescape(address, UrlComponentKind::Host)?;
+    let zone = unescape(zone, UrlComponentKind::Zone)?;
     if address.parse::<Ipv4Addr>().is_ok() && zone.is_empty() {
         return Err(UrlSyntaxError::InvalidIpLiteral);
     }
@@ -180,54 +181,61 @@ fn check_port(port: &str) -> Result<(), UrlSyntaxError> {
 }
 
 /// A user's name, perhaps with a password, as Go writes it.
-fn rewritten_user(user: &str) -> Result<String, UrlSyntaxError> {
+fn normalize_userinfo(user: &str) -> Result<String, UrlSyntaxError> {
     let is_valid = |c: char| c.is_ascii_alphanumeric() || "-._:~!$&'()*+,;=%@".contains(c);
     if !user.chars().all(is_valid) {
         return Err(UrlSyntaxError::InvalidUser);
     }
-    let rewritten = |text| {
-        Ok::<_, UrlSyntaxError>(escaped(&unescaped(text, Component::User)?, Component::User))
+    let normalize = |text| {
+        Ok::<_, UrlSyntaxError>(escape(
+            &unescape(text, UrlComponentKind::User)?,
+            UrlComponentKind::User,
+        ))
     };
     match user.split_once(':') {
-        Some((name, password)) => Ok(format!("{}:{}", rewritten(name)?, rewritten(password)?)),
-        None => rewritten(user),
+        Some((name, password)) => Ok(format!("{}:{}", normalize(name)?, normalize(password)?)),
+        None => normalize(user),
     }
 }
 
 /// A path or a fragment as Go writes it: unchanged if it was written in a valid way.
-fn rewritten(text: &str, component: Component) -> Result<String, UrlSyntaxError> {
-    let plain = unescaped(text, component)?;
+fn normalize(text: &str, component: UrlComponentKind) -> Result<String, UrlSyntaxError> {
+    let plain = unescape(text, component)?;
     let is_valid = |byte| needs_no_escape(byte, component) || b"!$&'()*+,;=:@[]%".contains(&byte);
-    Ok(if text.bytes().all(is_valid) { text.to_owned() } else { escaped(&plain, component) })
+    Ok(if text.bytes().all(is_valid) { text.to_owned() } else { escape(&plain, component) })
 }
 
 /// The text with its escapes resolved.
-fn unescaped(text: &str, component: Component) -> Result<String, UrlSyntaxError> {
+fn unescape(text: &str, component: UrlComponentKind) -> Result<String, UrlSyntaxError> {
     let mut bytes = Vec::new();
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
         if c == '%' {
-            let wrong = || {
+            let invalid_escape = || {
                 let escape: String = rest.chars().take(3).collect();
                 UrlSyntaxError::InvalidEscape(escape)
             };
-            let digits = rest.get(1..3).filter(|two| two.bytes().all(|d| d.is_ascii_hexdigit()));
-            let byte = digits.and_then(|two| u8::from_str_radix(two, 16).ok()).ok_or_else(wrong)?;
+            let digits = rest.get(1..3).filter(|hex| hex.bytes().all(|d| d.is_ascii_hexdigit()));
+            let byte = digits
+                .and_then(|hex| u8::from_str_radix(hex, 16).ok())
+                .ok_or_else(invalid_escape)?;
             let is_allowed = match component {
-                Component::Host => byte >= 0x80 || byte == b'%',
-                Component::Zone => {
-                    byte == b'%' || byte == b' ' || needs_no_escape(byte, Component::Host)
+                UrlComponentKind::Host => byte >= 0x80 || byte == b'%',
+                UrlComponentKind::Zone => {
+                    byte == b'%' || byte == b' ' || needs_no_escape(byte, UrlComponentKind::Host)
                 }
-                Component::Fragment | Component::Path | Component::User => true,
+                UrlComponentKind::Fragment | UrlComponentKind::Path | UrlComponentKind::User => {
+                    true
+                }
             };
             if !is_allowed {
-                return Err(wrong());
+                return Err(invalid_escape());
             }
             bytes.push(byte);
             rest = &rest[3..];
             continue;
         }
-        let is_host = matches!(component, Component::Host | Component::Zone);
+        let is_host = matches!(component, UrlComponentKind::Host | UrlComponentKind::Zone);
         if is_host && c.is_ascii() && !needs_no_escape(c as u8, component) {
             return Err(UrlSyntaxError::InvalidHostCharacter(c.to_string()));
         }
@@ -239,7 +247,7 @@ fn unescaped(text: &str, component: Component) -> Result<String, UrlSyntaxError>
 }
 
 /// The text with escapes where they are needed.
-fn escaped(text: &str, component: Component) -> String {
+fn escape(text: &str, component: UrlComponentKind) -> String {
     let mut escaped = String::new();
     for byte in text.bytes() {
         if needs_no_escape(byte, component) {
@@ -251,12 +259,12 @@ fn escaped(text: &str, component: Component) -> String {
     escaped
 }
 
-fn needs_no_escape(byte: u8, component: Component) -> bool {
-    let signs: &[u8] = match component {
-        Component::Fragment => b"!$&()*+,/:;=?@",
-        Component::Host | Component::Zone => b"!\"$&'()*+,:;<=>[]",
-        Component::Path => b"$&+,/:;=@",
-        Component::User => b"$&+,;=",
+fn needs_no_escape(byte: u8, component: UrlComponentKind) -> bool {
+    let punctuation: &[u8] = match component {
+        UrlComponentKind::Fragment => b"!$&()*+,/:;=?@",
+        UrlComponentKind::Host | UrlComponentKind::Zone => b"!\"$&'()*+,:;<=>[]",
+        UrlComponentKind::Path => b"$&+,/:;=@",
+        UrlComponentKind::User => b"$&+,;=",
     };
-    byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || signs.contains(&byte)
+    byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || punctuation.contains(&byte)
 }

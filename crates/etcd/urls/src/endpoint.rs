@@ -2,14 +2,14 @@
 
 /// The server that an endpoint names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Target {
+pub struct EndpointTarget {
     /// The server's URI. The server's certificate must be valid for its host.
     pub uri: String,
     /// The path of the Unix socket on which the server listens, or `None` if it listens on TCP.
     pub socket: Option<String>,
 }
 
-impl Target {
+impl EndpointTarget {
     /// Reads an endpoint. If it has no scheme, or the scheme `unix`, the connection uses TLS if the
     /// client has TLS settings (`has_tls`).
     ///
@@ -18,7 +18,7 @@ impl Target {
     /// When the text is not an endpoint. The error is the reason.
     pub fn parse(endpoint: &str, has_tls: bool) -> Result<Self, &'static str> {
         let (scheme, rest) = match endpoint.split_once("://") {
-            Some(parts) => parts,
+            Some(split) => split,
             None => match endpoint.split_once(':') {
                 Some((scheme @ ("unix" | "unixs"), path)) => (scheme, path),
                 _ => ("", endpoint),
@@ -30,7 +30,7 @@ impl Target {
             "" | "unix" => has_tls,
             _ => return Err("unknown scheme: use http, https, unix or unixs"),
         };
-        let web = if is_secure { "https" } else { "http" };
+        let http_scheme = if is_secure { "https" } else { "http" };
         if scheme.to_ascii_lowercase().starts_with("unix") {
             if rest.is_empty() {
                 return Err("the endpoint has no path");
@@ -40,7 +40,10 @@ impl Target {
             let name = file.split_once(':').map_or(file, |(name, _)| name);
             // A file's name is not always a valid host. Without TLS, any host will do.
             let name = if is_secure { name } else { "localhost" };
-            return Ok(Self { uri: format!("{web}://{name}"), socket: Some(rest.to_owned()) });
+            return Ok(Self {
+                uri: format!("{http_scheme}://{name}"),
+                socket: Some(rest.to_owned()),
+            });
         }
         let authority = rest.split_once('/').map_or(rest, |(authority, _)| authority);
         if authority.is_empty() {
@@ -48,6 +51,6 @@ impl Target {
         }
         // As in Go, a port without a host is on this machine.
         let host = if authority.starts_with(':') { "localhost" } else { "" };
-        Ok(Self { uri: format!("{web}://{host}{authority}"), socket: None })
+        Ok(Self { uri: format!("{http_scheme}://{host}{authority}"), socket: None })
     }
 }

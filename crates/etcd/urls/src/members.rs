@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use go::quote;
 
-use crate::components::Components;
+use crate::components::UrlComponents;
 
 /// A URL of a member. As in etcd, it has a scheme and an address, and no path.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +41,7 @@ impl Scheme {
     #[must_use]
     pub fn of(url: &str) -> Option<Self> {
         let (scheme, _) = url.split_once("://")?;
-        Self::named(&scheme.to_ascii_lowercase())
+        Self::from_name(&scheme.to_ascii_lowercase())
     }
 
     /// Whether connections to such URLs are always encrypted, even without configured certificates.
@@ -56,7 +56,7 @@ impl Scheme {
         !matches!(self, Self::Quic)
     }
 
-    fn named(name: &str) -> Option<Self> {
+    fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "http" => Self::Http,
             "https" => Self::Https,
@@ -113,25 +113,25 @@ impl FromStr for Url {
     type Err = BadUrl;
 
     fn from_str(text: &str) -> Result<Self, BadUrl> {
-        let given = text.trim();
-        let Components { scheme, host, path, text } = Components::of(given)?;
-        let scheme = Scheme::named(&scheme).ok_or_else(|| BadUrl::Scheme(given.to_owned()))?;
+        let input = text.trim();
+        let UrlComponents { scheme, host, path, text } = UrlComponents::parse(input)?;
+        let scheme = Scheme::from_name(&scheme).ok_or_else(|| BadUrl::Scheme(input.to_owned()))?;
         if matches!(scheme, Scheme::Unix | Scheme::Unixs) {
             // `unix://a/b` means the path `a/b`, whose first name is where other URLs have the
             // host.
             return Ok(Self { text, scheme, host: format!("{host}{path}"), port: None });
         }
         let Some((host, port)) = split_port(&host) else {
-            return Err(BadUrl::NoAddress(given.to_owned()));
+            return Err(BadUrl::NoAddress(input.to_owned()));
         };
         if !path.is_empty() {
-            return Err(BadUrl::Path(given.to_owned()));
+            return Err(BadUrl::Path(input.to_owned()));
         }
         let port = match port {
             "" => None,
             // Go accepts any number and fails when it connects or listens.
             digits => Some(digits.parse().map_err(|_| BadUrl::Syntax {
-                url: given.to_owned(),
+                url: input.to_owned(),
                 why: format!("invalid port \":{digits}\" after host"),
             })?),
         };

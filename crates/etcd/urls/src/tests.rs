@@ -1,11 +1,11 @@
-use super::{BadUrl, Scheme, Target, Urls, parse_cluster};
+use super::{BadUrl, EndpointTarget, Scheme, Urls, parse_cluster};
 
-fn strings(texts: &[&str]) -> Result<Vec<String>, BadUrl> {
+fn normalized(texts: &[&str]) -> Result<Vec<String>, BadUrl> {
     Urls::parse(texts).map(|urls| urls.to_strings())
 }
 
 #[test]
-fn addresses_are_urls() {
+fn valid_member_urls_are_parsed_trimmed_and_sorted() {
     for text in [
         "http://127.0.0.1:2380",
         "https://example.com:443",
@@ -16,7 +16,7 @@ fn addresses_are_urls() {
         "unixs:///run/etcd.sock",
         "unix:/run/etcd.sock",
     ] {
-        assert_eq!(strings(&[text]), Ok(vec![text.to_owned()]));
+        assert_eq!(normalized(&[text]), Ok(vec![text.to_owned()]));
     }
     let urls = Urls::parse(&[" http://b:2 ", "http://a:1"]).expect("both are addresses");
     assert_eq!(urls.to_string(), "http://a:1,http://b:2", "sorted and trimmed");
@@ -28,7 +28,7 @@ fn addresses_are_urls() {
 }
 
 #[test]
-fn urls_have_an_address() {
+fn the_address_is_host_and_port_or_the_socket_path() {
     for (text, address) in [
         ("http://127.0.0.1:2380", "127.0.0.1:2380"),
         ("http://[::1]:2380", "[::1]:2380"),
@@ -46,11 +46,11 @@ fn urls_have_an_address() {
 
 /// URLs, each with the result of `types.NewURLs` in etcd 3.7: the normal form and the address, or
 /// the error.
-const GO: &str = include_str!("go.txt");
+const GO_RESULTS: &str = include_str!("go.txt");
 
 #[test]
-fn urls_are_read_and_written_as_by_etcd() {
-    for row in GO.lines() {
+fn url_parsing_and_formatting_match_etcd() {
+    for row in GO_RESULTS.lines() {
         let (text, expected) = row.split_once('\t').expect("a row has two columns");
         let actual = match Urls::parse(&[text]) {
             Ok(urls) => urls.iter().map(|url| format!("{url} {}", url.address())).collect(),
@@ -61,8 +61,8 @@ fn urls_are_read_and_written_as_by_etcd() {
 }
 
 #[test]
-fn errors_that_etcd_reports_later_or_in_other_words() {
-    for (text, words) in [
+fn urls_that_etcd_rejects_later_or_with_another_message_are_rejected() {
+    for (text, message) in [
         ("http://a:65536", "parse \"http://a:65536\": invalid port \":65536\" after host"),
         ("a\tb", "parse \"a\\tb\": net/url: invalid control character in URL"),
         ("http://a%ff:1", "parse \"http://a%ff:1\": invalid UTF-8 in \"a%ff:1\""),
@@ -73,13 +73,13 @@ fn errors_that_etcd_reports_later_or_in_other_words() {
         ),
         ("", "URL scheme must be http, https, unix, or unixs: "),
     ] {
-        assert_eq!(strings(&[text]).map_err(|error| error.to_string()), Err(words.to_owned()));
+        assert_eq!(normalized(&[text]).map_err(|error| error.to_string()), Err(message.to_owned()));
     }
-    assert_eq!(strings(&[]), Err(BadUrl::Empty));
+    assert_eq!(normalized(&[]), Err(BadUrl::Empty));
 }
 
 #[test]
-fn a_cluster_lists_its_members() {
+fn initial_cluster_groups_urls_by_member_name() {
     let cluster = parse_cluster("a=http://h:1,b=http://h:2,a=http://h:0").expect("it is valid");
     let listed: Vec<_> = cluster.iter().map(|(name, urls)| format!("{name}: {urls}")).collect();
     assert_eq!(listed, ["a: http://h:0,http://h:1", "b: http://h:2"]);
@@ -92,7 +92,7 @@ fn a_cluster_lists_its_members() {
 
 /// Each endpoint has a URI without TLS settings, a URI with them, and a socket.
 #[test]
-fn endpoints_are_read_as_etcds_clients_read_them() {
+fn endpoint_parsing_matches_etcds_clients() {
     let table = [
         ("127.0.0.1:2379", "http://127.0.0.1:2379", "https://127.0.0.1:2379", None),
         ("http://a:1/", "http://a:1", "http://a:1", None),
@@ -104,15 +104,19 @@ fn endpoints_are_read_as_etcds_clients_read_them() {
     ];
     for (endpoint, plain, secured, socket) in table {
         for (has_tls, uri) in [(false, plain), (true, secured)] {
-            let target = Target { uri: uri.to_owned(), socket: socket.map(str::to_owned) };
-            assert_eq!(Target::parse(endpoint, has_tls), Ok(target), "{endpoint}, {has_tls}");
+            let target = EndpointTarget { uri: uri.to_owned(), socket: socket.map(str::to_owned) };
+            assert_eq!(
+                EndpointTarget::parse(endpoint, has_tls),
+                Ok(target),
+                "{endpoint}, {has_tls}"
+            );
         }
     }
 }
 
 /// Go's clients may send URLs that [`Urls`] rejects, and members store them.
 #[test]
-fn a_scheme_is_read_without_a_check_of_the_rest() {
+fn the_scheme_is_extracted_without_validating_the_url() {
     for (url, scheme) in [
         ("http://10.0.0.2:2380/", Some(Scheme::Http)),
         ("HTTPS://a", Some(Scheme::Https)),

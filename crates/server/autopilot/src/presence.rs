@@ -237,7 +237,7 @@ async fn running_presence(pilot: &Pilot) -> PresenceResponse {
 async fn add_learner(pilot: &Pilot, body: Body) -> Result<(), Status> {
     let Member { name, peer_urls, .. } = read_request(body).await?;
     let urls = Urls::parse(&peer_urls).map_err(|it| Status::invalid_argument(it.to_string()))?;
-    let (id, peer_urls) = (ids::founding_member(&urls, &pki::new_secret()), urls.to_strings());
+    let (id, peer_urls) = (ids::bootstrap_member(&urls, &pki::new_secret()), urls.to_strings());
     let reject = |why: &str| Err(Status::failed_precondition(why));
     let checked = pilot.update_registry(|registry, members| {
         if !pilot.config.cluster.autopilot.is_on || registry.voters == 0 {

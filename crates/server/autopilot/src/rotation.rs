@@ -55,7 +55,7 @@ pub(crate) async fn rotate(
         (Step::Start, _) if !is_same_ca => {
             return reject("a rotation to another CA is in progress; finish or abort it first");
         }
-        (Step::Start, _) if request.names_leaks() => {
+        (Step::Start, _) if request.has_compromised_keys() => {
             return reject(
                 "a rotation is in progress, and its keys may have leaked too; unless this same \
                  command has started it, finish or abort it, and then repeat this command",

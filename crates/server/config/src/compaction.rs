@@ -3,7 +3,7 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use go::{Base, format_duration, parse_int, parse_nanoseconds};
+use go::{NumberBase, format_duration, parse_int, parse_nanoseconds};
 use state::Retention;
 
 use crate::{BadConfig, RawSettings};
@@ -35,7 +35,7 @@ impl AutoCompaction {
             "" => "0",
             text => text,
         };
-        let count = parse_int(text, Base::Ten).ok().filter(|count| *count >= 0);
+        let count = parse_int(text, NumberBase::Ten).ok().filter(|count| *count >= 0);
         let nanoseconds = || match parse_nanoseconds(text) {
             // etcd accepts this, and then keeps no history, or tries to compact to the future.
             Ok(..0) => Err(BadConfig::AutoCompactionRetention(format!("{text} is negative"))),

@@ -166,7 +166,7 @@ impl ConfigFile {
         let failed = |step: &'static str, error: io::Error| ConfigFileError::Io {
             step,
             path: path.to_string(),
-            error: go::system_words(&error),
+            error: go::os_error_message(&error),
         };
         let mut bytes = Vec::new();
         let mut file = File::open(path).map_err(|error| failed("open", error))?;
@@ -351,7 +351,7 @@ fn is_zero_cert_validity(flag: &FlagDefinition, text: &str) -> bool {
 fn number_text(flag: &FlagDefinition, value: &Yaml) -> Result<String, WrongType> {
     let number = match value {
         Yaml::Number(number) => number,
-        Yaml::Text(text) if go::parse_int(text, go::Base::Ten).is_ok() => text,
+        Yaml::Text(text) if go::parse_int(text, go::NumberBase::Ten).is_ok() => text,
         other => return Err(WrongType(json_type_name(other).to_owned())),
     };
     let text = if matches!(flag.kind, SettingType::Duration | SettingType::Period) {

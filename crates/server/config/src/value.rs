@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use go::{Base, NumberError};
+use go::{NumberBase, NumberError};
 use urls::Urls;
 
 use crate::gates::{FeatureGates, GateError};
@@ -54,7 +54,7 @@ pub(crate) enum SettingValue {
 /// Why a text is not a valid value for a flag. The messages are etcd's.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ValueError {
-    #[error("{}", .0.of_flag())]
+    #[error("{}", .0.flag_message())]
     Number(NumberError),
     #[error(transparent)]
     Uint32(NumberError),
@@ -83,7 +83,7 @@ impl SettingType {
                 .map_err(|_| ValueError::Duration),
             Self::Period => Self::Duration.parse(&go::format_duration(go::parse_period(text)?)),
             Self::Gates => Ok(SettingValue::Gates(FeatureGates::parse(text)?)),
-            Self::Int => go::parse_int(text, Base::AsWritten)
+            Self::Int => go::parse_int(text, NumberBase::FromPrefix)
                 .map(SettingValue::Int)
                 .map_err(ValueError::Number),
             Self::OneOf(choices) if choices.contains(&text) => {
@@ -96,11 +96,11 @@ impl SettingType {
                 Some(word) => Err(ValueError::UnknownListItem { item: go::quote(word.as_bytes()) }),
                 None => Ok(SettingValue::Text(text.to_owned())),
             },
-            Self::Uint => go::parse_uint(text, Base::AsWritten)
+            Self::Uint => go::parse_uint(text, NumberBase::FromPrefix)
                 .map(SettingValue::Uint)
                 .map_err(ValueError::Number),
             // etcd reads these flags itself, so the message is a different one.
-            Self::Uint32 => go::parse_uint32(text, Base::AsWritten)
+            Self::Uint32 => go::parse_uint32(text, NumberBase::FromPrefix)
                 .map(|number| SettingValue::Uint(number.into()))
                 .map_err(ValueError::Uint32),
             Self::Urls => Urls::parse_list(text).map(SettingValue::Urls).map_err(ValueError::Urls),

@@ -184,10 +184,10 @@ fn normalize_number(text: &str) -> Option<String> {
         return None;
     }
     let digits = text.replace('_', "");
-    if let Ok(number) = go::parse_int(&digits, go::Base::AsWritten) {
+    if let Ok(number) = go::parse_int(&digits, go::NumberBase::FromPrefix) {
         return Some(number.to_string());
     }
-    if let Ok(number) = go::parse_uint(&digits, go::Base::AsWritten) {
+    if let Ok(number) = go::parse_uint(&digits, go::NumberBase::FromPrefix) {
         return Some(number.to_string());
     }
     // Rust also reads words such as `inf` as numbers.

@@ -252,7 +252,7 @@ pub(crate) fn sync_ancestors(directory: &Path) -> Result<(), Error> {
 }
 
 pub(crate) fn io_error(doing: &str, dir: &Path, error: &io::Error) -> Error {
-    Error::DataDir(format!("{doing} {}: {}", dir.display(), go::system_words(error)))
+    Error::DataDir(format!("{doing} {}: {}", dir.display(), go::os_error_message(error)))
 }
 
 /// Raises the limit of open files to the maximum that the system allows, as programs in Go do. If

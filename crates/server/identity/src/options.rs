@@ -83,7 +83,7 @@ fn read_key_file<'a>(
 ) -> Result<Option<KeyFile<'a>>, Error> {
     let Some(path) = path else { return Ok(None) };
     let bytes = go::read_input(path.as_ref()).map_err(|error| {
-        Error::Options(format!("{option}: open {path}: {}", go::system_words(&error)))
+        Error::Options(format!("{option}: open {path}: {}", go::os_error_message(&error)))
     })?;
     Ok((!bytes.is_empty()).then_some(KeyFile { option, path, bytes }))
 }

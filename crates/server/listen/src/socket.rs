@@ -139,7 +139,7 @@ impl BoundAddress {
         let address = address(url);
         match bound {
             Ok(kind) => Ok(Self { address, kind, encryption: TlsMode::of(url) }),
-            Err(error) => Err(BindError { address, error: go::system_words(&error) }),
+            Err(error) => Err(BindError { address, error: go::os_error_message(&error) }),
         }
     }
 
@@ -176,7 +176,7 @@ impl BoundAddress {
         let Self { address, encryption, .. } = self;
         match listener {
             Ok(listener) => Ok((listener, encryption)),
-            Err(error) => Err(BindError { address, error: go::system_words(&error) }),
+            Err(error) => Err(BindError { address, error: go::os_error_message(&error) }),
         }
     }
 }

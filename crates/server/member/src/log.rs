@@ -93,7 +93,7 @@ impl LogSink {
             None => options.create(true).append(true).open(path).map(Self::File),
         };
         output.map_err(|error| {
-            let (path, error) = (path.display().to_string(), go::system_words(&error));
+            let (path, error) = (path.display().to_string(), go::os_error_message(&error));
             LogOutputError::File { path, error }
         })
     }

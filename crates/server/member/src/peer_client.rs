@@ -22,7 +22,7 @@ use tokio::time;
 use tower_service::Service;
 use tracing::warn;
 use units::{ClusterId, NodeId};
-use urls::{Scheme, Target, Url};
+use urls::{EndpointTarget, Scheme, Url};
 
 use crate::Config;
 use crate::parts::TransportPart;
@@ -323,8 +323,8 @@ async fn request(
             exchange(stream.map_err(error_text)?, url, path, body).await
         }
         Scheme::Unix | Scheme::Unixs => {
-            let Target { uri, .. } =
-                Target::parse(url.as_str(), false).map_err(PeerHttpError::InvalidUrl)?;
+            let EndpointTarget { uri, .. } =
+                EndpointTarget::parse(url.as_str(), false).map_err(PeerHttpError::InvalidUrl)?;
             let uri: Uri = uri.parse().map_err(error_text)?;
             let mut connector = dialer.connector.clone().with_unix_socket(url.host());
             let stream = connector.call(uri).await.map_err(error_text)?;

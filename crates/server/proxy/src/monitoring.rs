@@ -18,7 +18,7 @@ use serde_json::Value;
 use tls::{Connector, http1, innermost};
 use tokio::time::timeout;
 use tracing::warn;
-use urls::Target;
+use urls::EndpointTarget;
 
 /// The key that health checks read and watch, and how long each may take. etcd's values.
 const HEALTH_KEY: &str = "a";
@@ -117,7 +117,7 @@ async fn cluster_metrics(State(state): State<Arc<MonitoringEndpoints>>) -> Respo
 }
 
 async fn fetch_metrics(state: &MonitoringEndpoints, endpoint: &str) -> Result<Bytes, BoxError> {
-    let Target { uri, socket } = Target::parse(endpoint, state.has_tls)?;
+    let EndpointTarget { uri, socket } = EndpointTarget::parse(endpoint, state.has_tls)?;
     let connector = state.connector.clone();
     let response = http1::get(connector, (&uri, socket), "/metrics", METRICS_BYTES_MAX).await?;
     if response.status() != StatusCode::OK {

@@ -8,7 +8,7 @@ use client::{Client, Consistency, Options};
 use tls::Connector;
 use tokio::time::sleep;
 use tracing::{info, warn};
-use urls::{Target, Urls};
+use urls::{EndpointTarget, Urls};
 
 use crate::config::Error;
 
@@ -27,7 +27,7 @@ pub(crate) fn client(mut options: Options) -> Result<Client, Error> {
 pub(crate) async fn reject_loops(options: &Options, own: SocketAddr) -> Result<(), Error> {
     for endpoint in &options.endpoints {
         // The client reports invalid endpoints. Only those with a host and a port are compared.
-        let target = Target::parse(endpoint, options.tls.is_some()).ok();
+        let target = EndpointTarget::parse(endpoint, options.tls.is_some()).ok();
         let target = target.filter(|target| target.socket.is_none());
         let Some(urls) = target.and_then(|target| Urls::parse(&[target.uri]).ok()) else {
             continue;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use links::LinkError;
 use tls::{ConnectError, ConnectErrorKind, Connector, Settings, http1, innermost};
 use tower_service::Service;
-use urls::{Target, Url};
+use urls::{EndpointTarget, Url};
 
 /// The longest answer that is read whole. The longest ones list the members of a cluster.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -92,7 +92,8 @@ impl Http1Connection {
 
 /// The connector and the URI for a peer's URL.
 fn resolve_target(connector: &Connector, url: &str) -> Result<(Connector, Uri), LinkError> {
-    let Target { uri, socket } = Target::parse(url, false).map_err(LinkError::invalid_url)?;
+    let EndpointTarget { uri, socket } =
+        EndpointTarget::parse(url, false).map_err(LinkError::invalid_url)?;
     let mut connector = connector.clone();
     if let Some(path) = socket {
         // The path in the URL may contain escapes.

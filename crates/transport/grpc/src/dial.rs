@@ -20,7 +20,7 @@ use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 use tracing::info;
-use urls::Target;
+use urls::EndpointTarget;
 
 use crate::link::{GrpcLink, PING_INTERVAL, PING_TIMEOUT, WINDOW_BYTES, connector_for};
 use crate::tunnel;
@@ -100,7 +100,7 @@ async fn dial_direct(
     url: &str,
     ping_timeout: Duration,
 ) -> Result<Channel, GrpcDialError> {
-    let Target { uri, socket } = Target::parse(url, false)
+    let EndpointTarget { uri, socket } = EndpointTarget::parse(url, false)
         .map_err(|reason| GrpcDialError::NoConnection(reason.to_owned()))?;
     let uri =
         uri.parse::<Uri>().map_err(|reason| GrpcDialError::NoConnection(reason.to_string()))?;
@@ -173,7 +173,7 @@ async fn start_http2(
     socket: Box<dyn Stream>,
     ping_timeout: Duration,
 ) -> Result<Channel, LinkError> {
-    let uri = Target::parse(url, false).map_err(LinkError::invalid_url)?.uri;
+    let uri = EndpointTarget::parse(url, false).map_err(LinkError::invalid_url)?.uri;
     let endpoint = Endpoint::from_shared(uri)
         .map_err(LinkError::invalid_url)?
         .http2_keep_alive_interval(PING_INTERVAL)

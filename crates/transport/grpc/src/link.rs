@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 use transport::Lane;
 use units::NodeId;
-use urls::{Target, Url};
+use urls::{EndpointTarget, Url};
 
 use crate::wire;
 
@@ -66,7 +66,7 @@ pub(crate) async fn watch_for_exit(link: Arc<GrpcLink>) {
 /// failed attempt, and does not count as an attempt.
 async fn refuses_connections(link: &GrpcLink) -> bool {
     for url in &link.peer.urls {
-        let Ok(target) = Target::parse(url, false) else { return false };
+        let Ok(target) = EndpointTarget::parse(url, false) else { return false };
         let Ok(uri) = target.uri.parse::<Uri>() else { return false };
         let is_unix = target.socket.is_some();
         let connecting = connector_for(&link.local.dialer.http2, url, target.socket).call(uri);
@@ -79,7 +79,7 @@ async fn refuses_connections(link: &GrpcLink) -> bool {
     !link.peer.urls.is_empty()
 }
 
-/// The connector for a URL. `socket` is that of the URL's [`Target`].
+/// The connector for a URL. `socket` is that of the URL's [`EndpointTarget`].
 pub(crate) fn connector_for(base: &Connector, url: &str, socket: Option<String>) -> Connector {
     let connector = base.clone();
     let Some(path) = socket else { return connector };

@@ -37,7 +37,7 @@ use tokio::task::JoinSet;
 use tokio::time;
 use tonic::codegen::{Service, StdError};
 use tonic::metadata::MetadataMap;
-use urls::Target;
+use urls::EndpointTarget;
 
 use crate::link::{
     GrpcLink, GrpcPeers, PING_INTERVAL, PING_TIMEOUT, PendingTunnels, WINDOW_BYTES, admit,
@@ -157,7 +157,7 @@ fn streaming_response(pipe: DuplexStream) -> Response {
 
 /// Requests an [`streaming_response`] response, and returns a pipe with its bytes.
 async fn open_download(link: &GrpcLink, url: &str, path: &str) -> Result<DuplexStream, StdError> {
-    let Target { uri, socket } = Target::parse(url, false)?;
+    let EndpointTarget { uri, socket } = EndpointTarget::parse(url, false)?;
     let uri: Uri = uri.parse()?;
     let host = uri.authority().ok_or("the peer's URL has no host")?.as_str();
     let mut request = Request::get(path).header(header::HOST, host).body(Body::empty())?;

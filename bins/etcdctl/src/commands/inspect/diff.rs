@@ -1,16 +1,16 @@
 //! `diff`: the keys that differ between two revisions, clusters or files.
 
 use go::format_size;
-use tools::inspect::{Cell, Change, Diff, DiffOptions, View, describe, escape};
+use tools::inspect::{Cell, Diff, DiffOptions, KeyDiff, RevisionView, describe_object, escape};
 
-use super::{explained, number, prefix, read};
-use crate::call::Call;
-use crate::commands::report::Report;
+use super::{int_flag, prefix, read, with_context};
+use crate::call::CommandCall;
+use crate::commands::report::RowPrinter;
 use crate::commands::times::{self, TimeFlag};
-use crate::failure::{Exit, Failure};
-use crate::flags::{Flag, FlagType, Parsed};
-use crate::global::{self, Settings};
-use crate::offline::Offline;
+use crate::failure::{CliFailure, ExitKind};
+use crate::flags::{Flag, FlagType, ParsedArgs};
+use crate::global::{self, GlobalSettings};
+use crate::offline::OfflineSource;
 use crate::password;
 
 pub(crate) static FLAGS: [Flag; 16] = [
@@ -33,7 +33,7 @@ pub(crate) static FLAGS: [Flag; 16] = [
 ];
 
 /// The global flags that have a twin for the other cluster.
-const CONNECTION: [&str; 6] = ["cacert", "cert", "endpoints", "key", "password", "user"];
+const CONNECTION_FLAGS: [&str; 6] = ["cacert", "cert", "endpoints", "key", "password", "user"];
 
 const COLUMNS: [&str; 9] = [
     "change",
@@ -47,80 +47,92 @@ const COLUMNS: [&str; 9] = [
     "new_value",
 ];
 
-pub(crate) fn diff(call: &Call) -> Result<(), Failure> {
+pub(crate) fn diff(call: &CommandCall) -> Result<(), CliFailure> {
     let prefix = prefix(call, "diff")?;
-    let [from, to] = ["from-rev", "to-rev"].map(|flag| number(call, flag, 0..=i64::MAX));
+    let [from, to] = ["from-rev", "to-rev"].map(|flag| int_flag(call, flag, 0..=i64::MAX));
     let (from, to) = (from?, to?);
     let (from_time, to_time) = (TimeFlag::read(call, "from-")?, TimeFlag::read(call, "to-")?);
-    let new_file = Offline::named(&call.flags, "to-")?;
+    let new_file = OfflineSource::from_flags(&call.flags, "to-")?;
     let are_current = (from, to) == (0, 0) && from_time.or(to_time).is_none();
-    if are_current && new_file.is_none() && !call.flags.given("to-endpoints") {
-        return Err(Failure::arguments("diff needs --from-rev, --to-rev or --to-endpoints"));
+    if are_current && new_file.is_none() && !call.flags.is_set("to-endpoints") {
+        return Err(CliFailure::bad_arguments("diff needs --from-rev, --to-rev or --to-endpoints"));
     }
-    let mut report = Report::new(call, COLUMNS)?;
+    let mut report = RowPrinter::new(call, COLUMNS)?;
     let old_side = call.settings()?;
     let new_side = new_side(call, new_file)?;
     let opened = times::open(call, &new_side, to, to_time);
-    let (new, to) = opened.map_err(|failure| match call.flags.given("to-endpoints") {
-        true => explained("--to-endpoints", failure),
+    let (new, to) = opened.map_err(|failure| match call.flags.is_set("to-endpoints") {
+        true => with_context("--to-endpoints", failure),
         false => failure,
     })?;
     // Opening a file copies it, so both sides share one that has both revisions.
     let is_shared = *old_side == new_side
         && from_time.is_none()
-        && old_side.offline.as_ref().map_or(Ok(None), Offline::backups)?.is_none();
+        && old_side.offline.as_ref().map_or(Ok(None), OfflineSource::backups)?.is_none();
     let (old, from) =
         if is_shared { (new.clone(), from) } else { times::open(call, old_side, from, from_time)? };
-    let from = read(call, View::open(old, old_side.source_name(), &prefix, from))?;
-    let to = read(call, View::open(new, new_side.source_name(), &prefix, to))?;
+    let from = read(call, RevisionView::open(old, old_side.source_name(), &prefix, from))?;
+    let to = read(call, RevisionView::open(new, new_side.source_name(), &prefix, to))?;
     let mut options = DiffOptions::default();
     options.ignores_leases = call.flags.bool("ignore-leases");
     options.is_one_cluster = *old_side == new_side && new_side.offline.is_none();
     let (mut changes, mut differs) = (Diff::new(&from, &to, &prefix, options), false);
     while let Some(change) = read(call, changes.next())? {
         differs = true;
-        show(call, &mut report, &change)?;
+        print_change(call, &mut report, &change)?;
     }
     report.finish()?;
-    if differs && call.flags.bool("exit-code") { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
+    if differs && call.flags.bool("exit-code") {
+        Err(CliFailure::silent(ExitKind::Error))
+    } else {
+        Ok(())
+    }
 }
 
 /// The source of the new side. Another cluster never receives the credentials of the first.
-fn new_side(call: &Call, offline: Option<Offline>) -> Result<Settings, Failure> {
-    let is_other = call.flags.given("to-endpoints");
-    let mut flags = Parsed::new(&global::FLAGS);
-    for name in CONNECTION {
-        let twin = format!("to-{name}");
-        if call.flags.given(&twin) {
-            if !is_other {
-                return Err(Failure::arguments(format!("--{twin} needs --to-endpoints")));
+fn new_side(
+    call: &CommandCall,
+    offline: Option<OfflineSource>,
+) -> Result<GlobalSettings, CliFailure> {
+    let is_other_cluster = call.flags.is_set("to-endpoints");
+    let mut flags = ParsedArgs::new(&global::FLAGS);
+    for name in CONNECTION_FLAGS {
+        let to_flag = format!("to-{name}");
+        if call.flags.is_set(&to_flag) {
+            if !is_other_cluster {
+                return Err(CliFailure::bad_arguments(format!("--{to_flag} needs --to-endpoints")));
             }
             flags
-                .assign(name, call.flags.string(&twin))
-                .map_err(|why| Failure::arguments(why.to_string()))?;
+                .assign(name, call.flags.string(&to_flag))
+                .map_err(|why| CliFailure::bad_arguments(why.to_string()))?;
         }
     }
-    let first = call.settings()?.clone();
+    let old_side = call.settings()?.clone();
     if offline.is_some() {
-        return Ok(Settings { offline, ..first });
+        return Ok(GlobalSettings { offline, ..old_side });
     }
-    if !is_other {
-        return Ok(first);
+    if !is_other_cluster {
+        return Ok(old_side);
     }
-    let Settings { endpoints, tls, credentials, .. } = Settings::read(&flags, [], password::ask)
-        .map_err(|failure| explained("--to-endpoints", failure))?;
-    Ok(Settings { offline: None, endpoints, tls, credentials, ..first })
+    let GlobalSettings { endpoints, tls, credentials, .. } =
+        GlobalSettings::read(&flags, [], password::prompt_existing)
+            .map_err(|failure| with_context("--to-endpoints", failure))?;
+    Ok(GlobalSettings { offline: None, endpoints, tls, credentials, ..old_side })
 }
 
 /// Prints a key with its old and its new record.
-fn show(call: &Call, report: &mut Report<9>, change: &Change) -> Result<(), Failure> {
+fn print_change(
+    call: &CommandCall,
+    report: &mut RowPrinter<9>,
+    change: &KeyDiff,
+) -> Result<(), CliFailure> {
     let (key, sides) = (&change.key[..], [change.old.as_ref(), change.new.as_ref()]);
     let (sign, change) = match sides {
         [None, _] => ('+', "added"),
         [_, None] => ('-', "removed"),
         _ => ('~', "changed"),
     };
-    let object = sides.iter().rev().flatten().find_map(|side| describe(&side.value));
+    let object = sides.iter().rev().flatten().find_map(|side| describe_object(&side.value));
     let values = sides.map(|side| side.filter(|_| call.flags.bool("values")));
     let leases = sides
         .map(|side| side.filter(|side| side.lease != 0).map(|side| format!("{:016x}", side.lease)));
@@ -128,11 +140,11 @@ fn show(call: &Call, report: &mut Report<9>, change: &Change) -> Result<(), Fail
         let lease = lease.as_ref().map(|lease| format!(", lease {lease}")).unwrap_or_default();
         side.map(|side| format_size(side.value.len() as u64) + &lease)
     });
-    let mut simple = format!("{sign} {}", report.key(key));
+    let mut simple = format!("{sign} {}", report.format_key(key));
     simple.extend(object.iter().map(|object| format!("  ({})", escape(object.as_bytes()))));
     simple += &format!("  [{}]", summaries.collect::<Vec<_>>().join(" -> "));
     for (sign, side) in ['-', '+'].into_iter().zip(values) {
-        let lines = side.map(|side| report.value(&side.value)).unwrap_or_default();
+        let lines = side.map(|side| report.format_value(&side.value)).unwrap_or_default();
         simple.extend(lines.iter().map(|line| format!("\n    {sign} {line}")));
     }
     let [old_bytes, new_bytes] =

@@ -6,12 +6,12 @@ use std::path::Path;
 use backup::PendingFile;
 use tools::inspect::Export;
 
-use super::{number, prefix, unread, view};
-use crate::call::Call;
+use super::{int_flag, open_view, prefix, read_failure};
+use crate::call::CommandCall;
 use crate::commands::times::{self, TimeFlag};
-use crate::failure::{Failure, write_out};
+use crate::failure::{CliFailure, write_stdout};
 use crate::flags::{Flag, FlagType};
-use crate::print::Format;
+use crate::print::OutputFormat;
 
 pub(crate) static FLAGS: [Flag; 3] = [
     Flag::new("output", FlagType::String, "file to write when complete; - means standard output")
@@ -24,21 +24,21 @@ pub(crate) static FLAGS: [Flag; 3] = [
 /// Lines are written when they reach the size of a pipe's buffer.
 const BUFFER_BYTES: usize = 64 << 10;
 
-pub(crate) fn export(call: &Call) -> Result<(), Failure> {
-    let (prefix, revision) = (prefix(call, "export")?, number(call, "rev", 0..=i64::MAX)?);
-    if !matches!(call.settings()?.format, Format::Simple | Format::Json) {
-        return Err(Failure::feature("export writes only JSON lines"));
+pub(crate) fn export(call: &CommandCall) -> Result<(), CliFailure> {
+    let (prefix, revision) = (prefix(call, "export")?, int_flag(call, "rev", 0..=i64::MAX)?);
+    if !matches!(call.settings()?.format, OutputFormat::Simple | OutputFormat::Json) {
+        return Err(CliFailure::bad_feature("export writes only JSON lines"));
     }
     let target = Path::new(call.flags.string("output"));
     let file = (target != Path::new("-")).then(|| PendingFile::for_target(target)).transpose()?;
     let write = |lines: &str| match file.as_ref() {
         Some(mut file) => Ok(file.write_all(lines.as_bytes())?),
-        None => write_out(lines.as_bytes()),
+        None => write_stdout(lines.as_bytes()),
     };
-    let view = view(call, &prefix, revision, TimeFlag::read(call, "")?)?;
+    let view = open_view(call, &prefix, revision, TimeFlag::read(call, "")?)?;
     let (mut records, mut lines, mut keys) = (Export::new(&view, &prefix), String::new(), 0_u64);
     call.wait(async {
-        while let Some(record) = records.next().await.map_err(unread)? {
+        while let Some(record) = records.next().await.map_err(read_failure)? {
             lines += &record.to_line();
             keys += 1;
             if lines.len() >= BUFFER_BYTES {

@@ -5,17 +5,19 @@ use client::Client;
 use go::format_size;
 use proto::mvccpb::KeyValue;
 use recovery::times::{AmbiguityCause, RevisionTimes, TimeMap};
-use tools::inspect::{Cell, History, HistoryItem, KeyScope, View, describe, escape};
+use tools::inspect::{
+    Cell, HistoryItem, KeyHistory, KeyScope, RevisionView, describe_object, escape,
+};
 
-use super::{if_inspect, number, read};
-use crate::call::Call;
-use crate::command::Command;
-use crate::commands::report::Report;
+use super::{if_inspect, int_flag, read};
+use crate::call::CommandCall;
+use crate::command::CliCommand;
+use crate::commands::report::RowPrinter;
 use crate::commands::times::{self, TimeFlag};
-use crate::failure::Failure;
+use crate::failure::CliFailure;
 use crate::flags::{Flag, FlagType};
 
-pub(crate) const COMMAND: Command<Call> = Command::new(
+pub(crate) const COMMAND: CliCommand<CommandCall> = CliCommand::new(
     "history",
     "<key>",
     "Lists the changes of a key or a prefix, including deletions, oldest first.\n\n\
@@ -39,52 +41,61 @@ const COLUMNS: [&str; 9] =
     ["revision", "time", "change", "key", "version", "bytes", "lease", "object", "value"];
 
 /// Prints changes with their times.
-struct Listing {
-    report: Report<9>,
+struct HistoryPrinter {
+    report: RowPrinter<9>,
     /// The maps of the members. etcd has none.
     times: Vec<RevisionTimes>,
     shows_values: bool,
     is_empty: bool,
 }
 
-fn history(call: &Call) -> Result<(), Failure> {
-    let [key] = call.exactly("history expects one argument <key>")?;
+fn history(call: &CommandCall) -> Result<(), CliFailure> {
+    let [key] = call.exact_arguments("history expects one argument <key>")?;
     let scope = if call.flags.bool("prefix") { KeyScope::Prefix } else { KeyScope::Exact };
     let (from, to) =
-        (number(call, "from-rev", 0..=i64::MAX)?, number(call, "to-rev", 0..=i64::MAX)?);
+        (int_flag(call, "from-rev", 0..=i64::MAX)?, int_flag(call, "to-rev", 0..=i64::MAX)?);
     let (from_time, to_time) = (TimeFlag::read(call, "from-")?, TimeFlag::read(call, "to-")?);
-    let (key, report) = (Bytes::from(key.clone()), Report::new(call, COLUMNS)?);
+    let (key, report) = (Bytes::from(key.clone()), RowPrinter::new(call, COLUMNS)?);
     let (client, to) = times::open(call, call.settings()?, to, to_time)?;
-    let from = from_time.map_or(Ok(from), |time| first_since(call, &client, time))?;
+    let from = from_time.map_or(Ok(from), |time| first_revision_since(call, &client, time))?;
     let view = read(
         call,
-        View::open_scoped(client.clone(), call.settings()?.source_name(), (scope, &key), to),
+        RevisionView::open_scoped(
+            client.clone(),
+            call.settings()?.source_name(),
+            (scope, &key),
+            to,
+        ),
     )?;
     if from > view.revision() + 1 {
         let end = view.revision();
-        return Err(Failure::arguments(format!(
+        return Err(CliFailure::bad_arguments(format!(
             "the start, revision {from}, is after the end, revision {end}"
         )));
     }
     let maps = call
-        .answer(client.revision_times())?
+        .request(client.revision_times())?
         .into_iter()
-        .chain(times::of_each_endpoint(call, &client)?);
+        .chain(times::fetch_all_time_maps(call, &client)?);
     let times = maps.map(|it| RevisionTimes::new(&TimeMap::decode(&it.time_map))).collect();
-    let mut listing =
-        Listing { report, times, shows_values: call.flags.bool("values"), is_empty: true };
-    let listed = call.wait(History::new(&view, &key, from).list(|item| listing.show(item)))?;
-    listing.report.finish()?;
-    if listing.is_empty && listed.is_ok() {
+    let mut printer =
+        HistoryPrinter { report, times, shows_values: call.flags.bool("values"), is_empty: true };
+    let result = call.wait(KeyHistory::new(&view, &key, from).list(|item| printer.show(item)))?;
+    printer.report.finish()?;
+    if printer.is_empty && result.is_ok() {
         let hint = if scope == KeyScope::Exact { "; for a prefix, pass --prefix" } else { "" };
         eprintln!("No changes found up to revision {}{hint}", view.revision());
     }
-    listed
+    result
 }
 
 /// The first revision that was written at or after a time.
-fn first_since(call: &Call, client: &Client, time: TimeFlag) -> Result<i64, Failure> {
-    let lookup = time.in_cluster(call, client)?;
+fn first_revision_since(
+    call: &CommandCall,
+    client: &Client,
+    time: TimeFlag,
+) -> Result<i64, CliFailure> {
+    let lookup = time.resolve_in_cluster(call, client)?;
     if lookup.revision.as_ref().is_err_and(|it| it.cause == AmbiguityCause::BeforeStart) {
         eprintln!("--from-time is before the first recorded time, so all changes are listed");
         return Ok(0);
@@ -92,8 +103,8 @@ fn first_since(call: &Call, client: &Client, time: TimeFlag) -> Result<i64, Fail
     Ok(lookup.report()? + 1)
 }
 
-impl Listing {
-    fn show(&mut self, item: HistoryItem) -> Result<(), Failure> {
+impl HistoryPrinter {
+    fn show(&mut self, item: HistoryItem) -> Result<(), CliFailure> {
         match item {
             HistoryItem::Put(record) if record.version == 1 => self.row("created", &record)?,
             HistoryItem::Put(record) => self.row("updated", &record)?,
@@ -118,24 +129,24 @@ impl Listing {
         self.times.iter().find_map(|times| times.second_of(revision)).map(times::format)
     }
 
-    fn row(&mut self, change: &str, record: &KeyValue) -> Result<(), Failure> {
+    fn row(&mut self, change: &str, record: &KeyValue) -> Result<(), CliFailure> {
         self.is_empty = false;
         let KeyValue { key, value, mod_revision: revision, version, lease, .. } = record;
-        let (time, object, exists) = (self.time(*revision), describe(value), *version > 0);
+        let (time, object, exists) = (self.time(*revision), describe_object(value), *version > 0);
         let lease = (*lease != 0).then(|| format!("{lease:016x}"));
         let shown_value = (exists && self.shows_values).then_some(&value[..]);
 
         let mut simple = format!(
             "{revision}  {}  {change}  {}",
             time.as_deref().unwrap_or("-"),
-            self.report.key(key)
+            self.report.format_key(key)
         );
         simple.extend(object.iter().map(|object| format!("  ({})", escape(object.as_bytes()))));
         if exists {
             let lease = lease.as_ref().map(|id| format!(", lease {id}")).unwrap_or_default();
             simple += &format!("  [{}{lease}]", format_size(value.len() as u64));
         }
-        let lines = shown_value.into_iter().flat_map(|value| self.report.value(value));
+        let lines = shown_value.into_iter().flat_map(|value| self.report.format_value(value));
         simple.extend(lines.map(|line| format!("\n    {line}")));
 
         let [time, lease, object] =

@@ -3,16 +3,16 @@
 use std::fs::File;
 use std::io::{BufReader, Read, stdin};
 
-use go::{quote, system_words};
+use go::{os_error_message, quote};
 use tools::inspect::{
-    self, Cell, CheckedInput, ImportError, ImportOptions, Imported, LineError, LineProblem,
+    self, Cell, CheckedInput, ImportError, ImportOptions, ImportStats, LineError, LineProblem,
 };
 
-use super::{announce_objects, explained};
-use crate::call::{Call, cause};
+use super::{warn_about_objects, with_context};
+use crate::call::{CommandCall, timeout_cause};
 use crate::commands::path;
-use crate::commands::report::Report;
-use crate::failure::{Exit, Failure};
+use crate::commands::report::RowPrinter;
+use crate::failure::{CliFailure, ExitKind};
 use crate::flags::{Flag, FlagType};
 
 pub(crate) static FLAGS: [Flag; 3] = [
@@ -21,63 +21,67 @@ pub(crate) static FLAGS: [Flag; 3] = [
     Flag::new("keep-existing", FlagType::Bool, "write only keys that do not exist"),
 ];
 
-pub(crate) fn import(call: &Call) -> Result<(), Failure> {
-    let [file] = call.exactly("import expects one argument <filename>, or - for stdin")?;
-    let mut report = Report::new(call, ["created", "updated", "unchanged", "expired", "dry_run"])?;
+pub(crate) fn import(call: &CommandCall) -> Result<(), CliFailure> {
+    let [file] = call.exact_arguments("import expects one argument <filename>, or - for stdin")?;
+    let mut report =
+        RowPrinter::new(call, ["created", "updated", "unchanged", "expired", "dry_run"])?;
     let bytes_max = call.settings()?.send_bytes_max;
     let input = CheckedInput::read(BufReader::new(open(file)?), bytes_max);
-    let input = input.map_err(|error| explained("nothing was imported", failure_of(error)))?;
+    let input =
+        input.map_err(|error| with_context("nothing was imported", import_failure(error)))?;
     if input.is_empty() {
         eprintln!("Warning: the input contains no keys");
     }
     let client = call.client()?;
-    announce_objects(call, &client, input.kubernetes_objects(), input.encryption_keys())?;
-    let is_dry = call.flags.bool("dry-run");
+    warn_about_objects(call, &client, input.kubernetes_objects(), input.encryption_keys())?;
+    let is_dry_run = call.flags.bool("dry-run");
     let mut options = ImportOptions::default();
-    options.is_dry_run = is_dry;
+    options.is_dry_run = is_dry_run;
     options.ignores_leases = call.flags.bool("ignore-leases");
     options.keeps_existing = call.flags.bool("keep-existing");
-    let Imported { created, updated, unchanged, expired, .. } =
-        call.wait(inspect::import(&client, input, options))?.map_err(failure_of)?;
+    let ImportStats { created, updated, unchanged, expired, .. } =
+        call.wait(inspect::import(&client, input, options))?.map_err(import_failure)?;
     let simple = format!(
         "{}: {created} created, {updated} updated, {unchanged} unchanged, {expired} expired",
-        if is_dry { "Dry run" } else { "Imported" }
+        if is_dry_run { "Dry run" } else { "Imported" }
     );
     let [created, updated, unchanged, expired] =
         [created, updated, unchanged, expired].map(Cell::Number);
-    report.row(&simple, [created, updated, unchanged, expired, Cell::Bool(is_dry)])?;
+    report.row(&simple, [created, updated, unchanged, expired, Cell::Bool(is_dry_run)])?;
     report.finish()
 }
 
-fn open(file: &[u8]) -> Result<Box<dyn Read>, Failure> {
+fn open(file: &[u8]) -> Result<Box<dyn Read>, CliFailure> {
     if file == b"-" {
         return Ok(Box::new(stdin()));
     }
-    let failure =
-        |error| Failure::new(Exit::Io, format!("open {}: {}", quote(file), system_words(&error)));
+    let failure = |error| {
+        CliFailure::new(ExitKind::Io, format!("open {}: {}", quote(file), os_error_message(&error)))
+    };
     Ok(Box::new(File::open(path(file)).map_err(failure)?))
 }
 
-fn failure_of(error: ImportError) -> Failure {
+fn import_failure(error: ImportError) -> CliFailure {
     match &error {
         ImportError::Copy(_)
         | ImportError::Line(LineError { problem: LineProblem::Unreadable(_), .. }) => {
-            Failure::new(Exit::Io, error.to_string())
+            CliFailure::new(ExitKind::Io, error.to_string())
         }
         ImportError::Invalid(lines) => {
-            let lines = lines.iter().map(|line| format!("\n  {}", in_words(line)));
-            Failure::input(format!("{error}{}", String::from_iter(lines)))
+            let lines = lines.iter().map(|line| format!("\n  {}", describe_line_error(line)));
+            CliFailure::invalid_input(format!("{error}{}", String::from_iter(lines)))
         }
-        ImportError::Line(line) => Failure::input(in_words(line)),
-        ImportError::Stopped { source, .. } => {
-            Failure { logged: cause(source), ..Failure::new(Exit::Error, error.to_string()) }
-        }
-        _ => Failure::new(Exit::Error, error.to_string()),
+        ImportError::Line(line) => CliFailure::invalid_input(describe_line_error(line)),
+        ImportError::Stopped { source, .. } => CliFailure {
+            log_lines: timeout_cause(source),
+            ..CliFailure::new(ExitKind::Error, error.to_string())
+        },
+        _ => CliFailure::new(ExitKind::Error, error.to_string()),
     }
 }
 
 /// The error of a line, with the flag that sets the limit.
-fn in_words(line: &LineError) -> String {
+fn describe_line_error(line: &LineError) -> String {
     match line.problem {
         LineProblem::TooLarge(max) => {
             format!("line {}: larger than --max-request-bytes={max}", line.number)

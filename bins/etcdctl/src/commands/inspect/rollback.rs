@@ -9,21 +9,21 @@ use std::path::{self, Path, PathBuf};
 
 use client::Client;
 use tools::inspect::EncryptionKeys;
-use tools::inspect::rollback::{Plan, RollbackError};
+use tools::inspect::rollback::{RollbackError, RollbackPlan};
 
-use self::output::{Output, Tally};
-use self::planning::{cluster_client, failure_of, text_flag};
-use super::{announce_objects, explained, if_inspect, number};
-use crate::call::Call;
-use crate::command::Command;
+use self::output::{RollbackCounts, RollbackPrinter};
+use self::planning::{cluster_client, rollback_failure, text_flag};
+use super::{if_inspect, int_flag, warn_about_objects, with_context};
+use crate::call::CommandCall;
+use crate::command::CliCommand;
 use crate::commands::backup::S3_FLAGS;
 use crate::commands::times;
-use crate::failure::{Exit, Failure};
+use crate::failure::{CliFailure, ExitKind};
 use crate::flags::{Flag, FlagType};
 use crate::offline;
 use crate::prompt;
 
-pub(crate) const COMMAND: Command<Call> = Command::new(
+pub(crate) const COMMAND: CliCommand<CommandCall> = CliCommand::new(
     "rollback",
     "<prefix>...",
     "Returns prefixes to an earlier revision or time, while the cluster runs.\n\n\
@@ -38,7 +38,7 @@ pub(crate) const COMMAND: Command<Call> = Command::new(
     "etcdctl rollback /app/ --time 14:05 --from-backup /mnt/backups/etcdd",
 ])
 .flags(&FLAGS)
-.shared(&S3_FLAGS);
+.persistent_flags(&S3_FLAGS);
 
 static FLAGS: [Flag; 19] = [
     Flag::new("all", FlagType::Bool, "roll back the whole keyspace"),
@@ -71,25 +71,27 @@ static FLAGS: [Flag; 19] = [
     Flag::new("yes", FlagType::Bool, "do not ask for confirmation").short('y'),
 ];
 
-fn rollback(call: &Call) -> Result<(), Failure> {
+fn rollback(call: &CommandCall) -> Result<(), CliFailure> {
     let txn_ops_max =
-        NonZero::new(number(call, "max-txn-ops", 1..=i64::MAX)?).expect("it is positive");
-    let (resumed, wanted) =
+        NonZero::new(int_flag(call, "max-txn-ops", 1..=i64::MAX)?).expect("it is positive");
+    let (resume_file, plan_file) =
         (text_flag(call, "resume")?, text_flag(call, "plan-file")?.map(Path::new));
-    if let Some(path) = wanted.filter(|path| path.symlink_metadata().is_ok()) {
-        return Err(Failure::arguments(format!(
+    if let Some(path) = plan_file.filter(|path| path.symlink_metadata().is_ok()) {
+        return Err(CliFailure::bad_arguments(format!(
             "{path:?} exists; to apply that plan, pass --resume"
         )));
     }
-    let mut output = Output::new(call)?;
+    let mut output = RollbackPrinter::new(call)?;
     let mut plan = planning::plan(call)?;
-    let (client, mut tally) = (cluster_client(call)?, Tally::new(plan.writes()));
-    if resumed.is_some() {
-        call.wait(plan.check_finished(&client, |step| output.stale(&step, &mut tally)))??;
+    let (client, mut tally) = (cluster_client(call)?, RollbackCounts::new(plan.writes()));
+    if resume_file.is_some() {
+        call.wait(
+            plan.for_each_unrestored(&client, |step| output.print_conflict(&step, &mut tally)),
+        )??;
     }
-    let skipped = output.plan(&mut plan, &mut tally)?;
+    let skipped = output.print_plan(&mut plan, &mut tally)?;
     if plan.writes() == 0 {
-        match (skipped, tally.left_alone) {
+        match (skipped, tally.not_rolled_back) {
             (0, 0) => eprintln!(
                 "Nothing to roll back: no selected key differs from revision {}",
                 plan.target_revision()
@@ -99,135 +101,139 @@ fn rollback(call: &Call) -> Result<(), Failure> {
         return tally.require_complete();
     }
     let is_atomic = plan.is_atomic(txn_ops_max);
-    announce(call, &client, &mut plan, txn_ops_max)?;
+    explain_atomicity(call, &client, &mut plan, txn_ops_max)?;
     if call.flags.bool("dry-run") {
-        if wanted.is_some() {
-            let file = save(&mut plan, wanted)?;
-            eprintln!("To apply this plan: {}", file_command(call, "--resume", &file)?);
+        if plan_file.is_some() {
+            let file = save_plan(&mut plan, plan_file)?;
+            eprintln!("To apply this plan: {}", plan_file_command(call, "--resume", &file)?);
         }
         eprintln!("Dry run: no key was changed");
         return Ok(());
     }
     confirm(call)?;
-    let file = match resumed {
+    let file = match resume_file {
         Some(path) => Some(path::absolute(path)?),
-        None if is_atomic && wanted.is_none() && !call.flags.given("undo") => None,
-        None => Some(save(&mut plan, wanted)?),
+        None if is_atomic && plan_file.is_none() && !call.flags.is_set("undo") => None,
+        None => Some(save_plan(&mut plan, plan_file)?),
     };
     if let Some(file) = file.as_ref().filter(|_| !is_atomic) {
         eprintln!(
             "If this is interrupted, continue with: {}",
-            file_command(call, "--resume", file)?
+            plan_file_command(call, "--resume", file)?
         );
     }
     let applied = call.wait(async {
-        let mut rollback = plan.apply(&client, txn_ops_max).map_err(failure_of)?;
-        while let Some(batch) = rollback.next().await.map_err(failure_of)? {
-            output.batch(batch, &mut tally)?;
+        let mut rollback = plan.apply(&client, txn_ops_max).map_err(rollback_failure)?;
+        while let Some(batch) = rollback.next().await.map_err(rollback_failure)? {
+            output.print_batch(batch, &mut tally)?;
         }
         Ok(())
     })?;
-    if applied.is_err() && file.is_none() && call.flags.given("time") {
+    if applied.is_err() && file.is_none() && call.flags.is_set("time") {
         // By then, a relative time may select a revision after the mistake.
         eprintln!("To retry, replace --time with --rev {}", plan.target_revision());
     }
-    conclude(call, applied, &tally, file.as_deref())
+    print_summary(call, applied, &tally, file.as_deref())
 }
 
 /// Says how the plan is written.
-fn announce(
-    call: &Call,
+fn explain_atomicity(
+    call: &CommandCall,
     client: &Client,
-    plan: &mut Plan,
+    plan: &mut RollbackPlan,
     txn_ops_max: NonZero<usize>,
-) -> Result<(), Failure> {
+) -> Result<(), CliFailure> {
     let (objects, mut keys) = (plan.kubernetes_objects(), EncryptionKeys::default());
     if plan.is_atomic(txn_ops_max) {
         eprintln!("These writes are atomic: they fit one transaction");
     } else {
         eprintln!("These writes are not atomic: clients will see them in several transactions");
-        if plan.writes() > objects && plan.others_fit(txn_ops_max) {
+        if plan.writes() > objects && plan.non_kubernetes_writes_fit(txn_ops_max) {
             eprintln!("The keys that do not belong to Kubernetes share one transaction");
         }
     }
-    let listed = plan.for_each::<RollbackError>(|step| {
+    let result = plan.for_each::<RollbackError>(|step| {
         if let Some(target) = step.target.as_ref().filter(|_| step.is_write()) {
             keys.add(&step.key, &target.value);
         }
         Ok(())
     });
-    listed.map_err(failure_of)?;
-    announce_objects(call, client, objects, &keys)
+    result.map_err(rollback_failure)?;
+    warn_about_objects(call, client, objects, &keys)
 }
 
 /// Prints the result, and the commands that undo and continue it.
-fn conclude(
-    call: &Call,
-    applied: Result<(), Failure>,
-    tally: &Tally,
+fn print_summary(
+    call: &CommandCall,
+    applied: Result<(), CliFailure>,
+    tally: &RollbackCounts,
     file: Option<&Path>,
-) -> Result<(), Failure> {
+) -> Result<(), CliFailure> {
     eprintln!("{}: {tally}", if applied.is_ok() { "Rolled back" } else { "Stopped" });
     match (file, tally.revision) {
-        (Some(file), _) => eprintln!("To undo: {}", file_command(call, "--undo", file)?),
+        (Some(file), _) => eprintln!("To undo: {}", plan_file_command(call, "--undo", file)?),
         (None, Some(revision)) => {
-            eprintln!("To undo: {}", revision_command(call, revision)?);
+            eprintln!("To undo: {}", undo_revision_command(call, revision)?);
             eprintln!("That command is valid until the next compaction or restore");
         }
         (None, None) => {}
     }
     if let Err(failure) = applied {
         if let Some(file) = file {
-            eprintln!("To continue: {}", file_command(call, "--resume", file)?);
+            eprintln!("To continue: {}", plan_file_command(call, "--resume", file)?);
         }
         return Err(failure);
     }
     tally.require_complete()
 }
 
-fn confirm(call: &Call) -> Result<(), Failure> {
-    let question = format!("Change these keys at {}?", call.settings()?.source_name());
-    if call.flags.bool("yes") || prompt::confirm(&question)? {
+fn confirm(call: &CommandCall) -> Result<(), CliFailure> {
+    let message = format!("Change these keys at {}?", call.settings()?.source_name());
+    if call.flags.bool("yes") || prompt::confirm(&message)? {
         return Ok(());
     }
-    Err(Failure::new(Exit::Error, "not confirmed, so no key was changed; in a script, pass --yes"))
+    Err(CliFailure::new(
+        ExitKind::Error,
+        "not confirmed, so no key was changed; in a script, pass --yes",
+    ))
 }
 
 /// Saves the plan, by default under an unused name in the current directory.
-fn save(plan: &mut Plan, wanted: Option<&Path>) -> Result<PathBuf, Failure> {
+fn save_plan(plan: &mut RollbackPlan, plan_file: Option<&Path>) -> Result<PathBuf, CliFailure> {
     let mut names =
         (1_u64..).map(|at| PathBuf::from(format!("rollback-{}-{at}.plan", plan.revision())));
     let path =
-        wanted.map(Path::to_owned).or_else(|| names.find(|it| it.symlink_metadata().is_err()));
+        plan_file.map(Path::to_owned).or_else(|| names.find(|it| it.symlink_metadata().is_err()));
     let path = path::absolute(path.expect("some name is unused"))?;
     let saved =
         plan.save(&path).and_then(|()| Ok(home::fsync_dir(path.parent().unwrap_or(&path))?));
     let what = format!("no key was changed; pass a --plan-file other than {path:?}");
-    saved.map_err(|error| explained(&what, failure_of(error)))?;
+    saved.map_err(|error| with_context(&what, rollback_failure(error)))?;
     eprintln!("Saved the plan, which contains the values, to {path:?}");
     Ok(path)
 }
 
-fn file_command(call: &Call, flag: &str, file: &Path) -> Result<String, Failure> {
-    command(call, &[flag.as_bytes(), file.as_os_str().as_bytes()])
+fn plan_file_command(call: &CommandCall, flag: &str, file: &Path) -> Result<String, CliFailure> {
+    command_line(call, &[flag.as_bytes(), file.as_os_str().as_bytes()])
 }
 
 /// The command that undoes one revision within the same prefixes.
-fn revision_command(call: &Call, revision: i64) -> Result<String, Failure> {
+fn undo_revision_command(call: &CommandCall, revision: i64) -> Result<String, CliFailure> {
     let revision = format!("--undo-rev={revision}");
     let flags =
         ["--all", "--exact", "--include-leased"].into_iter().filter(|it| call.flags.bool(&it[2..]));
     let separator = call.arguments().iter().any(|it| it.starts_with(b"-")).then_some("--");
     let words = [&revision[..]].into_iter().chain(flags).chain(separator).map(str::as_bytes);
-    command(call, &Vec::from_iter(words.chain(call.arguments().iter().map(Vec::as_slice))))
+    command_line(call, &Vec::from_iter(words.chain(call.arguments().iter().map(Vec::as_slice))))
 }
 
-fn command(call: &Call, words: &[&[u8]]) -> Result<String, Failure> {
-    let limits = ["max-request-bytes", "max-txn-ops"].into_iter().filter(|it| call.flags.given(it));
+fn command_line(call: &CommandCall, words: &[&[u8]]) -> Result<String, CliFailure> {
+    let limits =
+        ["max-request-bytes", "max-txn-ops"].into_iter().filter(|it| call.flags.is_set(it));
     let limits: Vec<_> = limits.map(|name| format!("--{name}={}", call.flags.int(name))).collect();
     let limits: Vec<_> = limits.iter().map(String::as_bytes).collect();
     Ok(tools::command_line(
-        &call.settings()?.shown_flags(),
+        &call.settings()?.connection_flags(),
         &[&[&b"rollback"[..]], &limits[..], words].concat(),
     ))
 }

@@ -6,15 +6,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use go::{format_duration, format_size};
 use proto::inspectpb::{TopRequest, Traffic};
-use tools::inspect::{Cell, Measure, Monitor, Period, TopError, TopOptions, escape};
+use tools::inspect::{Cell, RankBy, TopError, TopOptions, TrafficMonitor, TrafficReport, escape};
 
-use super::{DEPTH_MAX, SEPARATOR, explained, limit, number, separator};
-use crate::call::{Call, cause};
-use crate::commands::report::Report;
+use super::{DEPTH_MAX, SEPARATOR, int_flag, limit, separator, with_context};
+use crate::call::{CommandCall, timeout_cause};
+use crate::commands::report::RowPrinter;
 use crate::commands::{endpoint, text};
-use crate::failure::{Failure, write_out};
+use crate::failure::{CliFailure, write_stdout};
 use crate::flags::{Flag, FlagType};
-use crate::print::Format;
+use crate::print::OutputFormat;
 
 pub(crate) static FLAGS: [Flag; 7] = [
     Flag::new("by-host", FlagType::Bool, "count all connections from an IP address as one client"),
@@ -40,67 +40,72 @@ const COLUMNS: [&str; 8] = [
 ];
 
 /// Moves the cursor to the top of the terminal, and erases the screen.
-const CLEAR: &[u8] = b"\x1b[H\x1b[J";
+const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[J";
 
-pub(crate) fn top(call: &Call) -> Result<(), Failure> {
+pub(crate) fn top(call: &CommandCall) -> Result<(), CliFailure> {
     let (mut options, count) = (TopOptions::new(request(call)?), limit(call, "count")?);
-    options.measure = match &*call.flags.string("sort-by").to_lowercase() {
-        "bytes" => Measure::Bytes,
-        "requests" => Measure::Requests,
-        "watchers" => Measure::Watchers,
-        _ => return Err(Failure::arguments("--sort-by must be requests, bytes or watchers")),
+    options.rank_by = match &*call.flags.string("sort-by").to_lowercase() {
+        "bytes" => RankBy::Bytes,
+        "requests" => RankBy::Requests,
+        "watchers" => RankBy::Watchers,
+        _ => {
+            return Err(CliFailure::bad_arguments("--sort-by must be requests, bytes or watchers"));
+        }
     };
     options.limit = limit(call, "limit")?;
-    let mut screen = Screen { report: Report::new(call, COLUMNS)?, number: 0, elapsed_ms: 0 };
-    let is_readable = matches!(call.settings()?.format, Format::Simple | Format::Table);
-    let mut monitor = Monitor::new(options);
+    let mut screen =
+        TopScreen { report: RowPrinter::new(call, COLUMNS)?, number: 0, elapsed_ms: 0 };
+    let is_human_readable =
+        matches!(call.settings()?.format, OutputFormat::Simple | OutputFormat::Table);
+    let mut monitor = TrafficMonitor::new(options);
     for endpoint in endpoint::endpoints(call)? {
-        let client = call.client_at(&endpoint).map_err(|failure| explained(&endpoint, failure))?;
-        call.wait(monitor.add(&endpoint, client))?.map_err(failure_of)?;
+        let client =
+            call.client_at(&endpoint).map_err(|failure| with_context(&endpoint, failure))?;
+        call.wait(monitor.add(&endpoint, client))?.map_err(top_failure)?;
     }
     for _ in 0..count {
-        let period = call.wait(monitor.next())?.map_err(failure_of)?;
-        if is_readable && count > 1 && stdout().is_terminal() {
-            write_out(CLEAR)?;
+        let period = call.wait(monitor.next())?.map_err(top_failure)?;
+        if is_human_readable && count > 1 && stdout().is_terminal() {
+            write_stdout(CLEAR_SCREEN)?;
         }
         screen.show(period)?;
     }
     Ok(())
 }
 
-fn request(call: &Call) -> Result<TopRequest, Failure> {
-    let [] = call.exactly("top accepts no arguments")?;
+fn request(call: &CommandCall) -> Result<TopRequest, CliFailure> {
+    let [] = call.exact_arguments("top accepts no arguments")?;
     let Ok(interval_ms @ 100..=3_600_000) = call.flags.duration("interval").as_millis().try_into()
     else {
-        return Err(Failure::arguments("--interval must be 100ms to 1h"));
+        return Err(CliFailure::bad_arguments("--interval must be 100ms to 1h"));
     };
     Ok(TopRequest {
         interval_ms,
         separator: vec![separator(call)?].into(),
-        depth: number(call, "depth", 1..=DEPTH_MAX)?,
+        depth: int_flag(call, "depth", 1..=DEPTH_MAX)?,
         by_host: call.flags.bool("by-host"),
     })
 }
 
-fn failure_of(error: TopError) -> Failure {
+fn top_failure(error: TopError) -> CliFailure {
     match &error {
         TopError::Request { source, .. } => {
-            let logged = cause(source);
-            Failure { logged, ..Failure::from(error) }
+            let logged = timeout_cause(source);
+            CliFailure { log_lines: logged, ..CliFailure::from(error) }
         }
-        _ => Failure::feature(error.to_string()),
+        _ => CliFailure::bad_feature(error.to_string()),
     }
 }
 
-struct Screen {
-    report: Report<8>,
+struct TopScreen {
+    report: RowPrinter<8>,
     /// The number of the current report, and the time that it covers.
     number: u64,
     elapsed_ms: u64,
 }
 
-impl Screen {
-    fn show(&mut self, period: Period) -> Result<(), Failure> {
+impl TopScreen {
+    fn show(&mut self, period: TrafficReport) -> Result<(), CliFailure> {
         self.number += 1;
         self.elapsed_ms = period.elapsed_ms;
         let elapsed = format_duration(Duration::from_millis(self.elapsed_ms));
@@ -110,21 +115,21 @@ impl Screen {
         self.report.finish()
     }
 
-    fn section(&mut self, kind: &str, sources: Vec<(Bytes, Traffic)>) -> Result<(), Failure> {
+    fn section(&mut self, kind: &str, sources: Vec<(Bytes, Traffic)>) -> Result<(), CliFailure> {
         let titles = ["REQUESTS/S", "RECEIVED/S", "SENT/S", "WATCHERS"].map(str::to_owned);
-        self.report.heading(&line(titles, &kind.to_uppercase()))?;
+        self.report.heading(&format_line(titles, &kind.to_uppercase()))?;
         for (name, traffic) in sources {
             let Traffic { requests, received_bytes, sent_bytes, watchers } = traffic;
             let client = text(&name);
             let (label, name) = match kind {
                 _ if name.is_empty() => ("(others)".to_owned(), Cell::Absent),
                 "client" => (escape(&name), Cell::Text(&client)),
-                _ => (self.report.key(&name), Cell::Bytes(&name)),
+                _ => (self.report.format_key(&name), Cell::Bytes(&name)),
             };
             let rate = |count: u64| count as f64 * 1000.0 / self.elapsed_ms as f64;
             let [received, sent] =
                 [received_bytes, sent_bytes].map(|bytes| format_size(rate(bytes).ceil() as u64));
-            let figures = [format!("{:.1}", rate(requests)), received, sent, watchers.to_string()];
+            let columns = [format!("{:.1}", rate(requests)), received, sent, watchers.to_string()];
             let cells = [
                 Cell::Number(self.number),
                 Cell::Number(self.elapsed_ms),
@@ -135,12 +140,12 @@ impl Screen {
                 Cell::Number(sent_bytes),
                 Cell::Number(watchers),
             ];
-            self.report.row(&line(figures, &label), cells)?;
+            self.report.row(&format_line(columns, &label), cells)?;
         }
         self.report.heading("")
     }
 }
 
-fn line(figures: [String; 4], label: &str) -> String {
-    figures.map(|figure| format!("{figure:>10}  ")).concat() + label
+fn format_line(columns: [String; 4], label: &str) -> String {
+    columns.map(|column| format!("{column:>10}  ")).concat() + label
 }

@@ -1,12 +1,14 @@
 //! `du` and `tree`: the keys and bytes below each prefix.
 
 use go::format_size;
-use tools::inspect::{Accuracy, Cell, Content, Entry, Size, UsageOptions, escape, usage};
+use tools::inspect::{
+    Accuracy, Cell, UsageEntry, UsageEntryKind, UsageOptions, UsageSize, escape, usage,
+};
 
-use super::{DEPTH_MAX, SEPARATOR, limit, number, prefix, read, separator, view};
-use crate::call::Call;
-use crate::commands::report::Report;
-use crate::failure::Failure;
+use super::{DEPTH_MAX, SEPARATOR, int_flag, limit, open_view, prefix, read, separator};
+use crate::call::CommandCall;
+use crate::commands::report::RowPrinter;
+use crate::failure::CliFailure;
 use crate::flags::{Flag, FlagType};
 
 pub(crate) static DU_FLAGS: [Flag; 4] =
@@ -22,30 +24,30 @@ const LIMIT: Flag =
 
 const COLUMNS: [&str; 7] = ["name", "type", "depth", "keys", "bytes", "estimated", "object"];
 
-pub(crate) fn du(call: &Call) -> Result<(), Failure> {
+pub(crate) fn du(call: &CommandCall) -> Result<(), CliFailure> {
     run(call, "du", |report, root| {
         report.heading(&format!("{:>9} {:>10}  NAME", "SIZE", "KEYS"))?;
-        list(root, report)
+        print_du(root, report)
     })
 }
 
-pub(crate) fn tree(call: &Call) -> Result<(), Failure> {
-    run(call, "tree", |report, root| draw(root, report, 0, ["", ""]))
+pub(crate) fn tree(call: &CommandCall) -> Result<(), CliFailure> {
+    run(call, "tree", |report, root| print_tree(root, report, 0, ["", ""]))
 }
 
 fn run(
-    call: &Call,
+    call: &CommandCall,
     command: &str,
-    print: fn(&mut Report<7>, &Entry) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    print: fn(&mut RowPrinter<7>, &UsageEntry) -> Result<(), CliFailure>,
+) -> Result<(), CliFailure> {
     let prefix = prefix(call, command)?;
     let mut options = UsageOptions::default();
     options.separator = separator(call)?;
-    options.depth = number(call, "depth", 0..=DEPTH_MAX)?;
+    options.depth = int_flag(call, "depth", 0..=DEPTH_MAX)?;
     options.limit = limit(call, "limit")?;
     options.is_exact = call.flags.bool("exact");
-    let mut report = Report::new(call, COLUMNS)?;
-    let view = view(call, &prefix, 0, None)?;
+    let mut report = RowPrinter::new(call, COLUMNS)?;
+    let view = open_view(call, &prefix, 0, None)?;
     let root = read(call, usage(&view, prefix, options))?;
     print(&mut report, &root)?;
     report.finish()?;
@@ -60,67 +62,67 @@ fn run(
 }
 
 /// Prints the entries of a prefix from small to large, and then the prefix.
-fn list(entry: &Entry, report: &mut Report<7>) -> Result<(), Failure> {
+fn print_du(entry: &UsageEntry, report: &mut RowPrinter<7>) -> Result<(), CliFailure> {
     let mut entries: Vec<_> = entry.entries().iter().collect();
-    entries.sort_by_key(|entry| (entry.size.known().unwrap_or(u64::MAX), entry.size.keys));
-    entries.into_iter().try_for_each(|entry| list(entry, report))?;
+    entries.sort_by_key(|entry| (entry.size.known_bytes().unwrap_or(u64::MAX), entry.size.keys));
+    entries.into_iter().try_for_each(|entry| print_du(entry, report))?;
     let (size, label) = (entry.size, label(entry, report, 0));
     report.row(&format!("{:>9} {:>10}  {label}", size_text(size), size.keys), cells(entry))
 }
 
-/// Prints a prefix and then its entries. The first `known` bytes of the name are omitted.
+/// Prints a prefix and then its entries. The first `parent_len` bytes of the name are omitted.
 /// `branch` precedes the first line, and `indent` all others.
-fn draw(
-    entry: &Entry,
-    report: &mut Report<7>,
-    known: usize,
+fn print_tree(
+    entry: &UsageEntry,
+    report: &mut RowPrinter<7>,
+    parent_len: usize,
     [branch, indent]: [&str; 2],
-) -> Result<(), Failure> {
-    let keys = match (&entry.content, entry.size.keys) {
-        (Content::Key(_), _) => String::new(),
+) -> Result<(), CliFailure> {
+    let keys = match (&entry.kind, entry.size.keys) {
+        (UsageEntryKind::Key(_), _) => String::new(),
         (_, 1) => "1 key, ".to_owned(),
         (_, keys) => format!("{keys} keys, "),
     };
-    let label = label(entry, report, known);
+    let label = label(entry, report, parent_len);
     report.row(&format!("{branch}{label}  [{keys}{}]", size_text(entry.size)), cells(entry))?;
-    for (at, child) in entry.entries().iter().enumerate() {
-        let is_last = at + 1 == entry.entries().len();
+    for (index, child) in entry.entries().iter().enumerate() {
+        let is_last = index + 1 == entry.entries().len();
         let lines = if is_last { ["└── ", "    "] } else { ["├── ", "│   "] };
         let [branch, indent] = lines.map(|line| format!("{indent}{line}"));
-        draw(child, report, entry.name.len(), [&branch, &indent])?;
+        print_tree(child, report, entry.name.len(), [&branch, &indent])?;
     }
     Ok(())
 }
 
-fn label(entry: &Entry, report: &Report<7>, known: usize) -> String {
-    let name = report.key(&entry.name[known..]);
-    match &entry.content {
-        Content::Key(Some(object)) => format!("{name}  ({})", escape(object.as_bytes())),
-        Content::Key(None) if name.is_empty() => "(this key)".to_owned(),
-        Content::Prefix(_) if name.is_empty() => "(all keys)".to_owned(),
-        Content::Key(None) | Content::Prefix(_) => name,
-        Content::Rest => format!("{name}(beyond --limit)"),
+fn label(entry: &UsageEntry, report: &RowPrinter<7>, parent_len: usize) -> String {
+    let name = report.format_key(&entry.name[parent_len..]);
+    match &entry.kind {
+        UsageEntryKind::Key(Some(object)) => format!("{name}  ({})", escape(object.as_bytes())),
+        UsageEntryKind::Key(None) if name.is_empty() => "(this key)".to_owned(),
+        UsageEntryKind::Prefix(_) if name.is_empty() => "(all keys)".to_owned(),
+        UsageEntryKind::Key(None) | UsageEntryKind::Prefix(_) => name,
+        UsageEntryKind::Remainder => format!("{name}(beyond --limit)"),
     }
 }
 
-fn cells(entry: &Entry) -> [Cell<'_>; 7] {
-    let (kind, object) = match &entry.content {
-        Content::Key(object) => ("key", object.as_deref()),
-        Content::Prefix(_) => ("prefix", None),
-        Content::Rest => ("rest", None),
+fn cells(entry: &UsageEntry) -> [Cell<'_>; 7] {
+    let (kind, object) = match &entry.kind {
+        UsageEntryKind::Key(object) => ("key", object.as_deref()),
+        UsageEntryKind::Prefix(_) => ("prefix", None),
+        UsageEntryKind::Remainder => ("rest", None),
     };
     [
         Cell::Bytes(&entry.name),
         Cell::Text(kind),
         Cell::Number(entry.depth),
         Cell::Number(entry.size.keys),
-        entry.size.known().map_or(Cell::Absent, Cell::Number),
+        entry.size.known_bytes().map_or(Cell::Absent, Cell::Number),
         Cell::Bool(entry.size.accuracy == Accuracy::Estimated),
         object.map_or(Cell::Absent, Cell::Text),
     ]
 }
 
-fn size_text(size: Size) -> String {
+fn size_text(size: UsageSize) -> String {
     match size.accuracy {
         Accuracy::Exact => format_size(size.bytes),
         Accuracy::Estimated => format!("~{}", format_size(size.bytes)),

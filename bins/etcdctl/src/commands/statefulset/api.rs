@@ -13,11 +13,11 @@ use tls::http1::Connection;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-use crate::call::Call;
-use crate::failure::{Exit, Failure};
+use crate::call::CommandCall;
+use crate::failure::{CliFailure, ExitKind};
 
 /// Where Kubernetes mounts a pod's service account.
-const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// Kubernetes stores no larger object.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
@@ -27,20 +27,24 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The objects in this pod's namespace. A missing object or a failed precondition is `None`.
 pub(super) struct KubernetesApi<'a> {
-    call: &'a Call,
+    call: &'a CommandCall,
     namespace: String,
     /// The call's own runtime comes with the TLS files, which do not exist before an installation.
     runtime: Runtime,
 }
 
 impl<'a> KubernetesApi<'a> {
-    pub(super) fn in_pod(call: &'a Call) -> Result<Self, Failure> {
+    pub(super) fn in_pod(call: &'a CommandCall) -> Result<Self, CliFailure> {
         if call.flags.string("statefulset").is_empty() || call.flags.strings("members").is_empty() {
-            return Err(Failure::arguments("this command needs --statefulset and --members"));
+            return Err(CliFailure::bad_arguments(
+                "this command needs --statefulset and --members",
+            ));
         }
         Ok(Self {
             call,
-            namespace: pki::read(&Path::new(ACCOUNT).join("namespace"))?.trim().to_owned(),
+            namespace: pki::read(&Path::new(SERVICE_ACCOUNT_DIR).join("namespace"))?
+                .trim()
+                .to_owned(),
             runtime: Builder::new_current_thread().enable_all().build()?,
         })
     }
@@ -49,7 +53,7 @@ impl<'a> KubernetesApi<'a> {
         &self,
         method: Method,
         body: Option<Value>,
-    ) -> Result<Option<Value>, Failure> {
+    ) -> Result<Option<Value>, CliFailure> {
         let (namespace, name) = (&self.namespace, self.call.flags.string("statefulset"));
         self.request(
             method,
@@ -63,11 +67,11 @@ impl<'a> KubernetesApi<'a> {
         method: Method,
         name: &str,
         body: Option<Value>,
-    ) -> Result<Option<Value>, Failure> {
+    ) -> Result<Option<Value>, CliFailure> {
         self.request(method, &format!("/api/v1/namespaces/{}/pods/{name}", self.namespace), body)
     }
 
-    pub(super) fn job(&self, name: &str) -> Result<Option<Value>, Failure> {
+    pub(super) fn job(&self, name: &str) -> Result<Option<Value>, CliFailure> {
         let path = format!("/apis/batch/v1/namespaces/{}/jobs/{name}", self.namespace);
         self.request(Method::GET, &path, None)
     }
@@ -77,12 +81,12 @@ impl<'a> KubernetesApi<'a> {
         method: Method,
         path: &str,
         body: Option<Value>,
-    ) -> Result<Option<Value>, Failure> {
-        let sent =
+    ) -> Result<Option<Value>, CliFailure> {
+        let result =
             self.runtime.block_on(async { timeout(TIMEOUT, send(method, path, body)).await? });
-        sent.map_err(|error| {
-            Failure::new(
-                Exit::Error,
+        result.map_err(|error| {
+            CliFailure::new(
+                ExitKind::Error,
                 format!("{path}: {error}; to do without this API, set hook.guardQuorum=false"),
             )
         })
@@ -96,8 +100,8 @@ async fn send(
 ) -> Result<Option<Value>, Box<dyn Error + Send + Sync>> {
     let (host, port) =
         (env::var("KUBERNETES_SERVICE_HOST")?, env::var("KUBERNETES_SERVICE_PORT")?.parse()?);
-    let account = Path::new(ACCOUNT);
-    let kind =
+    let account = Path::new(SERVICE_ACCOUNT_DIR);
+    let content_type =
         if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
     let request = Request::builder()
         .method(method)
@@ -107,7 +111,7 @@ async fn send(
             header::AUTHORIZATION,
             format!("Bearer {}", pki::read(&account.join("token"))?.trim()),
         )
-        .header(header::CONTENT_TYPE, kind)
+        .header(header::CONTENT_TYPE, content_type)
         .body(body.map(|body| body.to_string()).unwrap_or_default())?;
     let settings =
         tls::Settings { trusted: Some(account.join("ca.crt")), ..tls::Settings::default() };

@@ -2,22 +2,22 @@
 
 use client::{Compare, Delete, Get, Keys, Operation, Put, Relation, Txn};
 
-use super::language::{compare, operation, words};
+use super::parser::{parse_compare, parse_operation, split_words};
 use super::read;
-use crate::failure::{Exit, Failure};
+use crate::failure::{CliFailure, ExitKind};
 
-fn read_txn(input: &str) -> Result<Txn, Failure> {
+fn read_txn(input: &str) -> Result<Txn, CliFailure> {
     read(&mut input.as_bytes(), &|_| Ok(()))
 }
 
-fn complaint<T: std::fmt::Debug>(outcome: Result<T, Failure>) -> String {
-    let failure = outcome.unwrap_err();
-    assert_eq!(failure.exit, Exit::InvalidInput);
+fn error_message<T: std::fmt::Debug>(result: Result<T, CliFailure>) -> String {
+    let failure = result.unwrap_err();
+    assert_eq!(failure.exit, ExitKind::InvalidInput);
     failure.message.expect("the failure has a message")
 }
 
 #[test]
-fn a_transaction_has_three_parts() {
+fn a_transaction_has_three_sections() {
     let txn = read_txn(
         "ver(\"k1\") > \"0\"\n\nput k1 v2\nget k1 --keys-only\n\ndel \"a b\" --prefix\n\nbehind",
     );
@@ -27,13 +27,13 @@ fn a_transaction_has_three_parts() {
         .otherwise([Delete::new(Keys::prefix("a b")).into()]);
     assert_eq!(txn, Ok(expected));
     assert_eq!(read_txn("\n \r\n\t\n"), Ok(Txn::new()));
-    for short in ["", "\n", "\n\n", "ver(\"k1\") > \"0\"", "\nput k1 v", "\n\nput k1 v\n"] {
-        assert_eq!(complaint(read_txn(short)), "EOF", "{short:?}");
+    for truncated in ["", "\n", "\n\n", "ver(\"k1\") > \"0\"", "\nput k1 v", "\n\nput k1 v\n"] {
+        assert_eq!(error_message(read_txn(truncated)), "EOF", "{truncated:?}");
     }
 }
 
 #[test]
-fn comparisons_are_understood() {
+fn valid_comparisons_are_parsed() {
     let equal = Relation::Equal;
     for (line, expected) in [
         (r#"version("k") = "1""#, Compare::version("k", equal, 1)),
@@ -47,13 +47,13 @@ fn comparisons_are_understood() {
         (r#"lease("k") = "7f""#, Compare::lease("k", equal, 127)),
         ("ver( \"k\")   > \t \"0\"junk", Compare::version("k", Relation::Greater, 0)),
     ] {
-        assert_eq!(compare(line.as_bytes()), Ok(expected), "{line}");
+        assert_eq!(parse_compare(line.as_bytes()), Ok(expected), "{line}");
     }
 }
 
 #[test]
-fn invalid_comparisons_are_refused_as_by_etcd() {
-    for (line, why) in [
+fn invalid_comparisons_fail_with_etcds_messages() {
+    for (line, message) in [
         ("foo", "malformed comparison: foo"),
         (r#"foo("a") = "b""#, r#"malformed comparison: foo("a") = "b" (unknown target foo)"#),
         (r#"VER("a") = "1""#, r#"malformed comparison: VER("a") = "1" (unknown target VER)"#),
@@ -68,13 +68,13 @@ fn invalid_comparisons_are_refused_as_by_etcd() {
         (r#"c("a") = """#, r#"invalid txn compare request: c("a") = """#),
         (r#"ver("a") >= "1""#, r#"invalid txn compare request: ver("a") >= "1""#),
     ] {
-        assert_eq!(complaint(compare(line.as_bytes())), why);
+        assert_eq!(error_message(parse_compare(line.as_bytes())), message);
     }
 }
 
 #[test]
-fn operations_are_commands() {
-    let read = |line: &str| operation(line.as_bytes());
+fn operations_are_parsed_like_command_lines() {
+    let read = |line: &str| parse_operation(line.as_bytes());
     let expect = |line: &str, expected: Operation| assert_eq!(read(line), Ok(expected), "{line}");
     expect("put k1 -- -v", Put::new("k1", "-v").into());
     expect("put\tk1 \"x\\ny\" --prev-kv", Put::new("k1", "x\ny").with_previous().into());
@@ -85,22 +85,22 @@ fn operations_are_commands() {
     expect("del a --prev-kv", Delete::new("a").with_previous().into());
     expect("\"get\" k1", Get::new("k1").into());
 
-    assert_eq!(complaint(read("foo")), "invalid txn compare request: foo");
-    assert_eq!(complaint(read("put")), "invalid txn compare request: put");
-    assert_eq!(complaint(read("GET k1")), "invalid txn request: GET k1");
+    assert_eq!(error_message(read("foo")), "invalid txn compare request: foo");
+    assert_eq!(error_message(read("put")), "invalid txn compare request: put");
+    assert_eq!(error_message(read("GET k1")), "invalid txn request: GET k1");
     assert_eq!(
-        complaint(read("get k1 --bogus")),
+        error_message(read("get k1 --bogus")),
         "invalid txn request: get k1 --bogus (unknown flag: --bogus)"
     );
-    assert_eq!(complaint(read("get \"a\\xzz\"")), "invalid syntax");
-    assert_eq!(read("put k1").unwrap_err().exit, Exit::BadArguments);
-    assert_eq!(read("get k1 --order x").unwrap_err().exit, Exit::BadFeature);
+    assert_eq!(error_message(read("get \"a\\xzz\"")), "invalid syntax");
+    assert_eq!(read("put k1").unwrap_err().exit, ExitKind::BadArguments);
+    assert_eq!(read("get k1 --order x").unwrap_err().exit, ExitKind::BadFeature);
 }
 
 #[test]
-fn words_are_split_as_by_etcd() {
+fn words_are_split_as_in_etcd() {
     let split = |line: &str| -> Vec<String> {
-        let words = words(line.as_bytes()).expect("the line is valid");
+        let words = split_words(line.as_bytes()).expect("the line is valid");
         words.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect()
     };
     assert_eq!(split("  a  b\tc "), ["a", "b", "c"]);

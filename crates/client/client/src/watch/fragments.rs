@@ -9,17 +9,17 @@ use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::Watch;
-use super::session::{ending, receive};
+use super::session::{cancel_error, receive};
 use crate::client::Client;
-use crate::error::{Error, description};
-use crate::incoming::{Incoming, held_open};
+use crate::error::{Error, strip_grpc_code};
+use crate::incoming::{ResponseStream, keep_open};
 
 /// The responses of one watch. The member sends them only as fast as they are read. The watch ends
 /// when this value is dropped.
 #[derive(Debug)]
 pub struct Fragments {
-    answers: Incoming<WatchResponse>,
-    _holder: oneshot::Sender<()>,
+    responses: ResponseStream<WatchResponse>,
+    _keep_open: oneshot::Sender<()>,
 }
 
 impl Fragments {
@@ -30,8 +30,8 @@ impl Fragments {
     ///
     /// When the member cancels the watch, or when the connection breaks.
     pub async fn next(&mut self) -> Result<WatchResponse, Error> {
-        let answer = receive(&mut self.answers).await?;
-        if answer.canceled { Err(ending(&answer)) } else { Ok(answer) }
+        let response = receive(&mut self.responses).await?;
+        if response.canceled { Err(cancel_error(&response)) } else { Ok(response) }
     }
 }
 
@@ -74,14 +74,16 @@ impl Client {
                 let request_union = Some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
                 Some((Ok(WatchRequest { request_union }), ()))
             });
-            let (requests, _holder) = held_open(stream::iter([Ok(request)]).chain(progress.fuse()));
-            let mut answers = Incoming::new(link.services.watch.watch(&caller, requests).await?);
-            match answers.message().await? {
+            let (requests, _keep_open) =
+                keep_open(stream::iter([Ok(request)]).chain(progress.fuse()));
+            let mut responses =
+                ResponseStream::new(link.services.watch.watch(&caller, requests).await?);
+            match responses.message().await? {
                 // As a status, the rejection of an expired token causes a retry with a new one.
                 Some(first) if first.canceled => {
-                    Err(Status::cancelled(description(&first.cancel_reason)))
+                    Err(Status::cancelled(strip_grpc_code(&first.cancel_reason)))
                 }
-                _ => Ok(Fragments { answers, _holder }),
+                _ => Ok(Fragments { responses, _keep_open }),
             }
         });
         opening.await

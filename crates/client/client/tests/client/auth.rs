@@ -5,70 +5,72 @@ use futures_util::future::join_all;
 use proto::etcdserverpb::{LeaseKeepAliveResponse, WatchResponse};
 use tonic::Status;
 
-use crate::member::{Answer, Member, RENEWAL, TTL, cluster, options, response, skip, soon};
+use crate::member::{
+    MockMember, RENEW_INTERVAL, ScriptedReply, TTL, advance_clock, cluster, options, response, soon,
+};
 
-const INVALID: &str = "etcdserver: invalid auth token";
-const OLD: &str = "etcdserver: revision of auth store is old";
+const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
+const OLD_AUTH_REVISION: &str = "etcdserver: revision of auth store is old";
 
 fn user() -> Credentials {
     Credentials::User { name: "u".to_owned(), password: "secret".to_owned() }
 }
 
-fn client_with(member: &Member, credentials: Credentials) -> Client {
+fn client_with(member: &MockMember, credentials: Credentials) -> Client {
     let options = options([member.address.to_string()]);
     Client::new(Options { credentials: Some(credentials), ..options }).expect("it is an endpoint")
 }
 
 /// The calls that the member received, each with its token.
-fn calls(member: &Member) -> Vec<(&'static str, Option<String>)> {
+fn calls(member: &MockMember) -> Vec<(&'static str, Option<String>)> {
     member.calls().into_iter().map(|call| (call.method, call.token)).collect()
 }
 
-fn with(method: &'static str, token: &str) -> (&'static str, Option<String>) {
+fn call_with_token(method: &'static str, token: &str) -> (&'static str, Option<String>) {
     (method, Some(token.to_owned()))
 }
 
 #[tokio::test]
 async fn concurrent_calls_share_one_authentication() {
-    let member = Member::start();
+    let member = MockMember::start();
     let client = client_with(&member, user());
     for outcome in join_all((0..10).map(|_| client.put(Put::new("a", "1")))).await {
         outcome.unwrap();
     }
     client.at(&member.address.to_string()).unwrap().get(Get::new("a")).await.unwrap();
     let mut expected = vec![("authenticate", None)];
-    expected.extend((0..10).map(|_| with("put", "token-1")));
-    expected.push(with("range", "token-1"));
+    expected.extend((0..10).map(|_| call_with_token("put", "token-1")));
+    expected.push(call_with_token("range", "token-1"));
     assert_eq!(calls(&member), expected);
 }
 
 #[tokio::test]
-async fn a_write_whose_token_is_rejected_is_sent_with_a_new_one() {
+async fn a_write_whose_token_is_rejected_is_retried_with_a_new_token() {
     for status in [
-        Status::unauthenticated(INVALID),
-        Status::invalid_argument(OLD),
+        Status::unauthenticated(INVALID_TOKEN),
+        Status::invalid_argument(OLD_AUTH_REVISION),
         Status::invalid_argument("etcdserver: user name is empty"),
     ] {
-        let member = Member::start();
-        member.will(Answer::Accept);
-        member.will(Answer::Refuse(status));
+        let member = MockMember::start();
+        member.push_reply(ScriptedReply::Accept);
+        member.push_reply(ScriptedReply::Reject(status));
         client_with(&member, user()).put(Put::new("a", "1")).await.unwrap();
         let expected = [
             ("authenticate", None),
-            with("put", "token-1"),
+            call_with_token("put", "token-1"),
             ("authenticate", None),
-            with("put", "token-2"),
+            call_with_token("put", "token-2"),
         ];
         assert_eq!(calls(&member), expected);
     }
 }
 
 #[tokio::test]
-async fn a_member_that_rejects_every_token_is_not_asked_for_ever() {
-    let member = Member::start();
+async fn token_refreshes_are_bounded_if_a_member_rejects_every_token() {
+    let member = MockMember::start();
     for _ in 0..8 {
-        member.will(Answer::Accept);
-        member.will(Answer::Refuse(Status::unauthenticated(INVALID)));
+        member.push_reply(ScriptedReply::Accept);
+        member.push_reply(ScriptedReply::Reject(Status::unauthenticated(INVALID_TOKEN)));
     }
     let error = client_with(&member, user()).get(Get::new("a")).await.unwrap_err();
     assert_eq!(error.reason(), Reason::InvalidAuthToken);
@@ -76,29 +78,32 @@ async fn a_member_that_rejects_every_token_is_not_asked_for_ever() {
 }
 
 #[tokio::test]
-async fn a_given_token_is_sent_as_it_is() {
-    let member = Member::start();
+async fn a_fixed_token_is_sent_unchanged_and_never_refreshed() {
+    let member = MockMember::start();
     let client = client_with(&member, Credentials::Token("a.b.c".to_owned()));
     client.log_in().await.unwrap();
     client.get(Get::new("a")).await.unwrap();
-    member.will(Answer::Refuse(Status::unauthenticated(INVALID)));
+    member.push_reply(ScriptedReply::Reject(Status::unauthenticated(INVALID_TOKEN)));
     let error = client.get(Get::new("a")).await.unwrap_err();
     assert_eq!(error.reason(), Reason::InvalidAuthToken);
-    assert_eq!(calls(&member), [with("range", "a.b.c"), with("range", "a.b.c")]);
+    assert_eq!(
+        calls(&member),
+        [call_with_token("range", "a.b.c"), call_with_token("range", "a.b.c")]
+    );
 }
 
 #[tokio::test]
-async fn a_token_that_no_request_can_contain_is_refused_at_once() {
+async fn a_malformed_token_is_rejected_when_the_client_is_created() {
     let credentials = Some(Credentials::Token("a\nb".to_owned()));
     let error = Client::new(Options { credentials, ..Options::new(["a:1"]) }).unwrap_err();
     assert!(matches!(error, Error::Credentials { .. }), "{error:?}");
 }
 
 #[tokio::test]
-async fn without_authentication_there_is_no_token() {
-    let member = Member::start();
-    let off = Status::failed_precondition("etcdserver: authentication is not enabled");
-    member.will(Answer::Refuse(off));
+async fn no_token_is_sent_if_authentication_is_disabled() {
+    let member = MockMember::start();
+    let auth_disabled = Status::failed_precondition("etcdserver: authentication is not enabled");
+    member.push_reply(ScriptedReply::Reject(auth_disabled));
     let client = client_with(&member, user());
     client.get(Get::new("a")).await.unwrap();
     client.get(Get::new("a")).await.unwrap();
@@ -107,9 +112,9 @@ async fn without_authentication_there_is_no_token() {
 
 #[tokio::test]
 async fn a_wrong_password_is_reported() {
-    let member = Member::start();
+    let member = MockMember::start();
     let wrong = "etcdserver: authentication failed, invalid user ID or password";
-    member.will(Answer::Refuse(Status::invalid_argument(wrong)));
+    member.push_reply(ScriptedReply::Reject(Status::invalid_argument(wrong)));
     let error = client_with(&member, user()).put(Put::new("a", "1")).await.unwrap_err();
     assert_eq!((error.reason(), error.to_string()), (Reason::AuthFailed, wrong.to_owned()));
     assert_eq!(member.methods(), ["authenticate"]);
@@ -117,25 +122,25 @@ async fn a_wrong_password_is_reported() {
 
 /// The member recognizes the user of this client by a certificate.
 #[tokio::test]
-async fn a_client_without_credentials_tries_again_if_users_have_changed() {
+async fn a_client_without_credentials_retries_after_an_auth_revision_change() {
     let ([member], client) = cluster();
-    member.will(Answer::Refuse(Status::invalid_argument(OLD)));
+    member.push_reply(ScriptedReply::Reject(Status::invalid_argument(OLD_AUTH_REVISION)));
     client.put(Put::new("a", "1")).await.unwrap();
     assert_eq!(calls(&member), [("put", None), ("put", None)]);
 }
 
 #[tokio::test]
-async fn streams_that_are_opened_again_have_a_new_token() {
-    let mut member = Member::start();
+async fn reopened_streams_use_a_new_token() {
+    let mut member = MockMember::start();
     let client = client_with(&member, user());
     let (watcher, ()) = tokio::join!(client.watch(Watch::new("a")), async {
-        let mut peer = member.watch_stream().await;
-        assert_eq!(peer.token.as_deref(), Some("token-1"));
-        peer.begin(0, 10).await;
-        peer.fail(Status::unavailable("etcdserver: server stopped"));
-        let mut peer = member.watch_stream().await;
-        assert_eq!(peer.token.as_deref(), Some("token-2"));
-        peer.begin(0, 10).await;
+        let mut stream = member.watch_stream().await;
+        assert_eq!(stream.token.as_deref(), Some("token-1"));
+        stream.accept_create(0, 10).await;
+        stream.fail(Status::unavailable("etcdserver: server stopped"));
+        let mut stream = member.watch_stream().await;
+        assert_eq!(stream.token.as_deref(), Some("token-2"));
+        stream.accept_create(0, 10).await;
     });
     drop(watcher.unwrap());
 
@@ -143,13 +148,13 @@ async fn streams_that_are_opened_again_have_a_new_token() {
         member.keep_alive_stream().await.renew(2 * TTL).await;
     });
     let mut keeper = keeper.unwrap();
-    skip(2 * RENEWAL).await;
-    let peer = member.keep_alive_stream().await;
-    assert_eq!(peer.token.as_deref(), Some("token-2"));
-    peer.fail(Status::unauthenticated(INVALID));
-    let peer = member.keep_alive_stream().await;
-    assert_eq!(peer.token.as_deref(), Some("token-3"));
-    peer.answer(LeaseKeepAliveResponse { header: None, id: 7, ttl: TTL });
+    advance_clock(2 * RENEW_INTERVAL).await;
+    let stream = member.keep_alive_stream().await;
+    assert_eq!(stream.token.as_deref(), Some("token-2"));
+    stream.fail(Status::unauthenticated(INVALID_TOKEN));
+    let stream = member.keep_alive_stream().await;
+    assert_eq!(stream.token.as_deref(), Some("token-3"));
+    stream.respond(LeaseKeepAliveResponse { header: None, id: 7, ttl: TTL });
     assert_eq!(soon(keeper.renewed()).await.unwrap().ttl, TTL);
 }
 
@@ -157,7 +162,7 @@ async fn streams_that_are_opened_again_have_a_new_token() {
 /// response.
 #[tokio::test]
 async fn a_watch_whose_token_is_rejected_moves_to_a_new_stream() {
-    let mut member = Member::start();
+    let mut member = MockMember::start();
     let client = client_with(&member, user());
     let rejected = |why: &str| WatchResponse {
         created: true,
@@ -166,24 +171,24 @@ async fn a_watch_whose_token_is_rejected_moves_to_a_new_stream() {
         ..response(-1, 10)
     };
     let (watcher, ()) = tokio::join!(client.watch(Watch::new("a")), async {
-        let mut peer = member.watch_stream().await;
-        peer.union().await;
-        peer.answer(rejected(INVALID));
-        let mut peer = member.watch_stream().await;
-        assert_eq!(peer.token.as_deref(), Some("token-2"));
-        peer.begin(0, 10).await;
+        let mut stream = member.watch_stream().await;
+        stream.next_request().await;
+        stream.respond(rejected(INVALID_TOKEN));
+        let mut stream = member.watch_stream().await;
+        assert_eq!(stream.token.as_deref(), Some("token-2"));
+        stream.accept_create(0, 10).await;
     });
     watcher.unwrap();
     let (watcher, ()) = tokio::join!(client.watch(Watch::new("a")), async {
-        let mut peer = member.watch_stream().await;
-        peer.union().await;
-        peer.answer(rejected("etcdserver: permission denied"));
+        let mut stream = member.watch_stream().await;
+        stream.next_request().await;
+        stream.respond(rejected("etcdserver: permission denied"));
     });
     assert_eq!(watcher.unwrap_err().reason(), Reason::PermissionDenied);
 }
 
 #[tokio::test]
-async fn every_call_of_the_service_reaches_its_method() {
+async fn every_auth_method_calls_the_matching_rpc() {
     let ([member], client) = cluster();
     client.auth_enable().await.unwrap();
     client.auth_disable().await.unwrap();
@@ -226,12 +231,16 @@ async fn every_call_of_the_service_reaches_its_method() {
 
 #[tokio::test]
 async fn debug_output_contains_no_secret() {
-    let member = Member::start();
+    let member = MockMember::start();
     let client = client_with(&member, user());
     client.log_in().await.unwrap();
-    let shown = format!("{:?} {client:?}", user());
-    assert!(shown.contains("User { name: \"u\", .. }"), "{shown}");
+    let debug_output = format!("{:?} {client:?}", user());
+    assert!(debug_output.contains("User { name: \"u\", .. }"), "{debug_output}");
     let token = Credentials::Token("secret".to_owned());
-    let shown = format!("{shown} {token:?} {:?}", client_with(&member, token.clone()));
-    assert!(!shown.contains("secret") && !shown.contains("token-1"), "{shown}");
+    let debug_output =
+        format!("{debug_output} {token:?} {:?}", client_with(&member, token.clone()));
+    assert!(
+        !debug_output.contains("secret") && !debug_output.contains("token-1"),
+        "{debug_output}"
+    );
 }

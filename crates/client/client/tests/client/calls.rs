@@ -5,16 +5,16 @@ use std::time::Duration;
 use client::{Code, Error, Get, Put, Reason};
 use tonic::Status;
 
-use crate::member::{Answer, Member, cluster, skip, soon};
+use crate::member::{MockMember, ScriptedReply, advance_clock, cluster, soon};
 
 const LEARNER: &str = "etcdserver: rpc not supported for learner";
 
-fn no_leader() -> Answer {
-    Answer::Refuse(Status::unavailable("etcdserver: no leader"))
+fn no_leader() -> ScriptedReply {
+    ScriptedReply::Reject(Status::unavailable("etcdserver: no leader"))
 }
 
 #[tokio::test]
-async fn members_are_asked_in_turn() {
+async fn calls_are_distributed_round_robin() {
     let (members, client) = cluster::<3>();
     for _ in 0..6 {
         client.put(Put::new("a", "1")).await.unwrap();
@@ -25,9 +25,9 @@ async fn members_are_asked_in_turn() {
 }
 
 #[tokio::test]
-async fn a_member_that_is_away_is_passed_over() {
-    let ([mut away, other], client) = cluster();
-    away.vanish();
+async fn a_stopped_member_is_skipped() {
+    let ([mut stopped, other], client) = cluster();
+    stopped.shut_down();
     for _ in 0..4 {
         client.put(Put::new("a", "1")).await.unwrap();
         client.get(Get::new("a")).await.unwrap();
@@ -36,90 +36,90 @@ async fn a_member_that_is_away_is_passed_over() {
 }
 
 #[tokio::test]
-async fn a_member_that_comes_back_is_connected_to_again() {
+async fn the_client_reconnects_to_a_restarted_member() {
     let ([mut member], client) = cluster();
     client.put(Put::new("a", "1")).await.unwrap();
-    member.vanish();
+    member.shut_down();
     let address = member.address;
-    let meanwhile = tokio::spawn({
+    let pending_read = tokio::spawn({
         let client = client.clone();
         async move { client.get(Get::new("a")).await }
     });
     tokio::task::yield_now().await;
-    let again = Member::start_at(address);
-    soon(meanwhile).await.unwrap().unwrap();
-    assert_eq!(again.methods(), ["range"]);
+    let restarted = MockMember::start_at(address);
+    soon(pending_read).await.unwrap().unwrap();
+    assert_eq!(restarted.methods(), ["range"]);
 }
 
 #[tokio::test]
 async fn a_call_without_a_timeout_can_limit_its_retries() {
     let ([mut member], client) = cluster();
-    member.vanish();
+    member.shut_down();
     let client = client.with_timeout(None).retrying_for(Duration::from_millis(50));
     let error = soon(client.get(Get::new("a"))).await.unwrap_err();
     assert!(matches!(error, Error::Deadline { .. }), "{error:?}");
 }
 
 #[tokio::test]
-async fn a_write_that_may_have_been_done_is_not_repeated() {
-    let answers = [
-        Answer::Vanish,
-        Answer::Refuse(Status::unavailable("etcdserver: request timed out")),
-        Answer::Refuse(Status::unavailable("etcdserver: server stopped")),
-        Answer::Refuse(Status::unknown("etcdserver: too many requests")),
+async fn a_write_that_may_have_been_executed_is_not_retried() {
+    let replies = [
+        ScriptedReply::Abort,
+        ScriptedReply::Reject(Status::unavailable("etcdserver: request timed out")),
+        ScriptedReply::Reject(Status::unavailable("etcdserver: server stopped")),
+        ScriptedReply::Reject(Status::unknown("etcdserver: too many requests")),
     ];
-    for answer in answers {
+    for reply in replies {
         let (members, client) = cluster::<2>();
-        members[0].will(answer);
+        members[0].push_reply(reply);
         let error = client.put(Put::new("a", "1")).await.unwrap_err();
-        let said = matches!(error, Error::Refused { .. } | Error::Transport { .. });
-        assert!(said, "{error:?}");
+        let is_expected = matches!(error, Error::Refused { .. } | Error::Transport { .. });
+        assert!(is_expected, "{error:?}");
         assert_eq!((members[0].methods().len(), members[1].methods().len()), (1, 0), "{error:?}");
     }
 }
 
 #[tokio::test]
-async fn a_write_that_was_not_looked_at_goes_to_another_member() {
+async fn a_write_rejected_before_processing_is_retried_at_another_member() {
     let (members, client) = cluster::<2>();
-    members[0].will(no_leader());
+    members[0].push_reply(no_leader());
     client.put(Put::new("a", "1")).await.unwrap();
     assert_eq!((members[0].methods().len(), members[1].methods().len()), (1, 1));
 }
 
 #[tokio::test]
-async fn learners_are_used_only_without_voters() {
-    let learner = || Answer::Refuse(Status::failed_precondition(LEARNER));
+async fn a_write_skips_learners_and_fails_if_all_members_are_learners() {
+    let learner = || ScriptedReply::Reject(Status::failed_precondition(LEARNER));
     let (members, client) = cluster::<2>();
-    members[0].will(learner());
+    members[0].push_reply(learner());
     client.put(Put::new("a", "1")).await.unwrap();
-    members[0].will(learner());
-    members[1].will(learner());
+    members[0].push_reply(learner());
+    members[1].push_reply(learner());
     let error = client.put(Put::new("a", "1")).await.unwrap_err();
     assert_eq!(error.to_string(), LEARNER);
 }
 
 #[tokio::test]
-async fn a_read_is_repeated_after_any_failure() {
-    let answers = [
-        Answer::Vanish,
-        Answer::Refuse(Status::unavailable("etcdserver: leader changed")),
-        Answer::Refuse(Status::unavailable("etcdserver: request timed out")),
+async fn a_read_is_retried_after_any_transient_failure() {
+    let replies = [
+        ScriptedReply::Abort,
+        ScriptedReply::Reject(Status::unavailable("etcdserver: leader changed")),
+        ScriptedReply::Reject(Status::unavailable("etcdserver: request timed out")),
         no_leader(),
     ];
     let (members, client) = cluster::<2>();
-    for answer in answers {
-        members[0].will(answer);
+    for reply in replies {
+        members[0].push_reply(reply);
     }
-    members[1].will(no_leader());
+    members[1].push_reply(no_leader());
     for _ in 0..4 {
         client.get(Get::new("a")).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_refusal_is_final() {
+async fn a_non_transient_rejection_is_not_retried() {
     let (members, client) = cluster::<2>();
-    members[0].will(Answer::Refuse(Status::out_of_range(
+    members[0].push_reply(ScriptedReply::Reject(Status::out_of_range(
         "etcdserver: mvcc: required revision has been compacted",
     )));
     let error = client.get(Get::new("a").revision(1)).await.unwrap_err();
@@ -141,30 +141,30 @@ async fn after_a_timeout_the_next_call_goes_to_another_member() {
 /// The number of calls that two members receive, if the first of three calls times out.
 async fn calls_after_a_timeout() -> [usize; 2] {
     let (members, client) = cluster::<2>();
-    members[0].will(Answer::Silence);
+    members[0].push_reply(ScriptedReply::Hang);
     let limit = Duration::from_secs(3600);
     let limited = client.with_timeout(Some(limit));
-    let calling = tokio::spawn(async move { limited.get(Get::new("a")).await });
+    let call = tokio::spawn(async move { limited.get(Get::new("a")).await });
     soon(async {
         while members[0].calls().is_empty() {
             tokio::task::yield_now().await;
         }
     })
     .await;
-    skip(limit).await;
-    let answer = soon(calling).await.expect("it does not panic");
-    assert_eq!(answer.expect_err("it times out"), Error::Deadline { last: None });
+    advance_clock(limit).await;
+    let reply = soon(call).await.expect("it does not panic");
+    assert_eq!(reply.expect_err("it times out"), Error::Deadline { last: None });
     for _ in 0..2 {
         client.get(Get::new("a")).await.expect("it is answered");
     }
-    assert!(members[0].calls()[0].with_timeout, "the request lacks the timeout");
+    assert!(members[0].calls()[0].has_timeout, "the request lacks the timeout");
     members.map(|member| member.calls().len())
 }
 
 #[tokio::test]
-async fn a_timeout_without_members_names_the_reason() {
+async fn a_timeout_includes_the_last_connect_error() {
     let ([mut member], client) = cluster();
-    member.vanish();
+    member.shut_down();
     let client = client.with_timeout(Some(Duration::from_millis(200)));
     let mut error = Error::Deadline { last: None };
     soon(async {
@@ -180,7 +180,7 @@ async fn a_timeout_without_members_names_the_reason() {
 }
 
 #[tokio::test]
-async fn a_leader_is_required_if_it_is_asked_for() {
+async fn requiring_leader_sets_the_hasleader_header() {
     let ([member], client) = cluster();
     client.get(Get::new("a")).await.unwrap();
     client.requiring_leader().get(Get::new("a")).await.unwrap();
@@ -189,14 +189,11 @@ async fn a_leader_is_required_if_it_is_asked_for() {
 }
 
 #[tokio::test]
-async fn the_chunks_of_a_stream_are_one_answer() {
+async fn range_stream_chunks_are_merged_into_one_response() {
     let ([member], client) = cluster();
-    member.will(no_leader());
+    member.push_reply(no_leader());
     let stream = client.get_stream(Get::new("a")).await.unwrap();
-    let answer = stream.collect().await.unwrap();
-    let keys: Vec<&[u8]> = answer.kvs.iter().map(|kv| &kv.key[..]).collect();
-    assert_eq!(
-        (keys, answer.count, answer.header.unwrap().revision),
-        (vec![&b"a"[..], b"b"], 2, 7)
-    );
+    let reply = stream.collect().await.unwrap();
+    let keys: Vec<&[u8]> = reply.kvs.iter().map(|kv| &kv.key[..]).collect();
+    assert_eq!((keys, reply.count, reply.header.unwrap().revision), (vec![&b"a"[..], b"b"], 2, 7));
 }

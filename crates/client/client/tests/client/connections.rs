@@ -13,40 +13,40 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
 use tokio::task::JoinSet;
 
-use crate::member::{Member, RENEWAL, TTL, options, skip, soon};
+use crate::member::{MockMember, RENEW_INTERVAL, TTL, advance_clock, options, soon};
 
 #[tokio::test]
 async fn a_member_is_reached_at_a_unix_socket() {
-    let member = Member::start();
+    let member = MockMember::start();
     let directory = tempfile::tempdir().expect("there is room for a folder");
     let path = directory.path().join("localhost:2379");
     let listener = UnixListener::bind(&path).expect("the path is free");
     let address = member.address;
-    let relaying = tokio::spawn(async move {
-        let (mut near, _) = listener.accept().await.expect("the client connects");
-        let mut far = TcpStream::connect(address).await.expect("the member listens");
+    let relay = tokio::spawn(async move {
+        let (mut client_side, _) = listener.accept().await.expect("the client connects");
+        let mut member_side = TcpStream::connect(address).await.expect("the member listens");
         // The outcome does not matter: either side may close the connection first.
-        drop(copy_bidirectional(&mut near, &mut far).await);
+        drop(copy_bidirectional(&mut client_side, &mut member_side).await);
     });
     let client = Client::new(options([format!("unix://{}", path.display())]));
     let client = client.expect("it is an endpoint");
     client.put(Put::new("a", "1")).await.expect("the member answers");
     assert_eq!(member.methods(), ["put"]);
     drop(client);
-    soon(relaying).await.expect("it does not panic");
+    soon(relay).await.expect("it does not panic");
 }
 
 /// The kernel drops what arrives at a listener whose queue is full.
 #[tokio::test]
-async fn a_write_goes_to_another_member_if_the_first_does_not_answer() {
+async fn a_write_fails_over_if_connecting_to_the_first_member_hangs() {
     let socket = TcpSocket::new_v4().expect("a socket can be made");
     socket.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a port is free");
     let listener = socket.listen(0).expect("a bound socket can listen");
-    let silent = listener.local_addr().expect("it is bound");
-    let _waiting = TcpStream::connect(silent).await.expect("the queue has one place");
-    let member = Member::start();
+    let blackhole = listener.local_addr().expect("it is bound");
+    let _backlog_filler = TcpStream::connect(blackhole).await.expect("the queue has one place");
+    let member = MockMember::start();
     for scheme in ["http", "https"] {
-        let endpoints = [format!("{scheme}://{silent}"), member.address.to_string()];
+        let endpoints = [format!("{scheme}://{blackhole}"), member.address.to_string()];
         let connect_timeout = Duration::from_secs(1);
         let client = Client::new(Options { connect_timeout, ..options(endpoints) });
         let client = client.expect("these are endpoints");
@@ -57,10 +57,10 @@ async fn a_write_goes_to_another_member_if_the_first_does_not_answer() {
 
 /// The kernel accepts connections for a frozen process, and no preface follows.
 #[tokio::test]
-async fn a_frozen_member_is_left_before_connecting_times_out() {
+async fn calls_fail_over_from_a_frozen_member_before_the_connect_timeout() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
     let frozen = listener.local_addr().expect("it is bound");
-    let mut member = Member::start();
+    let mut member = MockMember::start();
     let client = || {
         let endpoints = [frozen, member.address].map(|address| address.to_string());
         let connect_timeout = Duration::from_secs(86_400);
@@ -72,84 +72,90 @@ async fn a_frozen_member_is_left_before_connecting_times_out() {
 
     let (request, caller) = (LeaseKeepAliveRequest { id: 7 }, Caller::default());
     let requests = Box::pin(stream::iter([Ok(request)]));
-    let _answers = remote.lease.lease_keep_alive(&caller, requests).await.expect("it is opened");
+    let _responses = remote.lease.lease_keep_alive(&caller, requests).await.expect("it is opened");
     assert_eq!(member.keep_alive_stream().await.request().await.id, 7);
 }
 
 /// A server that rejects a certificate closes the connection in the same way.
 #[tokio::test]
-async fn a_write_is_sent_only_after_the_server_has_answered_the_preface() {
-    let (client, listener) = connecting().await;
-    let calling = tokio::spawn(put(client));
-    for answer in [&b""[..], b"HTTP/1.1 400 Bad Request\r\n\r\n"] {
+async fn a_write_is_sent_only_after_the_server_acknowledges_the_preface() {
+    let (client, listener) = client_and_listener().await;
+    let call = tokio::spawn(put(client));
+    for reply in [&b""[..], b"HTTP/1.1 400 Bad Request\r\n\r\n"] {
         let (mut stream, _) = soon(listener.accept()).await.expect("the client connects");
         stream.read_exact(&mut [0; 24]).await.expect("the client sends the preface");
-        stream.write_all(answer).await.expect("the client waits");
+        stream.write_all(reply).await.expect("the client waits");
     }
-    let mut server = Server::accept(&listener).await;
-    server.answer_next().await;
-    calling.await.expect("the third connection is used");
+    let mut server = RawHttp2Server::accept(&listener).await;
+    server.respond_to_next().await;
+    call.await.expect("the third connection is used");
 }
 
 /// Calls that are cancelled together. `h2` remembers 50 of them for a second.
-const CANCELLED: usize = 100;
+const CANCELED_PER_ROUND: usize = 100;
 
 /// Enough rounds that `h2` has forgotten more than 1,024 calls.
 const ROUNDS: usize = 22;
 
 #[tokio::test]
-async fn answers_to_cancelled_calls_do_not_end_the_connection() {
-    let (client, listener) = connecting().await;
+async fn responses_to_canceled_calls_do_not_close_the_connection() {
+    let (client, listener) = client_and_listener().await;
     let mut calls = JoinSet::new();
     calls.spawn(put(client.clone()));
-    let mut server = Server::accept(&listener).await;
+    let mut server = RawHttp2Server::accept(&listener).await;
     for _ in 0..ROUNDS {
         // The answer to this call shows that the former round's answers were received.
-        server.answer_next().await;
+        server.respond_to_next().await;
         calls.join_next().await.expect("there is a call").expect("it does not panic");
         let mut open = BTreeSet::new();
-        (0..CANCELLED).for_each(|_| drop(calls.spawn(put(client.clone()))));
-        while open.len() < CANCELLED {
-            open.insert(server.next(HEADERS).await);
+        (0..CANCELED_PER_ROUND).for_each(|_| drop(calls.spawn(put(client.clone()))));
+        while open.len() < CANCELED_PER_ROUND {
+            open.insert(server.next_frame(HEADERS).await);
         }
         let streams = open.clone();
         calls.shutdown().await;
         while !open.is_empty() {
-            open.remove(&server.next(RST_STREAM).await);
+            open.remove(&server.next_frame(RST_STREAM).await);
         }
         for stream in streams {
-            server.answer(stream).await;
+            server.respond(stream).await;
         }
         calls.spawn(put(client.clone()));
     }
-    server.answer_next().await;
+    server.respond_to_next().await;
     calls.join_next().await.expect("there is a call").expect("it does not panic");
 }
 
 /// A keeper reads one renewal in each third of the lease's TTL, so most answers stay unread.
 #[tokio::test]
-async fn many_small_answers_that_wait_to_be_read_do_not_end_the_connection() {
-    let (client, listener) = connecting().await;
+async fn many_small_unread_responses_do_not_close_the_connection() {
+    let (client, listener) = client_and_listener().await;
     let renewal = LeaseKeepAliveResponse { id: 7, ttl: TTL, ..LeaseKeepAliveResponse::default() };
     let renewal = renewal.encode_to_vec();
-    let keeping = tokio::spawn({
+    let keeper_task = tokio::spawn({
         let client = client.clone();
         async move { client.keep_alive(7).await }
     });
-    let mut server = Server::accept(&listener).await;
-    let stream = server.next(HEADERS).await;
-    server.write([begin(stream), message(stream, &renewal), end(stream)].concat()).await;
-    let _keeper = soon(keeping).await.expect("it does not panic").expect("it is renewed");
-    skip(RENEWAL).await;
-    let stream = server.next(HEADERS).await;
-    server.write([begin(stream), message(stream, &renewal).repeat(20_000)].concat()).await;
-    let calling = tokio::spawn(put(client));
-    server.answer_next().await;
-    calling.await.expect("it is answered over the same connection");
+    let mut server = RawHttp2Server::accept(&listener).await;
+    let stream = server.next_frame(HEADERS).await;
+    server
+        .write(
+            [headers_frame(stream), data_frame(stream, &renewal), trailers_frame(stream)].concat(),
+        )
+        .await;
+    let _keeper = soon(keeper_task).await.expect("it does not panic").expect("it is renewed");
+    advance_clock(RENEW_INTERVAL).await;
+    let stream = server.next_frame(HEADERS).await;
+    server
+        .write([headers_frame(stream), data_frame(stream, &renewal).repeat(20_000)].concat())
+        .await;
+    let call = tokio::spawn(put(client));
+    server.respond_to_next().await;
+    call.await.expect("it is answered over the same connection");
 }
 
 /// A client, and the listener that it connects to.
-async fn connecting() -> (Client, TcpListener) {
+async fn client_and_listener() -> (Client, TcpListener) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
     let address = listener.local_addr().expect("it is bound");
     (Client::new(options([address.to_string()])).expect("it is an endpoint"), listener)
@@ -171,9 +177,9 @@ const END_HEADERS: u8 = 4;
 /// The server's side of one HTTP/2 connection, frame by frame. It answers cancelled calls, like a
 /// distant server that has not received the cancellation yet. It sends each message in a frame of
 /// its own, as servers in Go do.
-struct Server(TcpStream);
+struct RawHttp2Server(TcpStream);
 
-impl Server {
+impl RawHttp2Server {
     async fn accept(listener: &TcpListener) -> Self {
         let (mut stream, _) = soon(listener.accept()).await.expect("the client connects");
         let mut preface = [0; 24];
@@ -185,29 +191,32 @@ impl Server {
 
     /// Reads frames until one of this kind arrives, and returns its stream ID. Acknowledges
     /// SETTINGS frames on the way.
-    async fn next(&mut self, wanted: u8) -> u32 {
+    async fn next_frame(&mut self, frame_type: u8) -> u32 {
         loop {
-            let mut head = [0; 9];
-            soon(self.0.read_exact(&mut head)).await.expect("the connection lasts");
-            let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
+            let mut header = [0; 9];
+            soon(self.0.read_exact(&mut header)).await.expect("the connection lasts");
+            let length = u32::from_be_bytes([0, header[0], header[1], header[2]]);
             let mut payload = vec![0; length as usize];
             self.0.read_exact(&mut payload).await.expect("the connection lasts");
-            if (head[3], head[4]) == (SETTINGS, 0) {
+            if (header[3], header[4]) == (SETTINGS, 0) {
                 self.write(frame(SETTINGS, ACK, 0, b"")).await;
             }
-            if head[3] == wanted {
-                return u32::from_be_bytes([head[5], head[6], head[7], head[8]]);
+            if header[3] == frame_type {
+                return u32::from_be_bytes([header[5], header[6], header[7], header[8]]);
             }
         }
     }
 
-    async fn answer(&mut self, stream: u32) {
-        self.write([begin(stream), message(stream, b""), end(stream)].concat()).await;
+    async fn respond(&mut self, stream: u32) {
+        self.write(
+            [headers_frame(stream), data_frame(stream, b""), trailers_frame(stream)].concat(),
+        )
+        .await;
     }
 
-    async fn answer_next(&mut self) {
-        let stream = self.next(HEADERS).await;
-        self.answer(stream).await;
+    async fn respond_to_next(&mut self) {
+        let stream = self.next_frame(HEADERS).await;
+        self.respond(stream).await;
     }
 
     async fn write(&mut self, frames: Vec<u8>) {
@@ -216,18 +225,18 @@ impl Server {
 }
 
 /// The headers of an answer. `:status: 200` and `content-type` have numbers in HPACK's table.
-fn begin(stream: u32) -> Vec<u8> {
+fn headers_frame(stream: u32) -> Vec<u8> {
     let headers = [&[0x88, 0x0f, 0x10, 16][..], b"application/grpc"].concat();
     frame(HEADERS, END_HEADERS, stream, &headers)
 }
 
-fn message(stream: u32, message: &[u8]) -> Vec<u8> {
+fn data_frame(stream: u32, message: &[u8]) -> Vec<u8> {
     let length = u8::try_from(message.len()).expect("it is short");
     frame(DATA, 0, stream, &[&[0, 0, 0, 0, length][..], message].concat())
 }
 
 /// The trailers of an answer that succeeds.
-fn end(stream: u32) -> Vec<u8> {
+fn trailers_frame(stream: u32) -> Vec<u8> {
     let trailers = [&[0, 11][..], b"grpc-status", &[1], b"0"].concat();
     frame(HEADERS, END_HEADERS | END_STREAM, stream, &trailers)
 }

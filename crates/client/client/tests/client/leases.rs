@@ -3,10 +3,10 @@
 use client::{Client, Code, Error, Keeper, Lost, Reason};
 use tonic::Status;
 
-use crate::member::{Member, RENEWAL, TTL, cluster, skip, soon};
+use crate::member::{MockMember, RENEW_INTERVAL, TTL, advance_clock, cluster, soon};
 
 /// Starts a keeper, whose first renewal this member answers.
-async fn keep(client: Client, member: &mut Member) -> Keeper {
+async fn start_keeper(client: Client, member: &mut MockMember) -> Keeper {
     let (keeper, ()) = tokio::join!(client.keep_alive(7), async {
         member.keep_alive_stream().await.renew(TTL).await;
     });
@@ -14,7 +14,7 @@ async fn keep(client: Client, member: &mut Member) -> Keeper {
 }
 
 #[tokio::test]
-async fn a_lease_that_has_ended_is_not_found() {
+async fn renewing_an_expired_lease_returns_not_found() {
     let ([mut member], client) = cluster();
     let (renewal, ()) = tokio::join!(client.keep_alive_once(7), async {
         member.keep_alive_stream().await.renew(0).await;
@@ -28,9 +28,9 @@ async fn a_lease_that_has_ended_is_not_found() {
 async fn a_renewal_goes_to_another_member_when_the_first_fails() {
     let (mut members, client) = cluster::<2>();
     let (renewal, ()) = tokio::join!(client.keep_alive_once(7), async {
-        let mut peer = members[0].keep_alive_stream().await;
-        peer.request().await;
-        peer.fail(Status::unavailable("etcdserver: no leader"));
+        let mut stream = members[0].keep_alive_stream().await;
+        stream.request().await;
+        stream.fail(Status::unavailable("etcdserver: no leader"));
         members[1].keep_alive_stream().await.renew(30).await;
     });
     assert_eq!(renewal.unwrap().ttl, 30);
@@ -38,44 +38,44 @@ async fn a_renewal_goes_to_another_member_when_the_first_fails() {
 
 /// The keeper continues at another member when one shuts down, and reports the lease's end.
 #[tokio::test]
-async fn a_keeper_renews_over_members_until_the_lease_ends() {
+async fn a_keeper_fails_over_between_members_until_the_lease_ends() {
     let (mut members, client) = cluster::<2>();
-    let mut keeper = keep(client, &mut members[0]).await;
+    let mut keeper = start_keeper(client, &mut members[0]).await;
     assert_eq!(keeper.last().unwrap().ttl, TTL);
 
-    skip(RENEWAL).await;
-    let mut peer = members[1].keep_alive_stream().await;
-    peer.renew(2 * TTL).await;
+    advance_clock(RENEW_INTERVAL).await;
+    let mut stream = members[1].keep_alive_stream().await;
+    stream.renew(2 * TTL).await;
     assert_eq!(soon(keeper.renewed()).await.unwrap().ttl, 2 * TTL);
-    members[1].vanish();
-    skip(2 * RENEWAL).await;
-    let mut peer = members[0].keep_alive_stream().await;
+    members[1].shut_down();
+    advance_clock(2 * RENEW_INTERVAL).await;
+    let mut stream = members[0].keep_alive_stream().await;
     for _ in 0..2 {
-        peer.renew(TTL).await;
+        stream.renew(TTL).await;
         assert_eq!(soon(keeper.renewed()).await.unwrap().ttl, TTL);
-        skip(RENEWAL).await;
+        advance_clock(RENEW_INTERVAL).await;
     }
-    peer.renew(0).await;
+    stream.renew(0).await;
     assert_eq!(soon(keeper.lost()).await, Lost::Ended);
     assert_eq!(keeper.last(), Err(Lost::Ended));
     assert_eq!(soon(keeper.renewed()).await, Err(Lost::Ended));
 }
 
 #[tokio::test]
-async fn a_keeper_without_answers_reports_a_possible_expiry() {
+async fn a_keeper_without_responses_reports_a_possible_expiry() {
     let ([mut member], client) = cluster();
-    let keeper = keep(client, &mut member).await;
-    skip(RENEWAL).await;
+    let keeper = start_keeper(client, &mut member).await;
+    advance_clock(RENEW_INTERVAL).await;
     let _silent = member.keep_alive_stream().await;
-    skip(2 * RENEWAL).await;
+    advance_clock(2 * RENEW_INTERVAL).await;
     assert_eq!(soon(keeper.lost()).await, Lost::Unanswered);
 }
 
 #[tokio::test]
-async fn a_keeper_stops_at_a_refusal() {
+async fn a_keeper_stops_when_permission_is_denied() {
     let ([mut member], client) = cluster();
-    let keeper = keep(client, &mut member).await;
-    skip(RENEWAL).await;
+    let keeper = start_keeper(client, &mut member).await;
+    advance_clock(RENEW_INTERVAL).await;
     member
         .keep_alive_stream()
         .await
@@ -86,16 +86,16 @@ async fn a_keeper_stops_at_a_refusal() {
 }
 
 #[tokio::test]
-async fn a_dropped_keeper_renews_no_more() {
+async fn a_dropped_keeper_stops_renewing() {
     let ([mut member], client) = cluster();
-    let mut keeper = keep(client, &mut member).await;
-    skip(RENEWAL).await;
-    let mut peer = member.keep_alive_stream().await;
-    peer.renew(TTL).await;
+    let mut keeper = start_keeper(client, &mut member).await;
+    advance_clock(RENEW_INTERVAL).await;
+    let mut stream = member.keep_alive_stream().await;
+    stream.renew(TTL).await;
     soon(keeper.renewed()).await.unwrap();
     drop(keeper);
-    skip(RENEWAL).await;
+    advance_clock(RENEW_INTERVAL).await;
     // The client ends the stream normally or resets it.
-    let end = soon(peer.requests.message()).await;
+    let end = soon(stream.requests.message()).await;
     assert!(!matches!(end, Ok(Some(_))), "{end:?}");
 }

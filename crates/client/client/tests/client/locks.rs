@@ -8,13 +8,13 @@ use proto::etcdserverpb::{
 };
 use proto::mvccpb::KeyValue;
 
-use crate::member::{Answer, Member, RENEWAL, TTL, cluster, skip, soon};
+use crate::member::{MockMember, RENEW_INTERVAL, ScriptedReply, TTL, advance_clock, cluster, soon};
 
 /// Starts a member, a client, and a session with the lease 7.
-async fn start() -> (Member, Client, Session) {
+async fn start() -> (MockMember, Client, Session) {
     let ([mut member], client) = cluster();
     let grant = LeaseGrantResponse { id: 7, ttl: TTL, ..LeaseGrantResponse::default() };
-    member.will(Answer::Message(grant.encode_to_vec()));
+    member.push_reply(ScriptedReply::Message(grant.encode_to_vec()));
     let (session, ()) = tokio::join!(client.session(TTL), async {
         member.keep_alive_stream().await.renew(TTL).await;
     });
@@ -32,7 +32,7 @@ fn range(kvs: Vec<KeyValue>) -> RangeResponse {
 }
 
 /// The answer to a session that creates its key at this revision, while `first` is the oldest key.
-fn created(revision: i64, first: KeyValue) -> Answer {
+fn create_reply(revision: i64, first: KeyValue) -> ScriptedReply {
     let operation = |response| ResponseOp { response: Some(response) };
     let response = TxnResponse {
         header: Some(ResponseHeader { revision, ..ResponseHeader::default() }),
@@ -42,28 +42,28 @@ fn created(revision: i64, first: KeyValue) -> Answer {
             operation(Response::ResponseRange(range(vec![first]))),
         ],
     };
-    Answer::Message(response.encode_to_vec())
+    ScriptedReply::Message(response.encode_to_vec())
 }
 
-fn deleted() -> Answer {
+fn success_reply() -> ScriptedReply {
     let response = TxnResponse { succeeded: true, ..TxnResponse::default() };
-    Answer::Message(response.encode_to_vec())
+    ScriptedReply::Message(response.encode_to_vec())
 }
 
 #[tokio::test]
 async fn a_dropped_lock_is_released_before_the_session_takes_it_again() {
     let (member, _, session) = start().await;
-    member.will(created(5, key("a/7", 5)));
+    member.push_reply(create_reply(5, key("a/7", 5)));
     let lock = session.lock("a").await.unwrap();
     assert_eq!((&lock.key()[..], lock.revision()), (&b"a/7"[..], 5));
     assert!(session.try_lock("a").await.unwrap().is_none());
 
-    member.will(deleted());
-    member.will(created(8, key("a/7", 8)));
+    member.push_reply(success_reply());
+    member.push_reply(create_reply(8, key("a/7", 8)));
     drop(lock);
     let lock = soon(session.lock("a")).await.unwrap();
     assert_eq!(lock.revision(), 8);
-    member.will(deleted());
+    member.push_reply(success_reply());
     lock.release().await.unwrap();
     assert_eq!(member.methods(), ["lease_grant", "txn", "txn", "txn", "txn"]);
 }
@@ -71,15 +71,15 @@ async fn a_dropped_lock_is_released_before_the_session_takes_it_again() {
 #[tokio::test]
 async fn a_call_that_stops_waiting_leaves_the_queue() {
     let (mut member, _, session) = start().await;
-    member.will(created(5, key("a/3", 4)));
+    member.push_reply(create_reply(5, key("a/3", 4)));
     let keys = range(vec![key("a/7", 5), key("a/3", 4)]);
-    member.will(Answer::Message(keys.encode_to_vec()));
+    member.push_reply(ScriptedReply::Message(keys.encode_to_vec()));
     tokio::select! {
         lock = session.lock("a") => panic!("the lock is free: {lock:?}"),
         _watches = member.watch_stream() => {}
     }
-    member.will(deleted());
-    member.will(created(8, key("a/7", 8)));
+    member.push_reply(success_reply());
+    member.push_reply(create_reply(8, key("a/7", 8)));
     assert_eq!(soon(session.lock("a")).await.unwrap().revision(), 8);
     assert_eq!(member.methods()[..5], ["lease_grant", "txn", "range", "txn", "txn"]);
 }
@@ -87,8 +87,8 @@ async fn a_call_that_stops_waiting_leaves_the_queue() {
 #[tokio::test]
 async fn a_lock_that_another_session_holds_is_not_taken() {
     let (member, _, session) = start().await;
-    member.will(created(5, key("a/3", 4)));
-    member.will(deleted());
+    member.push_reply(create_reply(5, key("a/3", 4)));
+    member.push_reply(success_reply());
     assert!(session.try_lock("a").await.unwrap().is_none());
     assert_eq!(member.methods(), ["lease_grant", "txn", "txn"]);
 }
@@ -96,7 +96,7 @@ async fn a_lock_that_another_session_holds_is_not_taken() {
 #[tokio::test]
 async fn a_lost_lock_is_reported() {
     let (member, _, session) = start().await;
-    member.will(created(5, key("a/7", 5)));
+    member.push_reply(create_reply(5, key("a/7", 5)));
     let lock = session.lock("a").await.unwrap();
     // The comparison of the transaction does not hold.
     let error = lock.release().await.unwrap_err();
@@ -108,16 +108,16 @@ async fn a_lost_lock_is_reported() {
 async fn a_leader_proclaims_and_resigns() {
     let (member, client, session) = start().await;
     assert_eq!(client.leader("e").await.unwrap(), None);
-    member.will(created(5, key("e/7", 5)));
+    member.push_reply(create_reply(5, key("e/7", 5)));
     let leadership = session.campaign("e", "here").await.unwrap();
     assert_eq!(leadership.key(), "e/7");
-    member.will(deleted());
+    member.push_reply(success_reply());
     leadership.proclaim("there").await.unwrap();
     let error = leadership.proclaim("lost").await.unwrap_err();
     assert_eq!(error.to_string(), "election: not leader");
     leadership.resign().await.unwrap();
 
-    member.will(Answer::Message(range(vec![key("e/3", 4)]).encode_to_vec()));
+    member.push_reply(ScriptedReply::Message(range(vec![key("e/3", 4)]).encode_to_vec()));
     let leader = client.observe("e").next().await.unwrap();
     assert_eq!(leader.kv, Some(key("e/3", 4)));
 }
@@ -129,8 +129,8 @@ async fn a_session_ends_when_it_is_closed() {
     let other = session.clone();
     session.close().await.unwrap();
     assert_eq!(member.methods(), ["lease_grant", "lease_revoke"]);
-    skip(RENEWAL).await;
-    let mut peer = member.keep_alive_stream().await;
-    peer.renew(0).await;
+    advance_clock(RENEW_INTERVAL).await;
+    let mut stream = member.keep_alive_stream().await;
+    stream.renew(0).await;
     assert_eq!(soon(other.lost()).await, Lost::Ended);
 }

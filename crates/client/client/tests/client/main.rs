@@ -6,9 +6,9 @@
 mod auth;
 mod calls;
 mod connections;
+mod in_process;
 mod leases;
 mod locks;
 mod member;
-mod over;
 mod remote;
 mod watches;

@@ -39,58 +39,58 @@ use tonic::{Request, Response, Status, Streaming};
 pub(crate) use harness::soon;
 
 /// A server on a runtime of its own, so that it can shut down with all its connections at once.
-pub(crate) struct Member {
+pub(crate) struct MockMember {
     pub(crate) address: SocketAddr,
     script: Arc<Script>,
     runtime: Option<Runtime>,
     /// The watch streams that clients open.
-    pub(crate) watches: mpsc::UnboundedReceiver<Watches>,
+    pub(crate) watches: mpsc::UnboundedReceiver<MockWatchStream>,
     /// The keep-alive streams that clients open.
-    pub(crate) keep_alives: mpsc::UnboundedReceiver<KeepAlives>,
+    pub(crate) keep_alives: mpsc::UnboundedReceiver<MockKeepAliveStream>,
 }
 
 /// The answers to the next calls, and the calls so far.
 #[derive(Default)]
 pub(crate) struct Script {
-    answers: Mutex<VecDeque<Answer>>,
-    calls: Mutex<Vec<Call>>,
+    replies: Mutex<VecDeque<ScriptedReply>>,
+    calls: Mutex<Vec<RecordedCall>>,
 }
 
 /// How the member answers a call.
-pub(crate) enum Answer {
+pub(crate) enum ScriptedReply {
     /// It accepts the call, as it does without a script.
     Accept,
     /// It answers with this message, which is encoded.
     Message(Vec<u8>),
     /// It rejects the call.
-    Refuse(Status),
+    Reject(Status),
     /// It never answers.
-    Silence,
+    Hang,
     /// It closes the connection while it works on the call.
-    Vanish,
+    Abort,
 }
 
 /// A call that the member received.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Call {
+pub(crate) struct RecordedCall {
     pub(crate) method: &'static str,
     pub(crate) leader_required: bool,
-    pub(crate) with_timeout: bool,
+    pub(crate) has_timeout: bool,
     pub(crate) token: Option<String>,
 }
 
 /// The member's side of a stream.
-pub(crate) struct Peer<Q, A> {
+pub(crate) struct MockStream<Q, A> {
     pub(crate) requests: Streaming<Q>,
-    pub(crate) answers: mpsc::UnboundedSender<Result<A, Status>>,
+    pub(crate) responses: mpsc::UnboundedSender<Result<A, Status>>,
     pub(crate) leader_required: bool,
     pub(crate) token: Option<String>,
 }
 
-pub(crate) type Watches = Peer<WatchRequest, WatchResponse>;
-pub(crate) type KeepAlives = Peer<LeaseKeepAliveRequest, LeaseKeepAliveResponse>;
+pub(crate) type MockWatchStream = MockStream<WatchRequest, WatchResponse>;
+pub(crate) type MockKeepAliveStream = MockStream<LeaseKeepAliveRequest, LeaseKeepAliveResponse>;
 
-impl Member {
+impl MockMember {
     pub(crate) fn start() -> Self {
         Self::start_at(harness::free_address().parse().expect("it is an address"))
     }
@@ -105,7 +105,7 @@ impl Member {
         let script = Arc::new(Script::default());
         let (watch_sender, watches) = mpsc::unbounded_channel();
         let (keep_alive_sender, keep_alives) = mpsc::unbounded_channel();
-        let service = Arc::new(Service {
+        let service = Arc::new(MockService {
             script: Arc::clone(&script),
             watches: watch_sender,
             keep_alives: keep_alive_sender,
@@ -129,11 +129,11 @@ impl Member {
     }
 
     /// Sets the answer to the next call that has none yet. Calls without a set answer succeed.
-    pub(crate) fn will(&self, answer: Answer) {
-        self.script.answers.lock().push_back(answer);
+    pub(crate) fn push_reply(&self, reply: ScriptedReply) {
+        self.script.replies.lock().push_back(reply);
     }
 
-    pub(crate) fn calls(&self) -> Vec<Call> {
+    pub(crate) fn calls(&self) -> Vec<RecordedCall> {
         self.script.calls.lock().clone()
     }
 
@@ -142,25 +142,25 @@ impl Member {
     }
 
     /// Shuts the member down and closes all its sockets.
-    pub(crate) fn vanish(&mut self) {
+    pub(crate) fn shut_down(&mut self) {
         let runtime = self.runtime.take().expect("the member runs");
         // A runtime cannot be shut down with a timeout on another runtime's thread.
-        let end = thread::spawn(move || runtime.shutdown_timeout(PATIENCE));
-        end.join().expect("a runtime ends");
+        let shutdown = thread::spawn(move || runtime.shutdown_timeout(PATIENCE));
+        shutdown.join().expect("a runtime ends");
     }
 
     /// The next watch stream that a client opens here.
-    pub(crate) async fn watch_stream(&mut self) -> Watches {
+    pub(crate) async fn watch_stream(&mut self) -> MockWatchStream {
         soon(self.watches.recv()).await.expect("the member serves")
     }
 
     /// The next keep-alive stream that a client opens here.
-    pub(crate) async fn keep_alive_stream(&mut self) -> KeepAlives {
+    pub(crate) async fn keep_alive_stream(&mut self) -> MockKeepAliveStream {
         soon(self.keep_alives.recv()).await.expect("the member serves")
     }
 }
 
-impl Drop for Member {
+impl Drop for MockMember {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -169,8 +169,8 @@ impl Drop for Member {
 }
 
 /// Starts `N` members and a client of them.
-pub(crate) fn cluster<const N: usize>() -> ([Member; N], Client) {
-    let members: [Member; N] = std::array::from_fn(|_| Member::start());
+pub(crate) fn cluster<const N: usize>() -> ([MockMember; N], Client) {
+    let members: [MockMember; N] = std::array::from_fn(|_| MockMember::start());
     let endpoints = members.iter().map(|member| member.address.to_string());
     let client = Client::new(options(endpoints)).expect("these are endpoints");
     (members, client)
@@ -188,7 +188,7 @@ pub(crate) fn options(endpoints: impl IntoIterator<Item = String>) -> Options {
 
 /// Advances the client's clock. Tests can thus use times that are longer than any delay of a busy
 /// machine.
-pub(crate) async fn skip(time: Duration) {
+pub(crate) async fn advance_clock(time: Duration) {
     // The client's tasks set their timers first.
     tokio::task::yield_now().await;
     tokio::time::pause();
@@ -196,13 +196,13 @@ pub(crate) async fn skip(time: Duration) {
     tokio::time::resume();
 }
 
-/// The TTL of leases that are renewed, in seconds. Only [`skip`] reaches it.
+/// The TTL of leases that are renewed, in seconds. Only [`advance_clock`] reaches it.
 pub(crate) const TTL: i64 = 3000;
 
 /// The time between two renewals of a lease with this [`TTL`].
-pub(crate) const RENEWAL: Duration = Duration::from_secs(TTL.unsigned_abs() / 3);
+pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(TTL.unsigned_abs() / 3);
 
-impl<Q, A> Peer<Q, A> {
+impl<Q, A> MockStream<Q, A> {
     pub(crate) async fn request(&mut self) -> Q {
         soon(self.requests.message())
             .await
@@ -210,72 +210,76 @@ impl<Q, A> Peer<Q, A> {
             .expect("the client sends a request")
     }
 
-    pub(crate) fn answer(&self, answer: A) {
-        self.answers.send(Ok(answer)).expect("the stream is open");
+    pub(crate) fn respond(&self, reply: A) {
+        self.responses.send(Ok(reply)).expect("the stream is open");
     }
 
     pub(crate) fn fail(&self, status: Status) {
-        self.answers.send(Err(status)).expect("the stream is open");
+        self.responses.send(Err(status)).expect("the stream is open");
     }
 }
 
-impl Watches {
-    pub(crate) async fn union(&mut self) -> RequestUnion {
+impl MockWatchStream {
+    pub(crate) async fn next_request(&mut self) -> RequestUnion {
         self.request().await.request_union.expect("the request is not empty")
     }
 
     /// Waits for the request for a new watch, and creates it with this watch id at this revision.
-    pub(crate) async fn begin(&mut self, name: i64, revision: i64) -> WatchCreateRequest {
-        let RequestUnion::CreateRequest(request) = self.union().await else {
+    pub(crate) async fn accept_create(
+        &mut self,
+        watch_id: i64,
+        revision: i64,
+    ) -> WatchCreateRequest {
+        let RequestUnion::CreateRequest(request) = self.next_request().await else {
             panic!("a watch is expected to begin")
         };
-        self.answer(WatchResponse { created: true, ..response(name, revision) });
+        self.respond(WatchResponse { created: true, ..response(watch_id, revision) });
         request
     }
 }
 
-impl KeepAlives {
+impl MockKeepAliveStream {
     /// Waits for the request for a renewal, and answers it with this TTL.
     pub(crate) async fn renew(&mut self, ttl: i64) {
         let LeaseKeepAliveRequest { id } = self.request().await;
-        self.answer(LeaseKeepAliveResponse { header: None, id, ttl });
+        self.respond(LeaseKeepAliveResponse { header: None, id, ttl });
     }
 }
 
 /// A response for this watch at this revision, without events.
-pub(crate) fn response(name: i64, revision: i64) -> WatchResponse {
+pub(crate) fn response(watch_id: i64, revision: i64) -> WatchResponse {
     let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
-    WatchResponse { header, watch_id: name, ..WatchResponse::default() }
+    WatchResponse { header, watch_id, ..WatchResponse::default() }
 }
 
-struct Service {
+struct MockService {
     script: Arc<Script>,
-    watches: mpsc::UnboundedSender<Watches>,
-    keep_alives: mpsc::UnboundedSender<KeepAlives>,
+    watches: mpsc::UnboundedSender<MockWatchStream>,
+    keep_alives: mpsc::UnboundedSender<MockKeepAliveStream>,
 }
 
-impl Service {
-    async fn play<M, R: Default + Message>(
+impl MockService {
+    async fn record_and_reply<M, R: Default + Message>(
         &self,
         method: &'static str,
         request: &Request<M>,
     ) -> Result<Response<R>, Status> {
-        let call = Call {
+        let call = RecordedCall {
             method,
             leader_required: leader_required(request),
-            with_timeout: request.metadata().contains_key("grpc-timeout"),
+            has_timeout: request.metadata().contains_key("grpc-timeout"),
             token: token(request),
         };
         self.script.calls.lock().push(call);
-        let answer = self.script.answers.lock().pop_front();
-        match answer {
-            None | Some(Answer::Accept) => Ok(Response::new(R::default())),
-            Some(Answer::Message(message)) => {
+        let reply = self.script.replies.lock().pop_front();
+        match reply {
+            None | Some(ScriptedReply::Accept) => Ok(Response::new(R::default())),
+            Some(ScriptedReply::Message(message)) => {
                 Ok(Response::new(R::decode(&message[..]).expect("it is a message of this type")))
             }
-            Some(Answer::Refuse(status)) => Err(status),
-            Some(Answer::Silence) => std::future::pending().await,
-            Some(Answer::Vanish) => panic!("the connection's task ends here"),
+            Some(ScriptedReply::Reject(status)) => Err(status),
+            Some(ScriptedReply::Hang) => std::future::pending().await,
+            Some(ScriptedReply::Abort) => panic!("the connection's task ends here"),
         }
     }
 }
@@ -289,20 +293,20 @@ fn token<M>(request: &Request<M>) -> Option<String> {
     Some(token.to_str().expect("tokens are ASCII").to_owned())
 }
 
-type Answers<A> = Pin<Box<dyn Stream<Item = Result<A, Status>> + Send>>;
+type BoxedResponses<A> = Pin<Box<dyn Stream<Item = Result<A, Status>> + Send>>;
 
 /// Passes a stream to the test.
-fn hand_over<Q, A: Send + 'static, B: 'static>(
+fn hand_to_test<Q, A: Send + 'static, B: 'static>(
     request: Request<Streaming<Q>>,
-    to: &mpsc::UnboundedSender<Peer<Q, A>>,
+    to: &mpsc::UnboundedSender<MockStream<Q, A>>,
     convert: impl Fn(A) -> B + Send + Copy + 'static,
-) -> Response<Answers<B>> {
+) -> Response<BoxedResponses<B>> {
     let (leader_required, token) = (leader_required(&request), token(&request));
-    let (answers, mut receiver) = mpsc::unbounded_channel::<Result<A, Status>>();
+    let (responses, mut receiver) = mpsc::unbounded_channel::<Result<A, Status>>();
     // The receiver is gone if the test does not wait for further streams.
-    drop(to.send(Peer { requests: request.into_inner(), answers, leader_required, token }));
+    drop(to.send(MockStream { requests: request.into_inner(), responses, leader_required, token }));
     let outgoing = stream::poll_fn(move |context| {
-        receiver.poll_recv(context).map(|answer| answer.map(|answer| answer.map(convert)))
+        receiver.poll_recv(context).map(|reply| reply.map(|reply| reply.map(convert)))
     });
     Response::new(Box::pin(outgoing))
 }
@@ -316,14 +320,14 @@ fn spliced(response: WatchResponse) -> spliced::WatchResponse {
 macro_rules! scripted {
     (impl $service:ident { $($own:tt)* } $($method:ident: $request:ty => $response:ty,)*) => {
         #[tonic::async_trait]
-        impl $service for Service {
+        impl $service for MockService {
             $($own)*
 
             $(async fn $method(
                 &self,
                 request: Request<$request>,
             ) -> Result<Response<$response>, Status> {
-                self.play(stringify!($method), &request).await
+                self.record_and_reply(stringify!($method), &request).await
             })*
         }
     };
@@ -332,13 +336,13 @@ use scripted;
 
 scripted! {
     impl Kv {
-        type RangeStreamStream = Answers<spliced::RangeStreamResponse>;
+        type RangeStreamStream = BoxedResponses<spliced::RangeStreamResponse>;
 
         async fn range_stream(
             &self,
             request: Request<RangeRequest>,
         ) -> Result<Response<Self::RangeStreamStream>, Status> {
-            let played: Response<()> = self.play("range_stream", &request).await?;
+            let reply: Response<()> = self.record_and_reply("range_stream", &request).await?;
             let chunk = |revision: Option<i64>, key: &str| {
                 let kv = KeyValue { key: key.to_owned().into(), ..Default::default() };
                 let header = |revision| ResponseHeader { revision, ..ResponseHeader::default() };
@@ -351,7 +355,7 @@ scripted! {
                 Ok(spliced::RangeStreamResponse { range_response })
             };
             let chunks = [chunk(None, "a"), chunk(Some(7), "b")];
-            Ok(played.map(|()| Box::pin(stream::iter(chunks)) as Answers<_>))
+            Ok(reply.map(|()| Box::pin(stream::iter(chunks)) as BoxedResponses<_>))
         }
     }
     range: RangeRequest => spliced::RangeResponse,
@@ -362,26 +366,26 @@ scripted! {
 }
 
 #[tonic::async_trait]
-impl Watch for Service {
-    type WatchStream = Answers<spliced::WatchResponse>;
+impl Watch for MockService {
+    type WatchStream = BoxedResponses<spliced::WatchResponse>;
 
     async fn watch(
         &self,
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        Ok(hand_over(request, &self.watches, spliced))
+        Ok(hand_to_test(request, &self.watches, spliced))
     }
 }
 
 scripted! {
     impl Lease {
-        type LeaseKeepAliveStream = Answers<LeaseKeepAliveResponse>;
+        type LeaseKeepAliveStream = BoxedResponses<LeaseKeepAliveResponse>;
 
         async fn lease_keep_alive(
             &self,
             request: Request<Streaming<LeaseKeepAliveRequest>>,
         ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-            Ok(hand_over(request, &self.keep_alives, |answer| answer))
+            Ok(hand_to_test(request, &self.keep_alives, |reply| reply))
         }
     }
     lease_grant: LeaseGrantRequest => LeaseGrantResponse,

@@ -1,23 +1,24 @@
-use crate::command::Command;
+use crate::command::CliCommand;
 use crate::complete::{candidates, script};
-use crate::flags::{Flag, FlagType, Parsed};
+use crate::flags::{Flag, FlagType, ParsedArgs};
 
 static FLAGS: [Flag; 2] = [
     Flag::new("output", FlagType::String, "where to"),
     Flag::new("open", FlagType::Bool, "or not"),
 ];
-static SHARED: [Flag; 1] = [Flag::new("debug", FlagType::Bool, "tell more")];
-static INNER: [Command<Parsed>; 1] = [Command::new("list", "", "Lists.", |_| Ok(()))];
-static CHILDREN: [Command<Parsed>; 3] = [
-    Command::new("make", "<what>", "Makes it.", |_| Ok(())).flags(&FLAGS),
-    Command::group("member", "Members.", &[("Commands:", &INNER)]),
-    Command::help(),
+static PERSISTENT_FLAGS: [Flag; 1] = [Flag::new("debug", FlagType::Bool, "tell more")];
+static INNER: [CliCommand<ParsedArgs>; 1] = [CliCommand::new("list", "", "Lists.", |_| Ok(()))];
+static CHILDREN: [CliCommand<ParsedArgs>; 3] = [
+    CliCommand::new("make", "<what>", "Makes it.", |_| Ok(())).flags(&FLAGS),
+    CliCommand::group("member", "Members.", &[("Commands:", &INNER)]),
+    CliCommand::help(),
 ];
-static ROOT: Command<Parsed> =
-    Command::group("tool", "A tool.", &[("Commands:", &CHILDREN)]).shared(&SHARED);
+static ROOT: CliCommand<ParsedArgs> =
+    CliCommand::group("tool", "A tool.", &[("Commands:", &CHILDREN)])
+        .persistent_flags(&PERSISTENT_FLAGS);
 
 /// The candidates for the last word of a line.
-fn offered(line: &str) -> Vec<String> {
+fn completions(line: &str) -> Vec<String> {
     let mut words: Vec<Vec<u8>> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
     if let Some(last) = words.last_mut() {
         last.insert(0, b'=');
@@ -26,20 +27,20 @@ fn offered(line: &str) -> Vec<String> {
 }
 
 #[test]
-fn commands_are_offered_where_they_may_stand() {
-    assert_eq!(offered(""), ["help", "make", "member"]);
-    assert_eq!(offered("me"), ["member"]);
-    assert_eq!(offered("member "), ["list"]);
-    assert_eq!(offered("--debug member li"), ["list"]);
-    assert_eq!(offered("make "), [""; 0]);
-    assert_eq!(offered("nothing "), [""; 0]);
+fn subcommands_are_offered_only_where_one_is_valid() {
+    assert_eq!(completions(""), ["help", "make", "member"]);
+    assert_eq!(completions("me"), ["member"]);
+    assert_eq!(completions("member "), ["list"]);
+    assert_eq!(completions("--debug member li"), ["list"]);
+    assert_eq!(completions("make "), [""; 0]);
+    assert_eq!(completions("nothing "), [""; 0]);
 }
 
 #[test]
-fn flags_are_offered_behind_a_dash() {
-    assert_eq!(offered("make --o"), ["--open", "--output"]);
-    assert_eq!(offered("make -"), ["--debug", "--help", "--open", "--output"]);
-    assert_eq!(offered("member list --d"), ["--debug"]);
+fn flags_are_offered_after_a_dash() {
+    assert_eq!(completions("make --o"), ["--open", "--output"]);
+    assert_eq!(completions("make -"), ["--debug", "--help", "--open", "--output"]);
+    assert_eq!(completions("member list --d"), ["--debug"]);
 }
 
 #[test]

@@ -12,12 +12,12 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
 /// A prefix that had no keys, so that a check can write and delete keys below it.
 #[derive(Debug)]
-pub struct Check {
+pub struct LoadTest {
     client: Client,
     prefix: String,
 }
 
-impl Check {
+impl LoadTest {
     /// Checks that the prefix has no keys. Later requests have this timeout, but at least 30 s.
     ///
     /// # Errors
@@ -51,8 +51,8 @@ impl Check {
     ///
     /// If the request fails.
     pub async fn delete(&self) -> Result<i64, Error> {
-        let answer = self.client.delete(Delete::new(Keys::prefix(self.prefix.clone()))).await?;
-        Ok(answer.header.unwrap_or_default().revision)
+        let response = self.client.delete(Delete::new(Keys::prefix(self.prefix.clone()))).await?;
+        Ok(response.header.unwrap_or_default().revision)
     }
 
     /// Discards the history of all keys before a revision, also outside the prefix.

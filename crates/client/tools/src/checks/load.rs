@@ -9,10 +9,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Interval, interval};
 
 use super::error::CheckError;
-use super::results::Results;
+use super::results::LoadResults;
 
 /// The length of a load with a fixed rate, as in etcd.
-const SECONDS: u64 = 60;
+const PACED_DURATION_S: u64 = 60;
 
 /// One of etcd's four sizes of loads.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -24,7 +24,7 @@ pub struct LoadSize {
 
 impl LoadSize {
     /// The size with this name in etcd: `s`, `m`, `l`, `xl`, or their long forms.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         match name {
             "s" | "small" => Some(Self { clients: 50, rate: 150, keys: 10_000 }),
             "m" | "medium" => Some(Self { clients: 200, rate: 1000, keys: 100_000 }),
@@ -46,13 +46,13 @@ impl LoadSize {
 
     /// The load that measures throughput and latency.
     pub fn perf(self) -> Load {
-        let amount = Amount::PerSecond(self.rate);
+        let amount = PutCount::PerSecond(self.rate);
         Load { clients: self.clients, amount, key_bytes: 256, value_bytes: 1024 }
     }
 
     /// The load that measures memory.
     pub fn datascale(self) -> Load {
-        let amount = Amount::Total(self.keys);
+        let amount = PutCount::Total(self.keys);
         Load { clients: self.clients, amount, key_bytes: 512, value_bytes: 512 }
     }
 }
@@ -60,7 +60,7 @@ impl LoadSize {
 /// How many puts a load has.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
-pub enum Amount {
+pub enum PutCount {
     /// At most this many per second, for one minute. 0 counts as 1.
     PerSecond(u32),
     /// This many, as fast as the cluster answers.
@@ -74,7 +74,7 @@ pub struct Load {
     /// Each client has its own connections, and one put in flight.
     pub clients: u32,
     /// The number of puts.
-    pub amount: Amount,
+    pub amount: PutCount,
     /// The length of a key without the prefix.
     pub key_bytes: usize,
     /// The length of a value.
@@ -89,10 +89,10 @@ pub struct RunningLoad {
     idle: VecDeque<Client>,
     puts: JoinSet<(Client, Result<Duration, Error>)>,
     /// The puts that wait for an idle client.
-    due: u32,
-    pace: Interval,
-    begun: Instant,
-    results: Results,
+    queued: u32,
+    ticker: Interval,
+    started: Instant,
+    results: LoadResults,
 }
 
 impl RunningLoad {
@@ -100,19 +100,19 @@ impl RunningLoad {
     pub(super) async fn start(cluster: &Client, prefix: &str, load: Load) -> Result<Self, Error> {
         let clients = (0..load.clients).map(|_| connect(cluster, prefix, load.key_bytes));
         let idle: VecDeque<Client> = try_join_all(clients).await?.into();
-        let (due, rate) = match load.amount {
-            Amount::PerSecond(rate) => (0, rate.max(1)),
-            Amount::Total(puts) => (puts, 1),
+        let (queued, rate) = match load.amount {
+            PutCount::PerSecond(rate) => (0, rate.max(1)),
+            PutCount::Total(puts) => (puts, 1),
         };
         Ok(Self {
             load,
             prefix: prefix.to_owned(),
             idle,
             puts: JoinSet::new(),
-            due,
-            pace: interval((Duration::from_secs(1) / rate).max(Duration::from_nanos(1))),
-            begun: Instant::now(),
-            results: Results::default(),
+            queued,
+            ticker: interval((Duration::from_secs(1) / rate).max(Duration::from_nanos(1))),
+            started: Instant::now(),
+            results: LoadResults::default(),
         })
     }
 
@@ -123,30 +123,30 @@ impl RunningLoad {
     ///
     /// If the task of a put fails.
     pub async fn finish(&mut self) -> Result<(), CheckError> {
-        let is_paced = matches!(self.load.amount, Amount::PerSecond(_));
+        let is_paced = matches!(self.load.amount, PutCount::PerSecond(_));
         loop {
-            while self.due > 0
+            while self.queued > 0
                 && let Some(client) = self.idle.pop_front()
             {
-                self.due -= 1;
+                self.queued -= 1;
                 let key = random_key(&self.prefix, self.load.key_bytes);
-                self.puts.spawn(timed(client, Put::new(key, vec![0; self.load.value_bytes])));
+                self.puts.spawn(timed_put(client, Put::new(key, vec![0; self.load.value_bytes])));
             }
-            self.results.took = self.begun.elapsed();
-            let seconds = self.results.took.as_secs();
-            let is_pacing = is_paced && seconds < SECONDS && !self.results.is_interrupted;
+            self.results.elapsed = self.started.elapsed();
+            let seconds = self.results.elapsed.as_secs();
+            let is_pacing = is_paced && seconds < PACED_DURATION_S && !self.results.is_interrupted;
             if self.puts.is_empty() && !is_pacing {
                 return Ok(());
             }
             tokio::select! {
-                Some(ended) = self.puts.join_next() => {
-                    let (client, outcome) = ended?;
+                Some(joined) = self.puts.join_next() => {
+                    let (client, outcome) = joined?;
                     self.idle.push_back(client);
                     self.results.record(outcome);
                 }
                 // As in etcd, a stalled cluster can make up for only one queued put per client.
-                _ = self.pace.tick(), if is_pacing => {
-                    self.due = self.load.clients.min(self.due + 1);
+                _ = self.ticker.tick(), if is_pacing => {
+                    self.queued = self.load.clients.min(self.queued + 1);
                 }
             }
         }
@@ -155,28 +155,28 @@ impl RunningLoad {
     /// Sends no further puts. [`Self::finish`] still waits for those in flight, so that no key is
     /// written after the cleanup.
     pub fn interrupt(&mut self) {
-        self.due = 0;
+        self.queued = 0;
         self.results.is_interrupted = true;
     }
 
     /// The length of the load: seconds if it has a fixed rate, and otherwise puts.
     pub fn total(&self) -> u64 {
         match self.load.amount {
-            Amount::PerSecond(_) => SECONDS,
-            Amount::Total(puts) => puts.into(),
+            PutCount::PerSecond(_) => PACED_DURATION_S,
+            PutCount::Total(puts) => puts.into(),
         }
     }
 
     /// How much of [`Self::total`] is done.
     pub fn done(&self) -> u64 {
         match self.load.amount {
-            Amount::PerSecond(_) => self.begun.elapsed().as_secs(),
-            Amount::Total(_) => self.results.puts(),
+            PutCount::PerSecond(_) => self.started.elapsed().as_secs(),
+            PutCount::Total(_) => self.results.completed_puts(),
         }
     }
 
     /// The results of the puts that have ended.
-    pub fn results(&self) -> &Results {
+    pub fn results(&self) -> &LoadResults {
         &self.results
     }
 }
@@ -196,8 +196,8 @@ fn random_key(prefix: &str, key_bytes: usize) -> Vec<u8> {
     key
 }
 
-async fn timed(client: Client, put: Put) -> (Client, Result<Duration, Error>) {
-    let begun = Instant::now();
-    let outcome = client.put(put).await.map(|_| begun.elapsed());
+async fn timed_put(client: Client, put: Put) -> (Client, Result<Duration, Error>) {
+    let started = Instant::now();
+    let outcome = client.put(put).await.map(|_| started.elapsed());
     (client, outcome)
 }

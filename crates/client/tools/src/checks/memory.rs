@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::error::MemoryError;
-use crate::page;
+use crate::http_client;
 
 /// The metric with the resident memory of a process.
 pub const MEMORY_METRIC: &str = "process_resident_memory_bytes";
 
-/// The resident memory of the member at an endpoint. The request can take the time `within`.
+/// The resident memory of the member at an endpoint. The request can take the time `timeout`.
 ///
 /// # Errors
 ///
@@ -16,11 +16,12 @@ pub const MEMORY_METRIC: &str = "process_resident_memory_bytes";
 pub async fn resident_bytes(
     endpoint: &str,
     tls: Option<&tls::Settings>,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<f64, MemoryError> {
-    let page = page::get(endpoint, "/metrics", tls, within).await;
-    let (_, page) = page.map_err(|why| MemoryError::Fetch(why.to_string()))?;
-    let value = page.lines().find_map(|line| line.strip_prefix(MEMORY_METRIC)?.strip_prefix(' '));
+    let response = http_client::get(endpoint, "/metrics", tls, timeout).await;
+    let (_, response) = response.map_err(|why| MemoryError::Fetch(why.to_string()))?;
+    let value =
+        response.lines().find_map(|line| line.strip_prefix(MEMORY_METRIC)?.strip_prefix(' '));
     let value = value.ok_or(MemoryError::Missing(MEMORY_METRIC))?;
     value.parse().map_err(|error| MemoryError::Parse(value.to_owned(), error))
 }

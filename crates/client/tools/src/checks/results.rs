@@ -7,14 +7,14 @@ use std::time::Duration;
 use client::Error;
 
 /// etcd's limits for a pass: the share of the requested rate, and two times in seconds.
-const THROUGHPUT_MIN: f64 = 0.9;
-const SLOWEST_MAX: f64 = 0.5;
-const DEVIATION_MAX: f64 = 0.1;
+const THROUGHPUT_RATIO_MIN: f64 = 0.9;
+const SLOWEST_MAX_S: f64 = 0.5;
+const DEVIATION_MAX_S: f64 = 0.1;
 
 /// The results of a load. Latencies are in seconds, and only successful puts have one.
 #[derive(Clone, Debug, Default)]
-pub struct Results {
-    pub(super) took: Duration,
+pub struct LoadResults {
+    pub(super) elapsed: Duration,
     pub(super) is_interrupted: bool,
     successes: u32,
     sum: f64,
@@ -48,7 +48,7 @@ pub struct PerfResult {
     pub failed: Option<FailedPuts>,
 }
 
-impl Results {
+impl LoadResults {
     pub(super) fn record(&mut self, outcome: Result<Duration, Error>) {
         match outcome.map(|latency| latency.as_secs_f64()) {
             Ok(latency) => {
@@ -62,7 +62,7 @@ impl Results {
     }
 
     /// The number of puts that have ended.
-    pub(super) fn puts(&self) -> u64 {
+    pub(super) fn completed_puts(&self) -> u64 {
         u64::from(self.successes) + self.errors.values().sum::<u64>()
     }
 
@@ -77,11 +77,11 @@ impl Results {
     }
 
     /// The verdict on a load of `rate` puts per second.
-    pub fn verdict(&self, rate: u32) -> PerfResult {
+    pub fn evaluate(&self, rate: u32) -> PerfResult {
         let mean = |sum: f64| sum / f64::from(self.successes.max(1));
         PerfResult {
             rate,
-            throughput: f64::from(self.successes) / self.took.as_secs_f64(),
+            throughput: f64::from(self.successes) / self.elapsed.as_secs_f64(),
             slowest_s: self.slowest,
             deviation_s: (mean(self.sum_of_squares) - mean(self.sum).powi(2)).max(0.0).sqrt(),
             failed: self.failed(),
@@ -92,19 +92,22 @@ impl Results {
 impl PerfResult {
     /// Whether no put has failed, and all figures are within etcd's limits.
     pub fn has_passed(&self) -> bool {
-        self.failed.is_none() && self.is_fast() && self.is_prompt() && self.is_steady()
+        self.failed.is_none()
+            && self.is_throughput_ok()
+            && self.is_slowest_ok()
+            && self.is_deviation_ok()
     }
 
-    fn is_fast(&self) -> bool {
-        self.throughput / f64::from(self.rate) > THROUGHPUT_MIN
+    fn is_throughput_ok(&self) -> bool {
+        self.throughput / f64::from(self.rate) > THROUGHPUT_RATIO_MIN
     }
 
-    fn is_prompt(&self) -> bool {
-        self.slowest_s <= SLOWEST_MAX
+    fn is_slowest_ok(&self) -> bool {
+        self.slowest_s <= SLOWEST_MAX_S
     }
 
-    fn is_steady(&self) -> bool {
-        self.deviation_s <= DEVIATION_MAX
+    fn is_deviation_ok(&self) -> bool {
+        self.deviation_s <= DEVIATION_MAX_S
     }
 }
 
@@ -121,15 +124,15 @@ impl fmt::Display for PerfResult {
             writeln!(f, "{failed}")?;
         }
         let writes = self.throughput.floor() + 1.0;
-        match self.is_fast() {
+        match self.is_throughput_ok() {
             true => writeln!(f, "PASS: Throughput is {writes} writes/s")?,
             false => writeln!(f, "FAIL: Throughput too low: {writes} writes/s")?,
         }
-        match self.is_prompt() {
+        match self.is_slowest_ok() {
             true => writeln!(f, "PASS: Slowest request took {:.6}s", self.slowest_s)?,
             false => writeln!(f, "Slowest request took too long: {:.6}s", self.slowest_s)?,
         }
-        match self.is_steady() {
+        match self.is_deviation_ok() {
             true => writeln!(f, "PASS: Stddev is {:.6}s", self.deviation_s)?,
             false => writeln!(f, "Stddev too high: {:.6}s", self.deviation_s)?,
         }
@@ -139,10 +142,10 @@ impl fmt::Display for PerfResult {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Error, Results};
+    use super::{Duration, Error, LoadResults};
 
-    fn in_one_second(latencies_ms: &[u64]) -> Results {
-        let mut results = Results { took: Duration::from_secs(1), ..Results::default() };
+    fn one_second_run(latencies_ms: &[u64]) -> LoadResults {
+        let mut results = LoadResults { elapsed: Duration::from_secs(1), ..LoadResults::default() };
         latencies_ms.iter().for_each(|&ms| results.record(Ok(Duration::from_millis(ms))));
         results
     }
@@ -151,21 +154,21 @@ mod tests {
     fn results_within_all_limits_pass() {
         let expected = "PASS: Throughput is 3 writes/s\nPASS: Slowest request took 0.500000s\n\
                         PASS: Stddev is 0.050000s\nPASS";
-        assert_eq!(in_one_second(&[400, 500]).verdict(2).to_string(), expected);
+        assert_eq!(one_second_run(&[400, 500]).evaluate(2).to_string(), expected);
     }
 
     #[test]
     fn each_limit_alone_fails_the_check() {
-        let mut failed = in_one_second(&[1]);
+        let mut failed = one_second_run(&[1]);
         failed.record(Err(Error::Deadline { last: None }));
         for (results, rate, line) in [
-            (in_one_second(&[1; 9]), 10, "FAIL: Throughput too low: 10 writes/s\n"),
-            (in_one_second(&[]), 1, "FAIL: Throughput too low: 1 writes/s\n"),
-            (in_one_second(&[501]), 1, "\nSlowest request took too long: 0.501000s\n"),
-            (in_one_second(&[0, 202]), 2, "\nStddev too high: 0.101000s\n"),
+            (one_second_run(&[1; 9]), 10, "FAIL: Throughput too low: 10 writes/s\n"),
+            (one_second_run(&[]), 1, "FAIL: Throughput too low: 1 writes/s\n"),
+            (one_second_run(&[501]), 1, "\nSlowest request took too long: 0.501000s\n"),
+            (one_second_run(&[0, 202]), 2, "\nStddev too high: 0.101000s\n"),
             (failed, 1, "FAIL: too many errors\nFAIL: ERROR(context deadline exceeded) -> 1\n"),
         ] {
-            let report = results.verdict(rate).to_string();
+            let report = results.evaluate(rate).to_string();
             assert!(report.contains(line) && report.ends_with("\nFAIL"), "{report}");
         }
     }

@@ -11,15 +11,15 @@ use hyper::{StatusCode, header};
 use jiff::fmt::rfc2822::DateTimeParser;
 use proto::etcdserverpb::StatusResponse;
 use tokio::time::{Instant, sleep, timeout};
-use urls::Target;
+use urls::EndpointTarget;
 
-use super::metrics::Metrics;
+use super::metrics::ScrapedMetrics;
 use crate::QueryError;
-use crate::page;
-use crate::query_error::{cause, in_words};
+use crate::http_client;
+use crate::query_error::{describe_error, last_attempt_error};
 
 /// How the problem of a member begins that runs, but does not serve clients yet.
-pub(super) const STARTING: &str = "it runs, but is";
+pub(super) const STARTING_PREFIX: &str = "it runs, but is";
 
 /// The default timeout of a client.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,17 +28,17 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Parts of the errors of TLS. Such an error shows that a process listens, and nothing else.
-const TLS_WORDS: [&str; 3] = ["authentication handshake failed", "tls: ", "x509: "];
+const TLS_ERROR_MARKERS: [&str; 3] = ["authentication handshake failed", "tls: ", "x509: "];
 
-type Connect = dyn Fn(&str) -> Result<Client, QueryError> + Send + Sync;
-type OwnMetrics = dyn Fn() -> BoxFuture<'static, String> + Send + Sync;
+type ConnectFn = dyn Fn(&str) -> Result<Client, QueryError> + Send + Sync;
+type LocalMetricsFn = dyn Fn() -> BoxFuture<'static, String> + Send + Sync;
 
 /// The way to the members of a cluster, with the login of one user.
 #[derive(Clone)]
-pub struct Access {
+pub struct ClusterAccess {
     client: Client,
-    connect: Option<Arc<Connect>>,
-    own_metrics: Option<Arc<OwnMetrics>>,
+    connect: Option<Arc<ConnectFn>>,
+    local_metrics: Option<Arc<LocalMetricsFn>>,
     pub(super) tls: Option<tls::Settings>,
     pub(super) timeout: Duration,
     status_timeout: Duration,
@@ -46,7 +46,7 @@ pub struct Access {
 
 /// A client of one member.
 #[derive(Clone, Debug)]
-pub(super) struct Contact {
+pub(super) struct MemberClient {
     /// `None` for a client without a socket.
     pub(super) endpoint: Option<String>,
     pub(super) client: Client,
@@ -54,32 +54,32 @@ pub(super) struct Contact {
 
 /// What a member has answered at one time.
 #[derive(Clone)]
-pub(super) struct Sample {
-    pub(super) contact: Contact,
+pub(super) struct EndpointSample {
+    pub(super) member_client: MemberClient,
     pub(super) status: StatusResponse,
-    pub(super) took: Duration,
-    pub(super) metrics: Result<Metrics, QueryError>,
+    pub(super) latency: Duration,
+    pub(super) metrics: Result<ScrapedMetrics, QueryError>,
     /// The bounds, in milliseconds, of the time by which the member's clock is ahead of this one.
-    pub(super) clock_ms: Option<RangeInclusive<i64>>,
+    pub(super) clock_offset_ms: Option<RangeInclusive<i64>>,
 }
 
 /// Why an endpoint has given no status.
 #[derive(Clone)]
-pub(super) enum Miss {
+pub(super) enum SampleError {
     /// The connection has failed, or no answer has arrived in time.
     Down(String),
     /// The member cannot be asked, or has rejected this user. It may be healthy.
-    Unasked(String),
+    Inconclusive(String),
 }
 
-impl Access {
+impl ClusterAccess {
     /// `client` lists the members. Each member is then asked at its client URLs, with the options
     /// and the login of `client`. The settings `tls` are for pages and certificates.
     pub fn new(client: Client, tls: Option<tls::Settings>) -> Self {
         Self {
             client,
             connect: None,
-            own_metrics: None,
+            local_metrics: None,
             tls,
             timeout: TIMEOUT,
             status_timeout: STATUS_TIMEOUT,
@@ -96,13 +96,13 @@ impl Access {
         Self { connect: Some(Arc::new(connect)), ..self }
     }
 
-    /// Lets `page` supply the metrics of the member that a client from [`Client::over`] calls.
+    /// Lets `render_metrics` supply the metrics of the member that a client from [`Client::over`] calls.
     #[must_use]
-    pub fn with_own_metrics(
+    pub fn with_local_metrics(
         self,
-        page: impl Fn() -> BoxFuture<'static, String> + Send + Sync + 'static,
+        render_metrics: impl Fn() -> BoxFuture<'static, String> + Send + Sync + 'static,
     ) -> Self {
-        Self { own_metrics: Some(Arc::new(page)), ..self }
+        Self { local_metrics: Some(Arc::new(render_metrics)), ..self }
     }
 
     /// Limits the time of each call and of each page. The default is five seconds, and three for a
@@ -118,79 +118,91 @@ impl Access {
     }
 
     pub(super) fn is_encrypted(&self, endpoint: &str) -> bool {
-        let target = Target::parse(endpoint, self.tls.is_some());
+        let target = EndpointTarget::parse(endpoint, self.tls.is_some());
         target.is_ok_and(|target| target.uri.starts_with("https://"))
     }
 
     /// Whether the login may be sent to a URL: not without TLS, if all endpoints of the client use
     /// TLS.
-    pub(super) fn may_ask(&self, url: &str) -> bool {
-        let own = self.client.endpoints();
-        own.is_empty() || self.is_encrypted(url) || !own.iter().all(|one| self.is_encrypted(one))
+    pub(super) fn can_send_login(&self, url: &str) -> bool {
+        let endpoints = self.client.endpoints();
+        endpoints.is_empty()
+            || self.is_encrypted(url)
+            || !endpoints.iter().all(|endpoint| self.is_encrypted(endpoint))
     }
 
     /// Asks the member at an endpoint, or the member that the client reaches without a socket.
-    pub(super) async fn sample_at(&self, endpoint: Option<String>) -> Result<Sample, Miss> {
+    pub(super) async fn sample_at(
+        &self,
+        endpoint: Option<String>,
+    ) -> Result<EndpointSample, SampleError> {
         let client = match (&endpoint, &self.connect) {
             (None, _) => Ok(self.client.clone()),
             (Some(url), Some(connect)) => connect(url),
             (Some(_), None) if self.client.endpoints().is_empty() => Err(QueryError::NoSocket),
             (Some(url), None) => self.client.separate(vec![url.clone()]).map_err(QueryError::other),
         };
-        let client =
-            client.map_err(|why| Miss::Unasked(why.to_string()))?.with_timeout(Some(self.timeout));
-        self.sample(Contact { endpoint, client }).await
+        let client = client
+            .map_err(|why| SampleError::Inconclusive(why.to_string()))?
+            .with_timeout(Some(self.timeout));
+        self.sample(MemberClient { endpoint, client }).await
     }
 
     /// Asks a member for its status and its metrics at once.
-    pub(super) async fn sample(&self, contact: Contact) -> Result<Sample, Miss> {
+    pub(super) async fn sample(
+        &self,
+        member_client: MemberClient,
+    ) -> Result<EndpointSample, SampleError> {
         let status = async {
             let start = Instant::now();
-            let client = contact.client.with_timeout(Some(self.status_timeout));
-            let status = client.status().await.map_err(|error| Miss::of(&error))?;
-            Ok::<_, Miss>((status, start.elapsed()))
+            let client = member_client.client.with_timeout(Some(self.status_timeout));
+            let status = client.status().await.map_err(|error| SampleError::classify(&error))?;
+            Ok::<_, SampleError>((status, start.elapsed()))
         };
         // A client repeats a refused connection until its timeout. The page ends that wait.
-        let page = async {
-            match &contact.endpoint {
-                None => Ok(self.read_own_metrics().await.map(|metrics| (metrics, Some(0..=0)))),
-                Some(endpoint) => match self.metrics(endpoint).await {
-                    Err(why) if why.is_refused() => Err(Miss::Down(why.message)),
-                    page => Ok(page.map_err(|why| QueryError::Http(why.message))),
+        let scrape = async {
+            match &member_client.endpoint {
+                None => Ok(self.read_local_metrics().await.map(|metrics| (metrics, Some(0..=0)))),
+                Some(endpoint) => match self.scrape_metrics(endpoint).await {
+                    Err(why) if why.is_refused() => Err(SampleError::Down(why.message)),
+                    scrape => Ok(scrape.map_err(|why| QueryError::Http(why.message))),
                 },
             }
         };
-        let mut wait = None;
-        let asking = async {
-            if let Some(endpoint) = &contact.endpoint {
+        let mut wait_reason = None;
+        let startup_probe = async {
+            if let Some(endpoint) = &member_client.endpoint {
                 sleep(self.status_timeout / 2).await;
-                wait = self.wait_at(endpoint).await;
+                wait_reason = self.startup_wait_reason(endpoint).await;
             }
             future::pending().await
         };
         let sampled = tokio::select! {
-            sampled = try_join(status, page) => sampled,
-            never = asking => never,
+            sampled = try_join(status, scrape) => sampled,
+            never = startup_probe => never,
         };
-        let ((status, took), page) = sampled.map_err(|miss| match (miss, wait) {
-            (Miss::Down(_), Some(wait)) => Miss::Down(format!("{STARTING} {wait}")),
+        let ((status, latency), scrape) = sampled.map_err(|miss| match (miss, wait_reason) {
+            (SampleError::Down(_), Some(wait_reason)) => {
+                SampleError::Down(format!("{STARTING_PREFIX} {wait_reason}"))
+            }
             (miss, _) => miss,
         })?;
         // The page has a connection of its own, which a load balancer can give to another member.
         let id = status.header.unwrap_or_default().member_id;
-        let page = page.and_then(|(metrics, clock_ms)| match metrics.may_be_of(id) {
-            true => Ok((metrics, clock_ms)),
+        let scrape = scrape.and_then(|(metrics, clock_offset_ms)| match metrics.can_be_from(id) {
+            true => Ok((metrics, clock_offset_ms)),
             false => Err(QueryError::SharedEndpoint),
         });
-        let clock_ms = page.as_ref().ok().and_then(|(_, clock_ms)| clock_ms.clone());
-        let metrics = page.map(|(metrics, _)| metrics);
-        Ok(Sample { contact, status, took, metrics, clock_ms })
+        let clock_offset_ms =
+            scrape.as_ref().ok().and_then(|(_, clock_offset_ms)| clock_offset_ms.clone());
+        let metrics = scrape.map(|(metrics, _)| metrics);
+        Ok(EndpointSample { member_client, status, latency, metrics, clock_offset_ms })
     }
 
     /// What the member at an endpoint waits for, if it is starting. It responds to nothing else.
-    pub(super) async fn wait_at(&self, endpoint: &str) -> Option<String> {
+    pub(super) async fn startup_wait_reason(&self, endpoint: &str) -> Option<String> {
         let (_, text) =
-            page::get(endpoint, "/health", self.tls.as_ref(), self.timeout).await.ok()?;
+            http_client::get(endpoint, "/health", self.tls.as_ref(), self.timeout).await.ok()?;
         let health: serde_json::Value = serde_json::from_str(&text).ok()?;
         health["reason"]
             .as_str()
@@ -198,20 +210,21 @@ impl Access {
             .map(String::from)
     }
 
-    async fn read_own_metrics(&self) -> Result<Metrics, QueryError> {
-        let page = self.own_metrics.as_ref().ok_or(QueryError::NoClientUrl)?;
-        let text = timeout(self.timeout, page()).await;
-        Ok(Metrics::parse(&text.map_err(|_| QueryError::Timeout)?))
+    async fn read_local_metrics(&self) -> Result<ScrapedMetrics, QueryError> {
+        let render_metrics = self.local_metrics.as_ref().ok_or(QueryError::NoClientUrl)?;
+        let text = timeout(self.timeout, render_metrics()).await;
+        Ok(ScrapedMetrics::parse(&text.map_err(|_| QueryError::Timeout)?))
     }
 
     /// The metrics at an endpoint, and the bounds of the offset of its clock.
-    pub(super) async fn metrics(
+    pub(super) async fn scrape_metrics(
         &self,
         endpoint: &str,
-    ) -> Result<(Metrics, Option<RangeInclusive<i64>>), tls::ConnectError> {
+    ) -> Result<(ScrapedMetrics, Option<RangeInclusive<i64>>), tls::ConnectError> {
         let sent_ms = now_ms();
         let (head, text) =
-            page::with_head(endpoint, "/metrics", self.tls.as_ref(), self.timeout).await?;
+            http_client::get_with_head(endpoint, "/metrics", self.tls.as_ref(), self.timeout)
+                .await?;
         if head.status != StatusCode::OK {
             return Err(format!("/metrics answers {}", head.status).into());
         }
@@ -219,28 +232,28 @@ impl Access {
         let date = date.and_then(|date| DateTimeParser::new().parse_timestamp(date).ok());
         // The header omits the fraction of the second.
         let date_ms = date.map(jiff::Timestamp::as_millisecond);
-        let clock_ms = date_ms.map(|date_ms| date_ms - now_ms()..=date_ms + 1_000 - sent_ms);
-        Ok((Metrics::parse(&text), clock_ms))
+        let clock_offset_ms = date_ms.map(|date_ms| date_ms - now_ms()..=date_ms + 1_000 - sent_ms);
+        Ok((ScrapedMetrics::parse(&text), clock_offset_ms))
     }
 }
 
-impl fmt::Debug for Access {
+impl fmt::Debug for ClusterAccess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Access").field("timeout", &self.timeout).finish_non_exhaustive()
     }
 }
 
-impl Miss {
-    fn of(error: &Error) -> Self {
-        let why = in_words(error);
-        if TLS_WORDS.iter().any(|words| why.contains(words)) {
-            return Self::Unasked(why);
+impl SampleError {
+    fn classify(error: &Error) -> Self {
+        let why = describe_error(error);
+        if TLS_ERROR_MARKERS.iter().any(|marker| why.contains(marker)) {
+            return Self::Inconclusive(why);
         }
-        match cause(error) {
+        match last_attempt_error(error) {
             Error::Connect { .. } | Error::Deadline { .. } | Error::Transport { .. } => {
                 Self::Down(why)
             }
-            _ => Self::Unasked(why),
+            _ => Self::Inconclusive(why),
         }
     }
 }

@@ -5,27 +5,27 @@ use std::collections::BTreeMap;
 use proto::autopilotpb::{BackupProblem, TimelineStatus};
 use recovery::Timeline;
 
-use super::member_states::{Member, MemberId, Survey};
+use super::cluster_sample::{ClusterSample, MemberId, SampledMember};
 use crate::QueryError;
 
 /// Settings by the names of their flags, without dashes in front.
 pub(super) type Flags = BTreeMap<String, String>;
 
 pub(super) struct Evidence {
-    pub(super) before: Survey,
+    pub(super) before: ClusterSample,
     /// The same members, an interval later.
-    pub(super) now: Survey,
+    pub(super) latest: ClusterSample,
     /// Whether a linearizable read has reached a quorum.
-    pub(super) read: Result<(), QueryError>,
+    pub(super) linearizable_read: Result<(), QueryError>,
     /// The hashes of the voters and replicas that are up.
-    pub(super) hashes: Vec<(MemberId, Result<Hashed, QueryError>)>,
+    pub(super) hashes: Vec<(MemberId, Result<KvHash, QueryError>)>,
     /// The command lines of the members that show them.
     pub(super) flags: BTreeMap<MemberId, Flags>,
     pub(super) has_auth: Result<bool, QueryError>,
     /// The version of etcd for which the cluster is open.
-    pub(super) open_for: Result<Option<String>, QueryError>,
+    pub(super) open_for_etcd: Result<Option<String>, QueryError>,
     /// What `upgrade finish` would enable. Empty if it would be refused.
-    pub(super) waiting: Result<Vec<String>, QueryError>,
+    pub(super) pending_features: Result<Vec<String>, QueryError>,
     /// The IDs of the drained members.
     pub(super) drained: Result<Vec<u64>, QueryError>,
     /// The largest first.
@@ -39,13 +39,13 @@ pub(super) struct Evidence {
     /// The timelines that each member with a conflict knows, beginning with its own.
     pub(super) timelines: BTreeMap<MemberId, Result<Vec<TimelineStatus>, QueryError>>,
     /// The requests a second of each client, the busiest first. An empty name stands for the rest.
-    pub(super) clients: Result<Vec<(String, f64)>, QueryError>,
-    pub(super) certificates: Vec<Certificates>,
+    pub(super) client_rates: Result<Vec<(String, f64)>, QueryError>,
+    pub(super) certificates: Vec<CertificateSource>,
 }
 
 /// A hash, and the part of the history that it covers.
 #[derive(Clone, Copy)]
-pub(super) struct Hashed {
+pub(super) struct KvHash {
     pub(super) compacted: i64,
     pub(super) revision: i64,
     pub(super) hash: u32,
@@ -60,12 +60,12 @@ pub(super) struct PrefixSize {
 }
 
 /// The certificates at a URL or in a file.
-pub(super) struct Certificates {
-    pub(super) place: String,
+pub(super) struct CertificateSource {
+    pub(super) location: String,
     /// `None` for a file of this client.
     pub(super) member: Option<MemberId>,
     /// Whether this is the file of the authorities that this client trusts.
-    pub(super) is_trusted: bool,
+    pub(super) is_ca_file: bool,
     /// The common name of each one, and its last valid time in milliseconds since 1970.
     pub(super) expiries: Result<Vec<(String, i64)>, QueryError>,
 }
@@ -73,19 +73,19 @@ pub(super) struct Certificates {
 impl Evidence {
     /// The time between the two surveys.
     pub(super) fn elapsed_s(&self) -> f64 {
-        (self.now.time_ms - self.before.time_ms).max(1) as f64 / 1e3
+        (self.latest.time_ms - self.before.time_ms).max(1) as f64 / 1e3
     }
 
     /// For how long the process of a member has run, by its own clock.
-    pub(super) fn uptime_s(&self, member: &Member) -> Option<f64> {
+    pub(super) fn uptime_s(&self, member: &SampledMember) -> Option<f64> {
         let start_s = member.metrics.as_ref()?.value("process_start_time_seconds")?;
         let ahead_ms = member.clock_ms.as_ref().map_or(0, |ahead| *ahead.start());
-        Some(((self.now.time_ms + ahead_ms) as f64 / 1e3 - start_s).max(0.0))
+        Some(((self.latest.time_ms + ahead_ms) as f64 / 1e3 - start_s).max(0.0))
     }
 
     /// The value of a flag that a member is known to have. etcdd publishes its shared settings.
     /// Of etcd, only the command line and the quota are known.
-    pub(super) fn setting(&self, member: &Member, name: &str) -> Option<String> {
+    pub(super) fn setting(&self, member: &SampledMember, name: &str) -> Option<String> {
         if let Some(value) = member.metrics.as_ref().and_then(|metrics| metrics.setting(name)) {
             return Some(value.to_owned());
         }
@@ -99,9 +99,9 @@ impl Evidence {
 /// Reads a command line. A flag without a value is `true`.
 pub(super) fn parse_flags(arguments: &[&str]) -> Flags {
     let mut flags = Flags::new();
-    for (at, argument) in arguments.iter().enumerate().filter(|(_, one)| one.starts_with('-')) {
+    for (index, argument) in arguments.iter().enumerate().filter(|(_, one)| one.starts_with('-')) {
         let flag = argument.trim_start_matches('-');
-        let next = arguments.get(at + 1).copied().filter(|next| !next.starts_with('-'));
+        let next = arguments.get(index + 1).copied().filter(|next| !next.starts_with('-'));
         let (name, value) = flag.split_once('=').unwrap_or((flag, next.unwrap_or("true")));
         flags.insert(name.to_owned(), value.to_owned());
     }

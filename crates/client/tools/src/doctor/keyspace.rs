@@ -8,13 +8,13 @@ use client::{Client, Get, Keys};
 use proto::inspectpb::TopRequest;
 use tokio::time::timeout;
 
-use super::access::Access;
+use super::access::ClusterAccess;
+use super::cluster_sample::ClusterSample;
 use super::evidence::PrefixSize;
-use super::member_states::Survey;
 use crate::QueryError;
 use crate::inspect::{
-    Accuracy, Content, Entry, Monitor, ReadError, TopError, TopOptions, UsageOptions, View, escape,
-    usage,
+    Accuracy, KeyReadError, RevisionView, TopError, TopOptions, TrafficMonitor, UsageEntry,
+    UsageEntryKind, UsageOptions, escape, usage,
 };
 
 /// The entries that are measured below each prefix. Kubernetes has about 60 kinds of objects.
@@ -25,64 +25,66 @@ const ENTRIES_MAX: usize = 100;
 const SAMPLE_KEYS: i64 = 16;
 
 /// The shortest and the longest period for which a member reports its traffic.
-const REPORT_MIN: Duration = Duration::from_millis(100);
-const REPORT_MAX: Duration = Duration::from_hours(1);
+const REPORT_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const REPORT_INTERVAL_MAX: Duration = Duration::from_hours(1);
 
 /// The prefixes of the first two levels, the largest first, and the bytes of all keys and values.
-pub(super) async fn prefixes(
+pub(super) async fn largest_prefixes(
     client: &Client,
-    within: Duration,
+    time_limit: Duration,
 ) -> Result<(Vec<PrefixSize>, u64), QueryError> {
-    let late = |_| Err(QueryError::KeysTimeout);
-    timeout(within, measure(client)).await.unwrap_or_else(late)
+    let timed_out = |_| Err(QueryError::KeysTimeout);
+    timeout(time_limit, measure_prefixes(client)).await.unwrap_or_else(timed_out)
 }
 
 /// The requests a second of each client during one interval, summed over the members that are up.
-pub(super) async fn clients(
-    access: &Access,
-    survey: &Survey,
+pub(super) async fn client_rates(
+    access: &ClusterAccess,
+    sample: &ClusterSample,
     interval: Duration,
 ) -> Result<Vec<(String, f64)>, QueryError> {
-    let late = |_| Err(QueryError::Timeout);
-    let interval = interval.clamp(REPORT_MIN, REPORT_MAX);
-    let within = access.timeout.saturating_add(interval);
-    timeout(within, count(survey, interval)).await.unwrap_or_else(late)
+    let timed_out = |_| Err(QueryError::Timeout);
+    let interval = interval.clamp(REPORT_INTERVAL_MIN, REPORT_INTERVAL_MAX);
+    let time_limit = access.timeout.saturating_add(interval);
+    timeout(time_limit, measure_client_rates(sample, interval)).await.unwrap_or_else(timed_out)
 }
 
-async fn measure(client: &Client) -> Result<(Vec<PrefixSize>, u64), QueryError> {
-    let failed = |error: ReadError| QueryError::other(error);
-    let view = View::open(client.clone(), "the cluster".to_owned(), &Bytes::new(), 0).await;
+async fn measure_prefixes(client: &Client) -> Result<(Vec<PrefixSize>, u64), QueryError> {
+    let to_message = |error: KeyReadError| QueryError::other(error);
+    let view = RevisionView::open(client.clone(), "the cluster".to_owned(), &Bytes::new(), 0).await;
     let options = UsageOptions { depth: 2, limit: ENTRIES_MAX, ..UsageOptions::default() };
-    let root = usage(&view.map_err(failed)?, Bytes::new(), options).await.map_err(failed)?;
+    let root =
+        usage(&view.map_err(to_message)?, Bytes::new(), options).await.map_err(to_message)?;
     let mut sizes = Vec::new();
-    for entry in chosen(&root) {
-        sizes.push(size(client, entry).await?);
+    for entry in select_prefixes(&root) {
+        sizes.push(prefix_size(client, entry).await?);
     }
     sizes.sort_by_key(|size| Reverse(size.bytes));
     // Both are estimates in etcd, and the prefixes leave out keys without a separator.
-    let total = size(client, &root).await?.bytes.max(sizes.iter().map(|size| size.bytes).sum());
+    let total =
+        prefix_size(client, &root).await?.bytes.max(sizes.iter().map(|size| size.bytes).sum());
     Ok((sizes, total))
 }
 
 /// The prefixes of the first level. One whose keys are mostly in further prefixes is replaced by
 /// those, so that `/registry/pods/` is named instead of `/registry/`.
-fn chosen(root: &Entry) -> Vec<&Entry> {
-    let is_prefix = |entry: &&Entry| matches!(entry.content, Content::Prefix(_));
-    let mut chosen = Vec::new();
+fn select_prefixes(root: &UsageEntry) -> Vec<&UsageEntry> {
+    let is_prefix = |entry: &&UsageEntry| matches!(entry.kind, UsageEntryKind::Prefix(_));
+    let mut selected = Vec::new();
     for first in root.entries().iter().filter(is_prefix) {
-        let second: Vec<&Entry> = first.entries().iter().filter(is_prefix).collect();
+        let second: Vec<&UsageEntry> = first.entries().iter().filter(is_prefix).collect();
         if second.iter().map(|entry| entry.size.keys).sum::<u64>() > first.size.keys / 2 {
-            chosen.extend(second);
+            selected.extend(second);
         } else {
-            chosen.push(first);
+            selected.push(first);
         }
     }
-    chosen
+    selected
 }
 
-async fn size(client: &Client, entry: &Entry) -> Result<PrefixSize, QueryError> {
+async fn prefix_size(client: &Client, entry: &UsageEntry) -> Result<PrefixSize, QueryError> {
     let keys = entry.size.keys;
-    let bytes = match entry.size.known() {
+    let bytes = match entry.size.known_bytes() {
         Some(bytes) => bytes,
         None => {
             let first = Get::new(Keys::prefix(entry.name.clone())).limit(SAMPLE_KEYS);
@@ -96,18 +98,21 @@ async fn size(client: &Client, entry: &Entry) -> Result<PrefixSize, QueryError> 
     Ok(PrefixSize { prefix: escape(&entry.name), keys, bytes, is_estimated })
 }
 
-async fn count(survey: &Survey, interval: Duration) -> Result<Vec<(String, f64)>, QueryError> {
+async fn measure_client_rates(
+    sample: &ClusterSample,
+    interval: Duration,
+) -> Result<Vec<(String, f64)>, QueryError> {
     let interval_ms = interval.as_millis().try_into().unwrap_or(u64::MAX);
     let separator = Bytes::from_static(b"/");
     let request = TopRequest { interval_ms, separator, depth: 1, by_host: false };
-    let mut monitor = Monitor::new(TopOptions::new(request));
-    let failed = |error: TopError| QueryError::other(error);
-    for member in &survey.members {
-        if let Some(contact) = &member.contact {
-            monitor.add(&member.label(), contact.client.clone()).await.map_err(failed)?;
+    let mut monitor = TrafficMonitor::new(TopOptions::new(request));
+    let to_message = |error: TopError| QueryError::other(error);
+    for member in &sample.members {
+        if let Some(member_client) = &member.contact {
+            monitor.add(&member.label(), member_client.client.clone()).await.map_err(to_message)?;
         }
     }
-    let period = monitor.next().await.map_err(failed)?;
+    let period = monitor.next().await.map_err(to_message)?;
     if period.members == 0 {
         return Err(QueryError::NoMember);
     }

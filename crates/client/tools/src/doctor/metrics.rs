@@ -11,7 +11,7 @@ const JOURNAL_HEALTHY: &str = "etcdd_journal_healthy";
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 #[serde(rename_all = "camelCase")]
-pub struct Counters {
+pub struct MemberCounters {
     /// The total of calls.
     pub requests: u64,
     /// The watchers that exist.
@@ -21,15 +21,15 @@ pub struct Counters {
     /// The mean round trip to each peer, by its hexadecimal ID.
     pub round_trips_ms: BTreeMap<String, f64>,
     /// The durations of requests. Older releases of etcd need `--metrics=extensive` for them.
-    pub latency: Option<Histogram>,
+    pub latency: Option<DurationHistogram>,
     /// The durations of the syncs of the raft log.
-    pub syncs: Option<Histogram>,
+    pub syncs: Option<DurationHistogram>,
 }
 
 /// A distribution of durations, in seconds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
-pub struct Histogram {
+pub struct DurationHistogram {
     /// Ascending bounds, each with the number of samples up to it.
     pub buckets: Vec<(f64, u64)>,
     /// The number of all samples, also of those above the last bound.
@@ -40,7 +40,7 @@ pub struct Histogram {
 
 /// The series of a page, by their names.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Metrics(BTreeMap<String, Vec<Series>>);
+pub(super) struct ScrapedMetrics(BTreeMap<String, Vec<Series>>);
 
 #[derive(Clone, Debug)]
 pub(super) struct Series {
@@ -48,11 +48,13 @@ pub(super) struct Series {
     pub(super) value: f64,
 }
 
-impl Metrics {
+impl ScrapedMetrics {
     /// Skips comments, and lines that are not series.
     pub(super) fn parse(text: &str) -> Self {
         let mut all = BTreeMap::<String, Vec<Series>>::new();
-        for (name, series) in text.lines().filter(|line| !line.starts_with('#')).filter_map(line) {
+        for (name, series) in
+            text.lines().filter(|line| !line.starts_with('#')).filter_map(parse_line)
+        {
             all.entry(name.to_owned()).or_default().push(series);
         }
         Self(all)
@@ -68,13 +70,13 @@ impl Metrics {
     }
 
     /// The value of the first series with this label.
-    pub(super) fn labeled(&self, name: &str, label: &str, value: &str) -> Option<f64> {
+    pub(super) fn value_with_label(&self, name: &str, label: &str, value: &str) -> Option<f64> {
         let series = self.series(name).iter().find(|series| series.label(label) == value);
         series.map(|series| series.value)
     }
 
     /// Whether the page has a metric that only etcdd has.
-    pub(super) fn is_of_etcdd(&self) -> bool {
+    pub(super) fn is_from_etcdd(&self) -> bool {
         self.0.keys().any(|name| name.starts_with("etcdd_"))
     }
 
@@ -106,23 +108,23 @@ impl Metrics {
     }
 
     /// Whether the page names this member, or none.
-    pub(super) fn may_be_of(&self, id: u64) -> bool {
-        let named = self.series("etcd_server_id");
+    pub(super) fn can_be_from(&self, id: u64) -> bool {
+        let ids = self.series("etcd_server_id");
         let is_same =
             |series: &Series| u64::from_str_radix(series.label("server_id"), 16) == Ok(id);
-        named.is_empty() || named.iter().any(is_same)
+        ids.is_empty() || ids.iter().any(is_same)
     }
 
-    pub(super) fn syncs(&self) -> Option<Histogram> {
+    pub(super) fn wal_fsyncs(&self) -> Option<DurationHistogram> {
         self.histogram("etcd_disk_wal_fsync_duration_seconds", |_| true)
     }
 
-    pub(super) fn appends(&self) -> Option<Histogram> {
+    pub(super) fn journal_appends(&self) -> Option<DurationHistogram> {
         self.histogram("etcdd_journal_append_duration_seconds", |_| true)
     }
 
     /// The round trips to each peer, by its hexadecimal ID.
-    pub(super) fn round_trips(&self) -> BTreeMap<String, Histogram> {
+    pub(super) fn round_trips(&self) -> BTreeMap<String, DurationHistogram> {
         let name = "etcd_network_peer_round_trip_time_seconds";
         let to_peer = |series: &Series| {
             let peer = series.label("To");
@@ -131,38 +133,40 @@ impl Metrics {
         self.series(&format!("{name}_count")).iter().filter_map(to_peer).collect()
     }
 
-    pub(super) fn counters(&self) -> Counters {
+    pub(super) fn counters(&self) -> MemberCounters {
         let count = |name| self.value(name).unwrap_or_default() as u64;
         let is_unary = |series: &Series| series.label("grpc_type") == "unary";
         let requests = self.histogram("etcd_server_request_duration_seconds", |_| true);
         let round_trips = self.round_trips().into_iter().filter(|(_, trips)| trips.count > 0);
-        Counters {
+        MemberCounters {
             requests: count("grpc_server_started_total"),
             watchers: count("etcd_debugging_mvcc_watcher_total"),
             leader_changes: count("etcd_server_leader_changes_seen_total"),
             round_trips_ms: round_trips.map(|(peer, trips)| (peer, trips.mean_ms())).collect(),
             latency: requests.or_else(|| self.histogram("grpc_server_handling_seconds", is_unary)),
-            syncs: self.syncs(),
+            syncs: self.wal_fsyncs(),
         }
     }
 
     /// The sum of the chosen histograms with this name.
-    fn histogram(&self, name: &str, is_chosen: impl Fn(&Series) -> bool) -> Option<Histogram> {
-        let chosen = |suffix: &str| -> Vec<&Series> {
-            self.series(&format!("{name}_{suffix}")).iter().filter(|one| is_chosen(one)).collect()
+    fn histogram(&self, name: &str, filter: impl Fn(&Series) -> bool) -> Option<DurationHistogram> {
+        let matching = |suffix: &str| -> Vec<&Series> {
+            self.series(&format!("{name}_{suffix}")).iter().filter(|one| filter(one)).collect()
         };
         let mut buckets: Vec<(f64, u64)> = Vec::new();
-        for series in chosen("bucket") {
+        for series in matching("bucket") {
             let bound = series.label("le").parse().ok().filter(|bound: &f64| bound.is_finite());
             let Some(bound) = bound else { continue };
             match buckets.binary_search_by(|(known, _)| known.total_cmp(&bound)) {
-                Ok(at) => buckets[at].1 = buckets[at].1.saturating_add(series.value as u64),
-                Err(at) => buckets.insert(at, (bound, series.value as u64)),
+                Ok(index) => {
+                    buckets[index].1 = buckets[index].1.saturating_add(series.value as u64)
+                }
+                Err(index) => buckets.insert(index, (bound, series.value as u64)),
             }
         }
-        let total = |suffix: &str| chosen(suffix).iter().map(|one| one.value).sum::<f64>();
+        let total = |suffix: &str| matching(suffix).iter().map(|one| one.value).sum::<f64>();
         let (count, sum) = (total("count") as u64, total("sum"));
-        (!buckets.is_empty()).then_some(Histogram { buckets, count, sum })
+        (!buckets.is_empty()).then_some(DurationHistogram { buckets, count, sum })
     }
 }
 
@@ -173,9 +177,9 @@ impl Series {
     }
 }
 
-impl Histogram {
+impl DurationHistogram {
     /// The number of samples that were certainly above a duration.
-    pub(super) fn above(&self, seconds: f64) -> u64 {
+    pub(super) fn count_above(&self, seconds: f64) -> u64 {
         let bucket = self.buckets.iter().find(|(bound, _)| *bound >= seconds);
         bucket.map_or(0, |(_, count)| self.count.saturating_sub(*count))
     }
@@ -185,7 +189,7 @@ impl Histogram {
     }
 }
 
-fn line(line: &str) -> Option<(&str, Series)> {
+fn parse_line(line: &str) -> Option<(&str, Series)> {
     let (name, mut rest) = line.split_at(line.find(['{', ' '])?);
     let mut labels = Vec::new();
     if let Some(mut list) = rest.strip_prefix('{') {
@@ -217,26 +221,26 @@ fn unquote(text: &str) -> Option<(String, &str)> {
 
 #[cfg(test)]
 mod tests {
-    use super::Metrics;
+    use super::ScrapedMetrics;
 
     #[test]
     fn labels_are_unquoted_and_broken_lines_are_skipped() {
-        let page = "# HELP a 1\na{x=\"1,\\\"} \",y=\"2\"} 3 99\na 1e1\nb{x=\"1 4\nb\n<html>\n";
-        let metrics = Metrics::parse(page);
+        let text = "# HELP a 1\na{x=\"1,\\\"} \",y=\"2\"} 3 99\na 1e1\nb{x=\"1 4\nb\n<html>\n";
+        let metrics = ScrapedMetrics::parse(text);
         assert_eq!(metrics.value("a"), Some(13.0));
-        assert_eq!(metrics.labeled("a", "x", "1,\"} "), Some(3.0));
+        assert_eq!(metrics.value_with_label("a", "x", "1,\"} "), Some(3.0));
         assert_eq!(metrics.value("b"), None);
     }
 
     #[test]
-    fn the_page_of_another_member_is_recognized() {
-        let metrics = Metrics::parse("etcd_server_id{server_id=\"a\"} 1");
-        assert!(metrics.may_be_of(10) && !metrics.may_be_of(11));
-        assert!(Metrics::default().may_be_of(11));
+    fn metrics_from_another_member_are_detected() {
+        let metrics = ScrapedMetrics::parse("etcd_server_id{server_id=\"a\"} 1");
+        assert!(metrics.can_be_from(10) && !metrics.can_be_from(11));
+        assert!(ScrapedMetrics::default().can_be_from(11));
     }
 
     #[test]
-    fn the_histograms_of_all_types_of_requests_are_summed() {
+    fn latency_histograms_are_summed_over_request_types() {
         let name = "etcd_server_request_duration_seconds";
         let of_type = |kind| {
             format!(
@@ -246,9 +250,9 @@ mod tests {
                  {name}_sum{{type=\"{kind}\"}} 1\n{name}_count{{type=\"{kind}\"}} 4\n"
             )
         };
-        let page = ["Put", "Range"].map(of_type).concat();
-        let latency = Metrics::parse(&page).counters().latency.unwrap();
+        let text = ["Put", "Range"].map(of_type).concat();
+        let latency = ScrapedMetrics::parse(&text).counters().latency.unwrap();
         assert_eq!(latency.buckets, [(0.1, 2), (0.2, 6)]);
-        assert_eq!([0.1, 0.15, 0.3].map(|seconds| latency.above(seconds)), [6, 2, 0]);
+        assert_eq!([0.1, 0.15, 0.3].map(|seconds| latency.count_above(seconds)), [6, 2, 0]);
     }
 }

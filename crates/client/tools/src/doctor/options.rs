@@ -17,7 +17,7 @@ pub struct DoctorOptions {
     /// From which values on something is a finding.
     pub thresholds: Thresholds,
     /// The backups of the cluster, if they are to be checked.
-    pub backups: Option<Backups>,
+    pub backups: Option<BackupTargetInfo>,
     /// The flags that lead `etcdctl` to this cluster. Each advised command gets them.
     pub etcdctl_flags: Vec<String>,
 }
@@ -35,7 +35,7 @@ impl Default for DoctorOptions {
 
 /// What a target of backups contains.
 #[derive(Clone, Debug)]
-pub struct Backups {
+pub struct BackupTargetInfo {
     pub(super) target: String,
     pub(super) newest: Result<SystemTime, QueryError>,
     pub(super) cluster_id: Option<String>,
@@ -48,7 +48,7 @@ pub struct Backups {
     pub problem: Result<Option<BackupProblem>, QueryError>,
 }
 
-impl Backups {
+impl BackupTargetInfo {
     /// A target with the time of its newest backup, or with the reason why it has none.
     pub fn new(target: String, newest: Result<SystemTime, QueryError>) -> Self {
         let (timeline, revision, save_flags) = Default::default();
@@ -57,13 +57,13 @@ impl Backups {
 
     /// Names the timeline of the newest backup.
     #[must_use]
-    pub fn of_timeline(self, timeline: &Timeline) -> Self {
+    pub fn with_timeline(self, timeline: &Timeline) -> Self {
         Self { timeline: timeline.clone(), ..self }
     }
 
     /// Names the cluster of the newest backup by its ID, in hexadecimal.
     #[must_use]
-    pub fn of_cluster(self, id: &str) -> Self {
+    pub fn with_cluster_id(self, id: &str) -> Self {
         Self { cluster_id: Some(id.to_owned()), ..self }
     }
 }

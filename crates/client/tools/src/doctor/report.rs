@@ -4,12 +4,12 @@ use std::fmt;
 
 use serde::{Serialize, Serializer};
 
-use super::member_states::{Member, Survey};
+use super::cluster_sample::{ClusterSample, SampledMember};
 
 /// The result of an examination.
 #[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
-pub struct Report {
+pub struct DoctorReport {
     /// What is wrong or remarkable, the most severe first.
     pub findings: Vec<Finding>,
     /// Sentences that also describe a healthy cluster, such as its largest prefixes.
@@ -17,7 +17,7 @@ pub struct Report {
     /// The checks that lack their evidence.
     pub unchecked: Vec<Unchecked>,
     /// The members. `None` if they cannot be listed, because the login needs a quorum.
-    pub survey: Option<Survey>,
+    pub survey: Option<ClusterSample>,
 }
 
 /// Something that is wrong or remarkable. Its texts contain names and errors from the members.
@@ -30,7 +30,7 @@ pub struct Finding {
     pub severity: Severity,
     /// What was found.
     pub summary: String,
-    /// The [labels](Member::label) of the members that it concerns; none for the whole cluster.
+    /// The [labels](SampledMember::label) of the members that it concerns; none for the whole cluster.
     pub members: Vec<String>,
     /// The observations from which it follows.
     pub evidence: Vec<String>,
@@ -174,7 +174,7 @@ checks! {
     AuditDropped "audit-dropped",
 }
 
-impl Report {
+impl DoctorReport {
     /// Whether a finding is critical or a warning.
     pub fn needs_action(&self) -> bool {
         self.findings.iter().any(|finding| finding.severity != Severity::Info)
@@ -192,17 +192,20 @@ impl Finding {
         Self { id, severity, summary: summary.into(), members, evidence, advice, command }
     }
 
-    pub(super) fn of<'a>(mut self, members: impl IntoIterator<Item = &'a Member>) -> Self {
-        self.members.extend(members.into_iter().map(Member::label));
+    pub(super) fn with_members<'a>(
+        mut self,
+        members: impl IntoIterator<Item = &'a SampledMember>,
+    ) -> Self {
+        self.members.extend(members.into_iter().map(SampledMember::label));
         self
     }
 
-    pub(super) fn because(mut self, evidence: impl IntoIterator<Item = String>) -> Self {
+    pub(super) fn with_evidence(mut self, evidence: impl IntoIterator<Item = String>) -> Self {
         self.evidence.extend(evidence);
         self
     }
 
-    pub(super) fn mend(self, advice: impl Into<String>, command: impl Into<String>) -> Self {
+    pub(super) fn with_advice(self, advice: impl Into<String>, command: impl Into<String>) -> Self {
         Self { advice: advice.into(), command: command.into(), ..self }
     }
 }

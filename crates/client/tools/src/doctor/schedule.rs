@@ -4,12 +4,12 @@ use futures_util::future::join_all;
 use proto::autopilotpb::BackupProblem;
 use recovery::succession::BackupProblemKind;
 
-use super::member_states::{Member, MemberId, Survey};
-use super::metrics::Metrics;
+use super::cluster_sample::{ClusterSample, MemberId, SampledMember};
+use super::metrics::ScrapedMetrics;
 use crate::QueryError;
 
 /// The time that one backup may take if no attempt has failed. It covers a full one of gigabytes.
-const SAVING_S: f64 = 600.0;
+const BACKUP_GRACE_S: f64 = 600.0;
 
 /// The state of the backups of members with `--backup-target`.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -27,42 +27,43 @@ pub struct BackupSchedule {
 
 impl BackupSchedule {
     /// `None` if no member shows a schedule.
-    pub fn of(survey: &Survey) -> Option<Self> {
-        let pages = || survey.measured().map(|(_, metrics)| metrics);
-        let all = |name| pages().filter_map(move |page| page.value(name));
-        let age = |page: &Metrics| page.value("etcdd_backup_age_seconds");
-        let interval_s = all("etcdd_backup_interval_seconds").reduce(f64::max)?;
-        let failures = all("etcdd_backup_failures_total").sum::<f64>() as u64;
+    pub fn from_sample(sample: &ClusterSample) -> Option<Self> {
+        let all_scrapes = || sample.member_metrics().map(|(_, metrics)| metrics);
+        let values = |name| all_scrapes().filter_map(move |scrape| scrape.value(name));
+        let age = |scrape: &ScrapedMetrics| scrape.value("etcdd_backup_age_seconds");
+        let interval_s = values("etcdd_backup_interval_seconds").reduce(f64::max)?;
+        let failures = values("etcdd_backup_failures_total").sum::<f64>() as u64;
         // A member that has seen no backup shows the time since its start instead of an age.
-        let informed = pages().filter(|page| page.value("etcdd_backup_exists") > Some(0.0));
-        let age_s = informed.filter_map(age).reduce(f64::min);
+        let with_backup =
+            all_scrapes().filter(|scrape| scrape.value("etcdd_backup_exists") > Some(0.0));
+        let age_s = with_backup.filter_map(age).reduce(f64::min);
         let late_s = match age_s {
             Some(age_s) => age_s - 2.0 * interval_s,
-            None => pages().filter_map(age).fold(0.0, f64::max),
+            None => all_scrapes().filter_map(age).fold(0.0, f64::max),
         };
-        let is_overdue = late_s > if failures > 0 { 0.0 } else { SAVING_S };
+        let is_overdue = late_s > if failures > 0 { 0.0 } else { BACKUP_GRACE_S };
         Some(Self { age_s, interval_s, failures, is_overdue })
     }
 }
 
 /// Asks the members whose metrics show a problem. Metrics need no login, so they have no details.
-pub(super) async fn problems(
-    survey: &Survey,
+pub(super) async fn fetch_problems(
+    sample: &ClusterSample,
 ) -> Vec<(MemberId, Result<Vec<BackupProblem>, QueryError>)> {
-    let asking = Vec::from_iter(survey.members.iter().map(problems_of));
-    join_all(asking).await.into_iter().flatten().collect()
+    let requests = Vec::from_iter(sample.members.iter().map(member_problems));
+    join_all(requests).await.into_iter().flatten().collect()
 }
 
 /// Whether a member's metrics show a problem with this reason.
-pub(super) fn is_blocked(page: &Metrics, reason: BackupProblemKind) -> bool {
-    page.labeled("etcdd_backup_blocked", "reason", reason.name()) > Some(0.0)
+pub(super) fn has_backup_problem(scrape: &ScrapedMetrics, reason: BackupProblemKind) -> bool {
+    scrape.value_with_label("etcdd_backup_blocked", "reason", reason.name()) > Some(0.0)
 }
 
-async fn problems_of(
-    member: &Member,
+async fn member_problems(
+    member: &SampledMember,
 ) -> Option<(MemberId, Result<Vec<BackupProblem>, QueryError>)> {
-    let page = member.metrics.as_ref()?;
-    BackupProblemKind::ALL.into_iter().find(|reason| is_blocked(page, *reason))?;
+    let scrape = member.metrics.as_ref()?;
+    BackupProblemKind::ALL.into_iter().find(|reason| has_backup_problem(scrape, *reason))?;
     let facts = member.contact.as_ref()?.client.backup_facts(Default::default()).await;
     Some((member.id, facts.map(|facts| facts.problems).map_err(QueryError::Client)))
 }

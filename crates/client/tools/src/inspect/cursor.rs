@@ -7,7 +7,7 @@ use client::{Client, Get, Keys, prefix_end};
 use proto::etcdserverpb::RangeResponse;
 use proto::mvccpb::KeyValue;
 
-use super::error::ReadError;
+use super::error::KeyReadError;
 
 /// Keys in a page. Kubernetes lists with the same limit.
 const PAGE_KEYS_MAX: usize = 500;
@@ -20,7 +20,7 @@ const STREAMED_PAGE_BYTES: usize = 16 << 20;
 
 /// The keys of a cluster or a file at one revision.
 #[derive(Debug)]
-pub struct View {
+pub struct RevisionView {
     pub(super) client: Client,
     name: String,
     revision: i64,
@@ -45,7 +45,7 @@ impl KeyScope {
     /// The selected keys, from `start` on.
     pub(super) fn keys(self, name: &Bytes, start: &Bytes) -> Keys {
         match self {
-            Self::Prefix => rest(name, start),
+            Self::Prefix => keys_from(name, start),
             Self::Exact => Keys::one(name.clone()),
         }
     }
@@ -53,35 +53,35 @@ impl KeyScope {
 
 /// A position among the keys with a prefix.
 #[derive(Debug)]
-pub(super) struct Cursor<'a> {
-    view: &'a View,
+pub(super) struct KeyCursor<'a> {
+    view: &'a RevisionView,
     page: VecDeque<KeyValue>,
     /// Where the next page starts; `None` after the last page.
-    start: Option<Bytes>,
+    next_start: Option<Bytes>,
     prefix: Bytes,
     page_keys: usize,
     uses_streams: bool,
     /// Whether a range without an end has found no keys. At a revision, kine never finds any.
-    needs_end: bool,
+    needs_range_end: bool,
 }
 
 /// The keys with a prefix, from `start` on.
-pub(super) fn rest(prefix: &[u8], start: &Bytes) -> Keys {
+pub(super) fn keys_from(prefix: &[u8], start: &Bytes) -> Keys {
     if start.is_empty() { Keys::all() } else { Keys::range(start.clone(), prefix_end(prefix)) }
 }
 
 /// The keys from `start` on that are text. kine stores no others.
-fn up_to_text_end(start: &Bytes) -> Keys {
+fn text_keys_from(start: &Bytes) -> Keys {
     let start = if start.is_empty() { Bytes::from_static(&[1]) } else { start.clone() };
     Keys::range(start, char::MAX.to_string())
 }
 
 /// The length of a key and its value.
-pub(super) fn size(record: &KeyValue) -> usize {
+pub(super) fn record_size(record: &KeyValue) -> usize {
     record.key.len() + record.value.len()
 }
 
-impl View {
+impl RevisionView {
     /// Checks that the prefix can be read at the revision; 0 means the current one. Errors call the
     /// source of the keys `name`.
     ///
@@ -93,7 +93,7 @@ impl View {
         name: String,
         prefix: &Bytes,
         revision: i64,
-    ) -> Result<Self, ReadError> {
+    ) -> Result<Self, KeyReadError> {
         Self::open_scoped(client, name, (KeyScope::Prefix, prefix), revision).await
     }
 
@@ -107,7 +107,7 @@ impl View {
         name: String,
         (scope, prefix): (KeyScope, &Bytes),
         revision: i64,
-    ) -> Result<Self, ReadError> {
+    ) -> Result<Self, KeyReadError> {
         let (client, is_current) = (client.waiting_at_rate_limit(), revision == 0);
         let mut view = Self { client, name, revision, is_current, scope, cluster_id: 0 };
         // Counting a whole prefix at an old revision can take seconds.
@@ -127,7 +127,7 @@ impl View {
     }
 
     /// The same source at another revision.
-    pub(super) fn at(&self, revision: i64) -> Self {
+    pub(super) fn at_revision(&self, revision: i64) -> Self {
         Self {
             client: self.client.clone(),
             name: self.name.clone(),
@@ -137,30 +137,30 @@ impl View {
         }
     }
 
-    pub(super) async fn get(&self, get: Get) -> Result<RangeResponse, ReadError> {
+    pub(super) async fn get(&self, get: Get) -> Result<RangeResponse, KeyReadError> {
         let revision = self.revision;
-        let answer = self.client.get(get.revision(revision)).await;
-        answer.map_err(|source| ReadError::Range { name: self.name.clone(), revision, source })
+        let result = self.client.get(get.revision(revision)).await;
+        result.map_err(|source| KeyReadError::Range { name: self.name.clone(), revision, source })
     }
 
     /// A cursor before the first key with this prefix.
-    pub(super) fn cursor(&self, prefix: &Bytes) -> Cursor<'_> {
+    pub(super) fn cursor(&self, prefix: &Bytes) -> KeyCursor<'_> {
         let (start, prefix) = (Some(prefix.clone()), prefix.clone());
-        Cursor {
+        KeyCursor {
             view: self,
             page: VecDeque::new(),
-            start,
+            next_start: start,
             prefix,
             page_keys: 1,
             uses_streams: false,
-            needs_end: false,
+            needs_range_end: false,
         }
     }
 
     /// A cursor for reading all keys. A range counts the remaining keys, which takes
     /// quadratic time at an old revision, and on etcd. A stream does not count them.
-    pub(super) fn scan(&self, prefix: &Bytes) -> Cursor<'_> {
-        Cursor { uses_streams: true, ..self.cursor(prefix) }
+    pub(super) fn scan(&self, prefix: &Bytes) -> KeyCursor<'_> {
+        KeyCursor { uses_streams: true, ..self.cursor(prefix) }
     }
 
     /// Reads the start of a stream. It is not kept open, because unread data could delay others.
@@ -173,7 +173,7 @@ impl View {
             && let Ok(chunk) = stream.next().await
         {
             let Some(RangeResponse { kvs, more, .. }) = chunk else { return Some(page) };
-            bytes += kvs.iter().map(size).sum::<usize>() + size_of_val(&kvs[..]);
+            bytes += kvs.iter().map(record_size).sum::<usize>() + size_of_val(&kvs[..]);
             page.kvs.extend(kvs);
             page.more = more;
         }
@@ -181,11 +181,11 @@ impl View {
     }
 }
 
-impl Cursor<'_> {
-    pub(super) async fn next(&mut self) -> Result<Option<KeyValue>, ReadError> {
-        while let Some(start) = self.start.take_if(|_| self.page.is_empty()) {
-            let keys = if self.needs_end {
-                up_to_text_end(&start)
+impl KeyCursor<'_> {
+    pub(super) async fn next(&mut self) -> Result<Option<KeyValue>, KeyReadError> {
+        while let Some(start) = self.next_start.take_if(|_| self.page.is_empty()) {
+            let keys = if self.needs_range_end {
+                text_keys_from(&start)
             } else {
                 self.view.scope.keys(&self.prefix, &start)
             };
@@ -196,15 +196,16 @@ impl Cursor<'_> {
                 Some(page) => page,
                 None => self.view.get(Get::new(keys).limit(self.page_keys as i64)).await?,
             };
-            let is_open = self.prefix.is_empty() && !self.needs_end;
-            if kvs.is_empty() && is_open && start < char::MAX.to_string() {
-                (self.start, self.needs_end) = (Some(start), true);
+            let is_unbounded = self.prefix.is_empty() && !self.needs_range_end;
+            if kvs.is_empty() && is_unbounded && start < char::MAX.to_string() {
+                (self.next_start, self.needs_range_end) = (Some(start), true);
                 continue;
             }
             let last = kvs.last().filter(|_| more);
-            self.start = last.map(|last| [&last.key[..], b"\0"].concat().into());
-            let fitting = PAGE_BYTES * kvs.len() / kvs.iter().map(size).sum::<usize>().max(1);
-            self.page_keys = fitting.min(self.page_keys * 4).clamp(1, PAGE_KEYS_MAX);
+            self.next_start = last.map(|last| [&last.key[..], b"\0"].concat().into());
+            let target_keys =
+                PAGE_BYTES * kvs.len() / kvs.iter().map(record_size).sum::<usize>().max(1);
+            self.page_keys = target_keys.min(self.page_keys * 4).clamp(1, PAGE_KEYS_MAX);
             self.page = kvs.into();
         }
         Ok(self.page.pop_front())
@@ -213,7 +214,7 @@ impl Cursor<'_> {
     /// Skips all keys before `key`.
     pub(super) fn seek(&mut self, key: Bytes) {
         self.page.drain(..self.page.partition_point(|record| record.key < key));
-        if let Some(start) = self.start.as_mut().filter(|start| **start < key) {
+        if let Some(start) = self.next_start.as_mut().filter(|start| **start < key) {
             *start = key;
             // Most keys of a larger page would probably be skipped, too.
             self.page_keys = 1;

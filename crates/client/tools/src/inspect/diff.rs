@@ -8,9 +8,9 @@ use client::{Get, Keys};
 use futures_util::future::try_join;
 use proto::mvccpb::KeyValue;
 
-use super::cursor::{Cursor, View};
-use super::error::ReadError;
-use super::history::{History, HistoryError, HistoryItem};
+use super::cursor::{KeyCursor, RevisionView};
+use super::error::KeyReadError;
+use super::history::{HistoryError, HistoryItem, KeyHistory};
 
 /// Scanning fewer keys takes no longer than finding the end of a history.
 const SCANNED_KEYS_MIN: i64 = 20_000;
@@ -31,7 +31,7 @@ pub struct DiffOptions {
 /// A key that differs. At least one side has a record.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-pub struct Change {
+pub struct KeyDiff {
     /// The key.
     pub key: Bytes,
     /// The record in the old view; `None` if the key was added.
@@ -44,27 +44,32 @@ pub struct Change {
 #[derive(Debug)]
 pub struct Diff<'a> {
     /// The old side, then the new one.
-    cursors: [Cursor<'a>; 2],
+    cursors: [KeyCursor<'a>; 2],
     /// The record of each side that is read but not yet compared.
     heads: [Option<KeyValue>; 2],
     options: DiffOptions,
-    views: [&'a View; 2],
+    views: [&'a RevisionView; 2],
     /// The prefix, until its history has been tried.
-    unsearched: Option<Bytes>,
+    pending_history_prefix: Option<Bytes>,
     /// The remaining keys that can differ. Without them, the cursors read all keys.
-    written: Option<BTreeSet<Bytes>>,
+    candidate_keys: Option<BTreeSet<Bytes>>,
 }
 
 impl<'a> Diff<'a> {
     /// Starts before the first key with this prefix.
-    pub fn new(old: &'a View, new: &'a View, prefix: &Bytes, options: DiffOptions) -> Self {
+    pub fn new(
+        old: &'a RevisionView,
+        new: &'a RevisionView,
+        prefix: &Bytes,
+        options: DiffOptions,
+    ) -> Self {
         Self {
             cursors: [old.scan(prefix), new.scan(prefix)],
             heads: [None, None],
             options,
             views: [old, new],
-            unsearched: options.is_one_cluster.then(|| prefix.clone()),
-            written: None,
+            pending_history_prefix: options.is_one_cluster.then(|| prefix.clone()),
+            candidate_keys: None,
         }
     }
 
@@ -73,28 +78,28 @@ impl<'a> Diff<'a> {
     /// # Errors
     ///
     /// If a page cannot be read. The comparison cannot continue then.
-    pub async fn next(&mut self) -> Result<Option<Change>, ReadError> {
-        if let Some(prefix) = self.unsearched.take() {
-            self.written = written_keys(self.views, &prefix).await;
+    pub async fn next(&mut self) -> Result<Option<KeyDiff>, KeyReadError> {
+        if let Some(prefix) = self.pending_history_prefix.take() {
+            self.candidate_keys = written_keys(self.views, &prefix).await;
         }
-        while let Some(Change { key, old, new }) = self.next_key().await? {
+        while let Some(KeyDiff { key, old, new }) = self.next_key().await? {
             let ignores_leases = self.options.ignores_leases;
             let is_equal = matches!((&old, &new), (Some(old), Some(new))
                 if old.value == new.value && (ignores_leases || old.lease == new.lease));
             if !is_equal && (old.is_some() || new.is_some()) {
-                return Ok(Some(Change { key, old, new }));
+                return Ok(Some(KeyDiff { key, old, new }));
             }
         }
         Ok(None)
     }
 
     /// The records of the next key, which may be equal or missing on both sides.
-    async fn next_key(&mut self) -> Result<Option<Change>, ReadError> {
-        if let Some(written) = &mut self.written {
-            let Some(key) = written.pop_first() else { return Ok(None) };
+    async fn next_key(&mut self) -> Result<Option<KeyDiff>, KeyReadError> {
+        if let Some(candidate_keys) = &mut self.candidate_keys {
+            let Some(key) = candidate_keys.pop_first() else { return Ok(None) };
             let [old, new] = self.views.map(|view| view.get(Get::new(Keys::one(key.clone()))));
             let (mut old, mut new) = try_join(old, new).await?;
-            return Ok(Some(Change { key, old: old.kvs.pop(), new: new.kvs.pop() }));
+            return Ok(Some(KeyDiff { key, old: old.kvs.pop(), new: new.kvs.pop() }));
         }
         for (head, cursor) in self.heads.iter_mut().zip(&mut self.cursors) {
             if head.is_none() {
@@ -110,7 +115,7 @@ impl<'a> Diff<'a> {
         let key = key.clone();
         let old = self.heads[0].take_if(|_| order.is_le());
         let new = self.heads[1].take_if(|_| order.is_ge());
-        Ok(Some(Change { key, old, new }))
+        Ok(Some(KeyDiff { key, old, new }))
     }
 }
 
@@ -125,25 +130,25 @@ impl From<HistoryError> for NeedsScan {
 
 /// The keys that were written between the revisions of two views, if reading only those is faster.
 /// After any error, a scan gives the same result or reports the cause.
-async fn written_keys(mut views: [&View; 2], prefix: &Bytes) -> Option<BTreeSet<Bytes>> {
+async fn written_keys(mut views: [&RevisionView; 2], prefix: &Bytes) -> Option<BTreeSet<Bytes>> {
     views.sort_by_key(|view| view.revision());
     let [earlier, later] = views;
     // Only etcdd has this call. etcd counts slowly, and its proxy cannot confirm a history's end.
     later.client.revision_times().await.ok()??;
     let count = Get::new(later.scope.keys(prefix, prefix)).count_only();
-    let keys = later.at(0).get(count).await.ok()?.count;
+    let keys = later.at_revision(0).get(count).await.ok()?.count;
     if keys < SCANNED_KEYS_MIN + (later.revision() - earlier.revision()) {
         return None;
     }
-    let (mut written, mut left) = (BTreeSet::new(), keys / SCANNED_KEYS_PER_GET);
-    let history = History::new(later, prefix, earlier.revision() + 1);
-    let listed = history.list(|item| match item {
-        HistoryItem::Put(record) | HistoryItem::Delete(record) if left > 0 => {
-            left -= 1;
+    let (mut written, mut budget) = (BTreeSet::new(), keys / SCANNED_KEYS_PER_GET);
+    let history = KeyHistory::new(later, prefix, earlier.revision() + 1);
+    let result = history.list(|item| match item {
+        HistoryItem::Put(record) | HistoryItem::Delete(record) if budget > 0 => {
+            budget -= 1;
             written.insert(Bytes::copy_from_slice(&record.key));
             Ok(())
         }
         _ => Err(NeedsScan),
     });
-    listed.await.ok().map(|()| written)
+    result.await.ok().map(|()| written)
 }

@@ -8,23 +8,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use client::Client;
 
-use super::cursor::View;
-use super::error::ReadError;
+use super::cursor::RevisionView;
+use super::error::KeyReadError;
 use super::json::escape;
-use super::kubernetes::{ENCRYPTED, is_object};
+use super::kubernetes::{ENCRYPTED_PREFIX, is_object};
 
 /// The most combinations of a resource type and a key that are checked. A cluster has a few dozen
 /// resource types, and each check is a scan.
-const USES_MAX: usize = 256;
+const COMBINATIONS_MAX: usize = 256;
 
 /// The name of a provider and its key, such as `aescbc:v1:key1`; `None` for plaintext.
-type KeyName = Option<Bytes>;
+type EncryptionKeyName = Option<Bytes>;
 
 /// The encryption keys of the values that are about to be written.
 #[derive(Debug, Default)]
 pub struct EncryptionKeys {
     /// The number of values for each resource prefix and key.
-    uses: BTreeMap<(Bytes, KeyName), u64>,
+    counts: BTreeMap<(Bytes, EncryptionKeyName), u64>,
     /// The values whose combination is beyond the limit.
     unchecked: u64,
 }
@@ -35,9 +35,9 @@ impl EncryptionKeys {
         if !is_object(key, value) {
             return;
         }
-        let used = (resource_prefix(key), key_name(value));
-        if self.uses.len() < USES_MAX || self.uses.contains_key(&used) {
-            *self.uses.entry(used).or_default() += 1;
+        let combination = (resource_prefix(key), encryption_key_name(value));
+        if self.counts.len() < COMBINATIONS_MAX || self.counts.contains_key(&combination) {
+            *self.counts.entry(combination).or_default() += 1;
         } else {
             self.unchecked += 1;
         }
@@ -46,7 +46,7 @@ impl EncryptionKeys {
     /// A warning for each key that the current objects do not use.
     pub async fn warnings(&self, client: &Client) -> Vec<String> {
         let mut warnings = Vec::new();
-        for ((prefix, name), count) in &self.uses {
+        for ((prefix, name), count) in &self.counts {
             let values = format!("values for {} ({count})", escape(prefix));
             let risk = "the API server cannot list this resource type";
             warnings.extend(match (is_in_use(client, prefix, name).await, name) {
@@ -68,7 +68,7 @@ impl EncryptionKeys {
         if self.unchecked > 0 {
             warnings.push(format!(
                 "the encryption of some values ({}) is not checked, because they have more than \
-                 {USES_MAX} resource types and keys; use a longer prefix",
+                 {COMBINATIONS_MAX} resource types and keys; use a longer prefix",
                 self.unchecked
             ));
         }
@@ -77,33 +77,37 @@ impl EncryptionKeys {
 }
 
 /// Encryption is configured for each resource type, so its own objects decide if it has any.
-async fn is_in_use(client: &Client, prefix: &Bytes, name: &KeyName) -> Result<bool, ReadError> {
-    let mut found = names_up_to(client, prefix, name).await?;
+async fn is_in_use(
+    client: &Client,
+    prefix: &Bytes,
+    name: &EncryptionKeyName,
+) -> Result<bool, KeyReadError> {
+    let mut found = scan_key_names(client, prefix, name).await?;
     if found.is_empty() && name.is_some() {
-        found = names_up_to(client, &first_segments(prefix, 1), name).await?;
+        found = scan_key_names(client, &first_segments(prefix, 1), name).await?;
     }
     Ok(found.contains(name) || found.is_empty() && name.is_none())
 }
 
 /// The keys of the current objects with a prefix. The scan ends when it finds the `wanted` one.
-async fn names_up_to(
+async fn scan_key_names(
     client: &Client,
     prefix: &Bytes,
-    wanted: &KeyName,
-) -> Result<BTreeSet<KeyName>, ReadError> {
-    let view = View::open(client.clone(), "the cluster".to_owned(), prefix, 0).await?;
+    wanted: &EncryptionKeyName,
+) -> Result<BTreeSet<EncryptionKeyName>, KeyReadError> {
+    let view = RevisionView::open(client.clone(), "the cluster".to_owned(), prefix, 0).await?;
     let (mut records, mut found) = (view.scan(prefix), BTreeSet::new());
     while !found.contains(wanted)
         && let Some(record) = records.next().await?
     {
-        found.insert(key_name(&record.value));
+        found.insert(encryption_key_name(&record.value));
     }
     Ok(found)
 }
 
 /// An encrypted value starts with `k8s:enc:PROVIDER:VERSION:NAME:`.
-fn key_name(value: &[u8]) -> KeyName {
-    let rest = value.strip_prefix(ENCRYPTED)?;
+fn encryption_key_name(value: &[u8]) -> EncryptionKeyName {
+    let rest = value.strip_prefix(ENCRYPTED_PREFIX)?;
     let fields: Vec<&[u8]> = rest.splitn(4, |byte| *byte == b':').take(3).collect();
     Some(fields.join(&b':').into())
 }
@@ -117,7 +121,7 @@ fn resource_prefix(key: &[u8]) -> Bytes {
 
 /// The start of a key with this many segments, such as `/registry/secrets/` for two.
 fn first_segments(key: &[u8], count: usize) -> Bytes {
-    let slashes = (1..key.len()).filter(|at| key[*at] == b'/');
+    let slashes = (1..key.len()).filter(|index| key[*index] == b'/');
     Bytes::copy_from_slice(slashes.take(count).last().map_or(key, |last| &key[..=last]))
 }
 
@@ -144,9 +148,10 @@ mod tests {
             (("/registry/example.com/widgets/".into(), None), 1),
             (("/registry/secrets/".into(), Some("aescbc:v1:old".into())), 2),
         ];
-        assert_eq!(keys.uses, expected.into());
+        assert_eq!(keys.counts, expected.into());
 
-        (0..USES_MAX).for_each(|at| keys.add(format!("/registry/{at}/a").as_bytes(), &"".into()));
-        assert_eq!((keys.uses.len(), keys.unchecked), (USES_MAX, 4));
+        (0..COMBINATIONS_MAX)
+            .for_each(|index| keys.add(format!("/registry/{index}/a").as_bytes(), &"".into()));
+        assert_eq!((keys.counts.len(), keys.unchecked), (COMBINATIONS_MAX, 4));
     }
 }

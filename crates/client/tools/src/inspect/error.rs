@@ -3,17 +3,17 @@
 use std::io;
 
 use client::{Code, Error};
-use go::system_words;
+use go::os_error_message;
 
 /// Why keys could not be read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum ReadError {
+pub enum KeyReadError {
     /// The request for the TTL of a lease failed.
     #[error(transparent)]
     Lease(Error),
     /// A request for keys failed.
-    #[error("cannot read {}from {name}: {source}", revision_words(*.revision))]
+    #[error("cannot read {}from {name}: {source}", revision_phrase(*.revision))]
     Range {
         /// The name of the view.
         name: String,
@@ -71,12 +71,12 @@ pub enum LineProblem {
     Malformed(String),
     /// The line with this number has the same key.
     #[error("same key as line {0}")]
-    Repeated(u64),
+    DuplicateKey(u64),
     /// The key and the value exceed this number of bytes.
     #[error("larger than {0} bytes")]
     TooLarge(usize),
     /// The input cannot be read.
-    #[error("{}", system_words(.0))]
+    #[error("{}", os_error_message(.0))]
     Unreadable(io::Error),
 }
 
@@ -105,6 +105,6 @@ pub(super) fn is_unimplemented(error: &Error) -> bool {
     matches!(error, Error::Refused { code: Code::Unimplemented, .. })
 }
 
-fn revision_words(revision: i64) -> String {
+fn revision_phrase(revision: i64) -> String {
     if revision == 0 { String::new() } else { format!("revision {revision} ") }
 }

@@ -5,28 +5,28 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use client::Error;
 
-use super::cursor::{Cursor, View};
-use super::error::ReadError;
-use super::lines::{Lease, Record};
+use super::cursor::{KeyCursor, RevisionView};
+use super::error::KeyReadError;
+use super::lines::{ExportRecord, ExportedLease};
 
 /// Leases whose TTL is remembered. They take a few megabytes.
-const LEASES_MAX: usize = 100_000;
+const CACHED_LEASES_MAX: usize = 100_000;
 
 /// kine's answer to a question about a lease.
-const KINE_REFUSAL: &str = "lease time to live is not supported";
+const KINE_UNSUPPORTED: &str = "lease time to live is not supported";
 
 /// The records of all keys with a prefix.
 #[derive(Debug)]
 pub struct Export<'a> {
-    view: &'a View,
-    cursor: Cursor<'a>,
-    ttls: HashMap<i64, i64>,
+    view: &'a RevisionView,
+    cursor: KeyCursor<'a>,
+    ttl_cache: HashMap<i64, i64>,
 }
 
 impl<'a> Export<'a> {
     /// Starts before the first key with this prefix.
-    pub fn new(view: &'a View, prefix: &Bytes) -> Self {
-        Self { view, cursor: view.scan(prefix), ttls: HashMap::new() }
+    pub fn new(view: &'a RevisionView, prefix: &Bytes) -> Self {
+        Self { view, cursor: view.scan(prefix), ttl_cache: HashMap::new() }
     }
 
     /// The next record in the order of keys, or `None` after the last one.
@@ -34,26 +34,26 @@ impl<'a> Export<'a> {
     /// # Errors
     ///
     /// If a page or a lease cannot be read. The export cannot continue then.
-    pub async fn next(&mut self) -> Result<Option<Record>, ReadError> {
-        let Some(found) = self.cursor.next().await? else { return Ok(None) };
-        let lease = if found.lease == 0 { None } else { Some(self.lease(found.lease).await?) };
-        Ok(Some(Record { key: found.key, value: found.value, lease }))
+    pub async fn next(&mut self) -> Result<Option<ExportRecord>, KeyReadError> {
+        let Some(record) = self.cursor.next().await? else { return Ok(None) };
+        let lease = if record.lease == 0 { None } else { Some(self.lease(record.lease).await?) };
+        Ok(Some(ExportRecord { key: record.key, value: record.value, lease }))
     }
 
-    async fn lease(&mut self, id: i64) -> Result<Lease, ReadError> {
-        if let Some(&ttl_s) = self.ttls.get(&id) {
-            return Ok(Lease { id, ttl_s });
+    async fn lease(&mut self, id: i64) -> Result<ExportedLease, KeyReadError> {
+        if let Some(&ttl_s) = self.ttl_cache.get(&id) {
+            return Ok(ExportedLease { id, ttl_s });
         }
-        if self.ttls.len() == LEASES_MAX {
-            self.ttls.clear();
+        if self.ttl_cache.len() == CACHED_LEASES_MAX {
+            self.ttl_cache.clear();
         }
         let ttl_s = match self.view.client.time_to_live(id).await {
-            Ok(answer) => answer.granted_ttl,
+            Ok(response) => response.granted_ttl,
             // kine grants the TTL as the ID of a lease.
-            Err(Error::Refused { message, .. }) if message == KINE_REFUSAL => id,
-            Err(error) => return Err(ReadError::Lease(error)),
+            Err(Error::Refused { message, .. }) if message == KINE_UNSUPPORTED => id,
+            Err(error) => return Err(KeyReadError::Lease(error)),
         };
-        self.ttls.insert(id, ttl_s);
-        Ok(Lease { id, ttl_s })
+        self.ttl_cache.insert(id, ttl_s);
+        Ok(ExportedLease { id, ttl_s })
     }
 }

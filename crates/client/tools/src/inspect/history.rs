@@ -9,17 +9,17 @@ use proto::mvccpb::event::EventType;
 use proto::mvccpb::{Event, KeyValue};
 use tokio::time::timeout;
 
-use super::cursor::View;
-use super::error::ReadError;
+use super::cursor::RevisionView;
+use super::error::KeyReadError;
 
 /// A server ignores a progress request while the watch is behind, so the request is repeated.
-const PROGRESS_EVERY: Duration = Duration::from_millis(50);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The same for an etcd whose progress can overtake events. It sends old events every 100 ms.
-const UNORDERED_PROGRESS_EVERY: Duration = Duration::from_secs(2);
+const UNORDERED_PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a server may search its history without sending anything.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An entry of a history.
 #[derive(Clone, Debug, PartialEq)]
@@ -42,7 +42,7 @@ pub enum HistoryItem {
 pub enum HistoryError {
     /// A read failed.
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Read(#[from] KeyReadError),
     /// The watch failed.
     #[error("the history is incomplete: {0}")]
     Watch(#[from] Error),
@@ -53,26 +53,26 @@ pub enum HistoryError {
 
 /// The changes up to the revision of a view, oldest first.
 #[derive(Debug)]
-pub struct History<'a> {
-    view: &'a View,
+pub struct KeyHistory<'a> {
+    view: &'a RevisionView,
     prefix: Bytes,
     first_revision: i64,
 }
 
-impl<'a> History<'a> {
+impl<'a> KeyHistory<'a> {
     /// The changes of a prefix or a key, as the view's scope says, from a revision on.
-    pub fn new(view: &'a View, prefix: &Bytes, first_revision: i64) -> Self {
+    pub fn new(view: &'a RevisionView, prefix: &Bytes, first_revision: i64) -> Self {
         Self { view, prefix: prefix.clone(), first_revision: first_revision.max(1) }
     }
 
-    /// Calls `each` for every entry, and returns at the end of the history.
+    /// Calls `visit` for every entry, and returns at the end of the history.
     ///
     /// # Errors
     ///
-    /// If `each` or a request fails, or if a compaction overtakes the listing.
+    /// If `visit` or a request fails, or if a compaction overtakes the listing.
     pub async fn list<E: From<HistoryError>>(
         &self,
-        mut each: impl FnMut(HistoryItem) -> Result<(), E>,
+        mut visit: impl FnMut(HistoryItem) -> Result<(), E>,
     ) -> Result<(), E> {
         let (mut start, end) = (self.first_revision, self.view.revision());
         if start > end {
@@ -80,10 +80,14 @@ impl<'a> History<'a> {
         }
         // Only newer versions restrict this call, so a failure does not indicate an old one.
         let version = self.view.client.status().await.ok().map(|status| status.version);
-        let unordered = version.filter(|version| has_unordered_progress(version));
-        let every = if unordered.is_some() { UNORDERED_PROGRESS_EVERY } else { PROGRESS_EVERY };
+        let unordered_version = version.filter(|version| has_unordered_progress(version));
+        let interval = if unordered_version.is_some() {
+            UNORDERED_PROGRESS_INTERVAL
+        } else {
+            PROGRESS_INTERVAL
+        };
         let (mut replay, mut event) = loop {
-            match self.replay(start, every).await {
+            match self.start_replay(start, interval).await {
                 Err(HistoryError::Watch(Error::Compacted { revision }))
                     if (start + 1..=end).contains(&revision) =>
                 {
@@ -93,61 +97,66 @@ impl<'a> History<'a> {
             }
         };
         if start > self.first_revision {
-            each(HistoryItem::Compacted(start))?;
-            let base = self.view.at(start);
+            visit(HistoryItem::Compacted(start))?;
+            let base = self.view.at_revision(start);
             let mut survivors = base.scan(&self.prefix);
             while let Some(record) = survivors.next().await.map_err(HistoryError::Read)? {
                 if (self.first_revision..start).contains(&record.mod_revision) {
-                    each(HistoryItem::Put(record))?;
+                    visit(HistoryItem::Put(record))?;
                 }
             }
         }
         while let Some(item) = event {
-            each(item)?;
+            visit(item)?;
             event = replay.next().await?;
         }
-        unordered.map_or(Ok(()), |version| each(HistoryItem::UnconfirmedEnd(version)))
+        unordered_version.map_or(Ok(()), |version| visit(HistoryItem::UnconfirmedEnd(version)))
     }
 
     /// Starts a watch and reads its first change, because only that reveals a compaction.
-    async fn replay(
+    async fn start_replay(
         &self,
         start: i64,
-        progress_every: Duration,
-    ) -> Result<(Replay, Option<HistoryItem>), HistoryError> {
+        progress_interval: Duration,
+    ) -> Result<(WatchReplay, Option<HistoryItem>), HistoryError> {
         let watch =
             Watch::new(self.view.scope.keys(&self.prefix, &self.prefix)).start_revision(start);
-        let opening = self.view.client.watch_fragments_with_progress(watch, progress_every);
-        let responses = timeout(SILENCE_MAX, opening).await.map_err(|_| HistoryError::Silent)??;
-        let mut replay =
-            Replay { responses, events: Default::default(), end: self.view.revision(), quiet: 0 };
+        let opening = self.view.client.watch_fragments_with_progress(watch, progress_interval);
+        let responses =
+            timeout(IDLE_TIMEOUT, opening).await.map_err(|_| HistoryError::Silent)??;
+        let mut replay = WatchReplay {
+            responses,
+            events: Default::default(),
+            end: self.view.revision(),
+            end_confirmations: 0,
+        };
         let first = replay.next().await?;
         Ok((replay, first))
     }
 }
 
-struct Replay {
+struct WatchReplay {
     responses: Fragments,
     events: vec::IntoIter<Event>,
     end: i64,
     /// Progress responses in a row that have reached the end.
-    quiet: u8,
+    end_confirmations: u8,
 }
 
-impl Replay {
+impl WatchReplay {
     async fn next(&mut self) -> Result<Option<HistoryItem>, HistoryError> {
         // One progress response may have overtaken events, so the end takes two.
         let receive = async {
-            while self.events.len() == 0 && self.quiet < 2 {
+            while self.events.len() == 0 && self.end_confirmations < 2 {
                 let response = self.responses.next().await?;
                 let is_end = response.events.is_empty()
                     && response.header.is_some_and(|header| header.revision >= self.end);
-                self.quiet = if is_end { self.quiet + 1 } else { 0 };
+                self.end_confirmations = if is_end { self.end_confirmations + 1 } else { 0 };
                 self.events = response.events.into_iter();
             }
             Ok::<_, Error>(())
         };
-        timeout(SILENCE_MAX, receive).await.map_err(|_| HistoryError::Silent)??;
+        timeout(IDLE_TIMEOUT, receive).await.map_err(|_| HistoryError::Silent)??;
         Ok(self.events.next().and_then(|event| {
             let item = if event.r#type() == EventType::Delete {
                 HistoryItem::Delete
@@ -161,6 +170,6 @@ impl Replay {
 
 /// Whether this version of etcd responds to a progress request before it has sent older events.
 fn has_unordered_progress(version: &str) -> bool {
-    let numbers: Vec<u32> = version.split('.').map_while(|part| part.parse().ok()).collect();
+    let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
     matches!(numbers[..], [3, ..4, _] | [3, 4, ..31] | [3, 5, ..13])
 }

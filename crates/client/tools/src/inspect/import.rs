@@ -16,7 +16,7 @@ use tempfile::SpooledTempFile;
 use super::encryption_keys::EncryptionKeys;
 use super::error::{ImportError, LineError, LineProblem};
 use super::kubernetes::is_object;
-use super::lines::{Lines, Record};
+use super::lines::{ExportRecord, RecordReader};
 
 /// Keys in a transaction: the default of `--max-txn-ops`.
 const BATCH_KEYS_MAX: usize = 128;
@@ -42,7 +42,7 @@ pub struct ImportOptions {
 /// The numbers of keys in an import.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 #[non_exhaustive]
-pub struct Imported {
+pub struct ImportStats {
     /// Keys that did not exist.
     pub created: u64,
     /// Keys that had another value or lease.
@@ -72,7 +72,7 @@ impl CheckedInput {
     ///
     /// If a line is invalid, or if the input cannot be read or copied.
     pub fn read(input: impl BufRead, record_bytes_max: usize) -> Result<Self, ImportError> {
-        let mut lines = Lines::new(input, record_bytes_max);
+        let mut lines = RecordReader::new(input, record_bytes_max);
         let mut copy = BufWriter::new(SpooledTempFile::new(MEMORY_BYTES_MAX));
         let (mut invalid, mut last, mut is_sorted, mut copied) =
             (Vec::new(), Bytes::new(), true, 0);
@@ -100,7 +100,7 @@ impl CheckedInput {
         let mut checked =
             Self { copy, record_bytes_max, is_empty: copied == 0, objects, encryption_keys };
         if !is_sorted {
-            checked.refuse_repeated_keys()?;
+            checked.reject_duplicate_keys()?;
         }
         Ok(checked)
     }
@@ -122,20 +122,20 @@ impl CheckedInput {
 
     /// A key with two values would be written in every run. Only unsorted input needs memory for
     /// this check.
-    fn refuse_repeated_keys(&mut self) -> Result<(), ImportError> {
+    fn reject_duplicate_keys(&mut self) -> Result<(), ImportError> {
         let (mut lines, mut seen) = (self.lines()?, HashMap::new());
         while let Some(record) = lines.next()? {
             if let Some(first) = seen.insert(record?.key, lines.number) {
-                let problem = LineProblem::Repeated(first);
+                let problem = LineProblem::DuplicateKey(first);
                 return Err(LineError { number: lines.number, problem }.into());
             }
         }
         Ok(())
     }
 
-    fn lines(&mut self) -> Result<Lines<BufReader<&mut SpooledTempFile>>, ImportError> {
+    fn lines(&mut self) -> Result<RecordReader<BufReader<&mut SpooledTempFile>>, ImportError> {
         self.copy.rewind().map_err(ImportError::Copy)?;
-        Ok(Lines::new(BufReader::new(&mut self.copy), self.record_bytes_max))
+        Ok(RecordReader::new(BufReader::new(&mut self.copy), self.record_bytes_max))
     }
 }
 
@@ -149,41 +149,41 @@ pub async fn import(
     client: &Client,
     mut input: CheckedInput,
     options: ImportOptions,
-) -> Result<Imported, ImportError> {
+) -> Result<ImportStats, ImportError> {
     let client = &client.waiting_at_rate_limit();
-    let (tally, postponed) = Default::default();
-    let mut import = Import { client, options, tally, postponed, postponed_bytes: 0 };
+    let (stats, deferred) = Default::default();
+    let mut import = Importer { client, options, stats, deferred, deferred_bytes: 0 };
     import.write_lines(&mut input).await.map_err(|error| {
-        match (error, import.postponed.first()) {
+        match (error, import.deferred.first()) {
             (ImportError::Stopped { source, line }, Some((first, _))) => {
                 ImportError::Stopped { line: line.min(*first), source }
             }
             (error, _) => error,
         }
     })?;
-    for object in mem::take(&mut import.postponed) {
+    for object in mem::take(&mut import.deferred) {
         import.write(&[object]).await?;
     }
-    Ok(import.tally)
+    Ok(import.stats)
 }
 
-struct Import<'a> {
+struct Importer<'a> {
     client: &'a Client,
     options: ImportOptions,
-    tally: Imported,
+    stats: ImportStats,
     /// The Kubernetes objects that a prefix quota has refused. Later lines may free the space.
-    postponed: Vec<(u64, Record)>,
-    postponed_bytes: usize,
+    deferred: Vec<(u64, ExportRecord)>,
+    deferred_bytes: usize,
 }
 
-impl Import<'_> {
+impl Importer<'_> {
     async fn write_lines(&mut self, input: &mut CheckedInput) -> Result<(), ImportError> {
         let (mut lines, mut batch, mut bytes) = (input.lines()?, Vec::new(), 0);
         while let Some(record) = lines.next()? {
             let mut record = record?;
             record.lease.take_if(|_| self.options.ignores_leases);
             if record.lease.is_some_and(|lease| lease.ttl_s == 0) {
-                self.tally.expired += 1;
+                self.stats.expired += 1;
                 continue;
             }
             if is_object(&record.key, &record.value) {
@@ -200,15 +200,15 @@ impl Import<'_> {
         self.write(&batch).await
     }
 
-    async fn write_object(&mut self, object: (u64, Record)) -> Result<(), ImportError> {
+    async fn write_object(&mut self, object: (u64, ExportRecord)) -> Result<(), ImportError> {
         match self.write(slice::from_ref(&object)).await {
             Err(ImportError::Stopped { source, .. })
                 if matches!(source, Error::Refused { code: Code::ResourceExhausted, .. })
                     && source.reason() != Reason::NoSpace
-                    && self.postponed_bytes < MEMORY_BYTES_MAX =>
+                    && self.deferred_bytes < MEMORY_BYTES_MAX =>
             {
-                self.postponed_bytes += object.1.size();
-                self.postponed.push(object);
+                self.deferred_bytes += object.1.size();
+                self.deferred.push(object);
                 Ok(())
             }
             written => written,
@@ -217,11 +217,11 @@ impl Import<'_> {
 
     /// Writes records with the numbers of their lines. A rejected batch is halved. That adapts to a
     /// server with lower limits, and finds the line that causes any other rejection.
-    async fn write(&mut self, batch: &[(u64, Record)]) -> Result<(), ImportError> {
+    async fn write(&mut self, batch: &[(u64, ExportRecord)]) -> Result<(), ImportError> {
         let mut pending = vec![batch];
         while let Some(batch) = pending.pop() {
             let [(line, _), others @ ..] = batch else { continue };
-            let written = match self.attempt(batch).await {
+            let written = match self.try_write(batch).await {
                 Ok(written) => written,
                 Err(Error::Refused { code, .. })
                     if code != Code::Unavailable && !others.is_empty() =>
@@ -231,8 +231,8 @@ impl Import<'_> {
                 Err(source) => return Err(ImportError::Stopped { line: *line, source }),
             };
             match written {
-                Some(tally) => self.tally = tally,
-                None if others.is_empty() => self.tally.unchanged += 1,
+                Some(stats) => self.stats = stats,
+                None if others.is_empty() => self.stats.unchanged += 1,
                 None => pending.extend(batch.chunks(batch.len().div_ceil(2)).rev()),
             }
         }
@@ -240,32 +240,35 @@ impl Import<'_> {
     }
 
     /// Returns the new tally, or `None` if another client has created a key that must be kept.
-    async fn attempt(&self, batch: &[(u64, Record)]) -> Result<Option<Imported>, Error> {
-        let keeps = self.options.keeps_existing;
+    async fn try_write(&self, batch: &[(u64, ExportRecord)]) -> Result<Option<ImportStats>, Error> {
+        let keeps_existing = self.options.keeps_existing;
         let reads = batch.iter().map(|(_, record)| Get::new(record.key.clone()).into());
-        let answers = self.client.txn(Txn::new().then(reads)).await?.responses;
-        let (mut tally, mut leases) = (self.tally, BTreeSet::new());
+        let responses = self.client.txn(Txn::new().then(reads)).await?.responses;
+        let (mut stats, mut leases) = (self.stats, BTreeSet::new());
         let (mut guards, mut puts) = (Vec::new(), Vec::new());
-        for ((_, Record { key, value, lease }), answer) in batch.iter().zip(&answers) {
+        for ((_, ExportRecord { key, value, lease }), response) in batch.iter().zip(&responses) {
             let id = lease.map_or(0, |lease| lease.id);
-            let present = match &answer.response {
+            let existing = match &response.response {
                 Some(Response::ResponseRange(range)) => range.kvs.first(),
                 _ => None,
             };
-            match present {
-                Some(present) if keeps || (present.value == value && present.lease == id) => {
-                    tally.unchanged += 1;
+            match existing {
+                Some(existing)
+                    if keeps_existing || (existing.value == value && existing.lease == id) =>
+                {
+                    stats.unchanged += 1;
                     continue;
                 }
-                Some(_) => tally.updated += 1,
-                None => tally.created += 1,
+                Some(_) => stats.updated += 1,
+                None => stats.created += 1,
             }
             leases.extend(*lease);
-            guards.extend(keeps.then(|| Compare::version(key.clone(), Relation::Equal, 0)));
+            guards
+                .extend(keeps_existing.then(|| Compare::version(key.clone(), Relation::Equal, 0)));
             puts.push(Put::new(key.clone(), value.clone()).lease(id));
         }
         if puts.is_empty() || self.options.is_dry_run {
-            return Ok(Some(tally));
+            return Ok(Some(stats));
         }
         // Leases are granted for each batch, because a short one can expire during the import.
         let grants = leases.iter().map(|lease| self.client.grant(lease.ttl_s, lease.id));
@@ -278,9 +281,9 @@ impl Import<'_> {
         }
         if let ([put], []) = (&puts[..], &guards[..]) {
             // The largest value that a put accepts does not fit into a transaction.
-            return self.client.put(put.clone()).await.map(|_| Some(tally));
+            return self.client.put(put.clone()).await.map(|_| Some(stats));
         }
         let txn = Txn::new().when(guards).then(puts.into_iter().map(Into::into));
-        Ok(self.client.txn(txn).await?.succeeded.then_some(tally))
+        Ok(self.client.txn(txn).await?.succeeded.then_some(stats))
     }
 }

@@ -32,7 +32,7 @@ pub fn as_text(bytes: &[u8]) -> Option<&str> {
 }
 
 /// A JSON object on one line. Bytes that are not text are in a field whose name ends in `_base64`.
-pub fn json<'a>(cells: impl IntoIterator<Item = (&'a str, Cell<'a>)>) -> String {
+pub fn json_line<'a>(cells: impl IntoIterator<Item = (&'a str, Cell<'a>)>) -> String {
     let fields = cells.into_iter().filter_map(|(name, cell)| {
         let (suffix, value) = match cell {
             Cell::Absent => return None,

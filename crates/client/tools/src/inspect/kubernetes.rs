@@ -11,10 +11,10 @@ const DESCRIPTION_BYTES_MAX: usize = 512;
 const KEY_PREFIX: &[u8] = b"/registry/";
 
 /// The first bytes of an encrypted value.
-pub(super) const ENCRYPTED: &[u8] = b"k8s:enc:";
+pub(super) const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
 
 /// The first bytes of values in protobuf, in CBOR, and with encryption.
-const VALUE_PREFIXES: [&[u8]; 3] = [b"k8s\0", b"\xd9\xd9\xf7", ENCRYPTED];
+const VALUE_PREFIXES: [&[u8]; 3] = [b"k8s\0", b"\xd9\xd9\xf7", ENCRYPTED_PREFIX];
 
 /// Kubernetes' `runtime.Unknown`, the envelope of every object in protobuf.
 #[derive(Message)]
@@ -33,7 +33,7 @@ struct TypeMeta {
 
 /// The field that all stored objects have in protobuf.
 #[derive(Message)]
-struct Object {
+struct StoredObject {
     #[prost(message, required, tag = "1")]
     metadata: Metadata,
 }
@@ -61,28 +61,28 @@ struct CustomResource {
 pub(super) fn is_object(key: &[u8], value: &Bytes) -> bool {
     key.starts_with(KEY_PREFIX)
         || VALUE_PREFIXES.iter().any(|prefix| value.starts_with(prefix))
-        || describe(value).is_some()
+        || describe_object(value).is_some()
 }
 
 /// The kind and the name of an object, such as `Pod default/web`. The text is not escaped.
-pub fn describe(value: &Bytes) -> Option<String> {
-    let description = if let Some(rest) = value.strip_prefix(ENCRYPTED) {
+pub fn describe_object(value: &Bytes) -> Option<String> {
+    let description = if let Some(rest) = value.strip_prefix(ENCRYPTED_PREFIX) {
         let provider = &rest[..rest.iter().position(|byte| *byte == b':')?];
         format!("encrypted with {}", str::from_utf8(provider).ok()?)
     } else if let Some(rest) = value.strip_prefix(b"k8s\0") {
         let Envelope { type_meta, raw } = Envelope::decode(value.slice_ref(rest)).ok()?;
         // The kind is known even if the object itself has another encoding.
-        named(&type_meta.kind, &Object::decode(raw).unwrap_or_default().metadata)?
+        format_name(&type_meta.kind, &StoredObject::decode(raw).unwrap_or_default().metadata)?
     } else if value.starts_with(b"{") {
         let resource: CustomResource = serde_json::from_slice(value).ok()?;
-        named(&resource.kind, &resource.metadata)?
+        format_name(&resource.kind, &resource.metadata)?
     } else {
         return None;
     };
     (description.len() <= DESCRIPTION_BYTES_MAX).then_some(description)
 }
 
-fn named(kind: &str, metadata: &Metadata) -> Option<String> {
+fn format_name(kind: &str, metadata: &Metadata) -> Option<String> {
     match (kind, &*metadata.namespace, &*metadata.name) {
         ("", _, _) => None,
         (_, _, "") => Some(kind.to_owned()),

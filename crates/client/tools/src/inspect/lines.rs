@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::error::{LineError, LineProblem};
-use super::json::{Cell, escape, json};
+use super::json::{Cell, escape, json_line};
 use super::kubernetes;
 
 /// etcd's limit for the TTL of a lease.
@@ -26,21 +26,21 @@ const MESSAGE_CHARS_MAX: usize = 200;
 
 /// The content of a line: a key with its value and its lease.
 #[derive(Debug)]
-pub struct Record {
+pub struct ExportRecord {
     pub(super) key: Bytes,
     pub(super) value: Bytes,
-    pub(super) lease: Option<Lease>,
+    pub(super) lease: Option<ExportedLease>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct Lease {
+pub(super) struct ExportedLease {
     pub(super) id: i64,
     /// The granted TTL; 0 if the lease had ended at the time of the export.
     pub(super) ttl_s: i64,
 }
 
 /// Reads records. Empty lines, byte order marks and carriage returns are skipped.
-pub(super) struct Lines<R> {
+pub(super) struct RecordReader<R> {
     input: R,
     record_bytes_max: usize,
     /// The number of the last line that was read, and its text.
@@ -51,7 +51,7 @@ pub(super) struct Lines<R> {
 /// Unknown fields are rejected, because a misspelled `lease` would make a key permanent.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Fields {
+struct JsonRecord {
     key: Option<String>,
     key_base64: Option<String>,
     value: Option<String>,
@@ -71,7 +71,7 @@ enum RecordSyntaxError {
     NotAnObject,
     #[error("lines must end with LF or CRLF, not with CR")]
     CarriageReturn,
-    #[error("{}", in_words(.0))]
+    #[error("{}", describe_parse_error(.0))]
     Json(serde_json::Error),
     #[error("the key is empty")]
     EmptyKey,
@@ -89,14 +89,14 @@ enum RecordSyntaxError {
     NotExactlyOne { name: &'static str },
 }
 
-impl Record {
+impl ExportRecord {
     /// The JSON object, with a line feed after it.
     pub fn to_line(&self) -> String {
-        let object = kubernetes::describe(&self.value);
+        let object = kubernetes::describe_object(&self.value);
         // A string, because many programs round numbers of 64 bits.
         let lease = self.lease.map(|lease| format!("{:016x}", lease.id));
         let ttl = self.lease.map(|lease| lease.ttl_s.unsigned_abs());
-        json([
+        json_line([
             ("key", Cell::Bytes(&self.key)),
             ("object", object.as_deref().map_or(Cell::Absent, Cell::Text)),
             ("value", Cell::Bytes(&self.value)),
@@ -119,16 +119,16 @@ impl Record {
         if line.contains(&b'\r') {
             return Err(RecordSyntaxError::CarriageReturn);
         }
-        let fields: Fields = serde_json::from_slice(line).map_err(RecordSyntaxError::Json)?;
-        let key = either("key", fields.key, fields.key_base64)?;
+        let fields: JsonRecord = serde_json::from_slice(line).map_err(RecordSyntaxError::Json)?;
+        let key = decode_field("key", fields.key, fields.key_base64)?;
         if key.is_empty() {
             return Err(RecordSyntaxError::EmptyKey);
         }
-        let lease = match (fields.lease, fields.ttl.as_ref().map(integer)) {
+        let lease = match (fields.lease, fields.ttl.as_ref().map(parse_integer)) {
             (None, None) => None,
             (Some(id), Some(Some(ttl_s @ 0..=LEASE_TTL_MAX_S))) => {
                 match u64::from_str_radix(&id, 16) {
-                    Ok(id @ 1..) => Some(Lease { id: id.cast_signed(), ttl_s }),
+                    Ok(id @ 1..) => Some(ExportedLease { id: id.cast_signed(), ttl_s }),
                     _ => return Err(RecordSyntaxError::InvalidLease),
                 }
             }
@@ -138,17 +138,17 @@ impl Record {
             (Some(_), None) => return Err(RecordSyntaxError::LeaseWithoutTtl),
             (None, Some(_)) => return Err(RecordSyntaxError::TtlWithoutLease),
         };
-        Ok(Self { key, value: either("value", fields.value, fields.value_base64)?, lease })
+        Ok(Self { key, value: decode_field("value", fields.value, fields.value_base64)?, lease })
     }
 }
 
-impl<R: BufRead> Lines<R> {
+impl<R: BufRead> RecordReader<R> {
     pub(super) fn new(input: R, record_bytes_max: usize) -> Self {
         Self { input, record_bytes_max, number: 0, text: Vec::new() }
     }
 
     /// The next record, or why its line is invalid. After a failure, reading cannot continue.
-    pub(super) fn next(&mut self) -> Result<Option<Result<Record, LineError>>, LineError> {
+    pub(super) fn next(&mut self) -> Result<Option<Result<ExportRecord, LineError>>, LineError> {
         let max = self.record_bytes_max;
         let line_bytes_max = max.saturating_mul(ESCAPE_BYTES).saturating_add(FIELDS_BYTES_MAX);
         loop {
@@ -165,7 +165,7 @@ impl<R: BufRead> Lines<R> {
             // Joined files can have a mark on any line.
             let line = self.text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.text);
             if !line.trim_ascii_end().is_empty() {
-                return Ok(Some(match Record::parse(line.trim_ascii_end()) {
+                return Ok(Some(match ExportRecord::parse(line.trim_ascii_end()) {
                     Ok(record) if record.size() > max => Err(invalid(LineProblem::TooLarge(max))),
                     outcome => {
                         outcome.map_err(|why| invalid(LineProblem::Malformed(why.to_string())))
@@ -178,12 +178,12 @@ impl<R: BufRead> Lines<R> {
 
 /// A whole number. The JSON gateway writes numbers in quotes, and programs for tables write `60.0`
 /// in a column that has gaps.
-fn integer(value: &Value) -> Option<i64> {
+fn parse_integer(value: &Value) -> Option<i64> {
     let number = value.as_str().map_or(value.as_f64(), |quoted| quoted.parse().ok())?;
     (number.fract() == 0.0).then_some(number as i64)
 }
 
-fn either(
+fn decode_field(
     name: &'static str,
     text: Option<String>,
     base64: Option<String>,
@@ -200,7 +200,7 @@ fn either(
 }
 
 /// The parser's message without its line number, because the parser sees only one line.
-fn in_words(error: &serde_json::Error) -> String {
+fn describe_parse_error(error: &serde_json::Error) -> String {
     if error.is_eof() {
         return "the JSON object does not end on this line".to_owned();
     }

@@ -16,9 +16,9 @@ mod plan;
 
 use std::io;
 
-pub use self::apply::{Batch, KeyOutcome, Rollback};
-pub use self::plan::{Plan, PlanOptions, Step, StepAction};
-use super::error::ReadError;
+pub use self::apply::{KeyOutcome, Rollback, RollbackBatch};
+pub use self::plan::{PlanOptions, PlanStep, RollbackPlan, StepAction};
+use super::error::KeyReadError;
 
 /// Why a rollback cannot be planned or continued.
 #[derive(Debug, thiserror::Error)]
@@ -26,7 +26,7 @@ use super::error::ReadError;
 pub enum RollbackError {
     /// Keys cannot be read.
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Read(#[from] KeyReadError),
     /// A request failed. Unless it was refused, its writes may have been applied.
     #[error(transparent)]
     Request(#[from] client::Error),
@@ -37,7 +37,7 @@ pub enum RollbackError {
     #[error("the rollback does not fit one transaction on this server: {0}")]
     NotAtomic(client::Error),
     /// The plan file, or a temporary file in `TMPDIR`, cannot be accessed.
-    #[error("cannot read or write the plan: {}", go::system_words(.0))]
+    #[error("cannot read or write the plan: {}", go::os_error_message(.0))]
     File(#[from] io::Error),
     /// The file is no plan, or is incomplete.
     #[error("the file is not a rollback plan, or is damaged")]

@@ -13,7 +13,7 @@ use super::error::{TopError, is_unimplemented};
 /// The figure by which prefixes and clients are ranked.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
-pub enum Measure {
+pub enum RankBy {
     /// The bytes in both directions.
     Bytes,
     /// The number of requests.
@@ -22,14 +22,14 @@ pub enum Measure {
     Watchers,
 }
 
-/// What a [`Monitor`] reports.
+/// What a [`TrafficMonitor`] reports.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TopOptions {
     /// What each member counts, and how often it reports.
     pub request: TopRequest,
     /// The order of each list.
-    pub measure: Measure,
+    pub rank_by: RankBy,
     /// The number of names in each list.
     pub limit: usize,
 }
@@ -37,7 +37,7 @@ pub struct TopOptions {
 impl TopOptions {
     /// Ranks all names by their requests.
     pub fn new(request: TopRequest) -> Self {
-        Self { request, measure: Measure::Requests, limit: usize::MAX }
+        Self { request, rank_by: RankBy::Requests, limit: usize::MAX }
     }
 }
 
@@ -45,7 +45,7 @@ impl TopOptions {
 /// others under an empty name.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Period {
+pub struct TrafficReport {
     /// The number of members that have reported.
     pub members: usize,
     /// The length of the period; at least 1.
@@ -58,24 +58,24 @@ pub struct Period {
 
 /// Sums the reports of members. The members count their traffic until this value is dropped.
 #[derive(Debug)]
-pub struct Monitor {
+pub struct TrafficMonitor {
     options: TopOptions,
-    reporters: Vec<Reporter>,
+    streams: Vec<MemberReportStream>,
     /// The names of the members by their IDs, once they are requested.
     names: Option<BTreeMap<u64, String>>,
 }
 
 #[derive(Debug)]
-struct Reporter {
+struct MemberReportStream {
     endpoint: String,
     client: Client,
     reports: Top,
 }
 
-impl Monitor {
+impl TrafficMonitor {
     /// A monitor without members.
     pub fn new(options: TopOptions) -> Self {
-        Self { options, reporters: Vec::new(), names: None }
+        Self { options, streams: Vec::new(), names: None }
     }
 
     /// Starts the reports of a member. The client must connect to this endpoint only.
@@ -85,10 +85,10 @@ impl Monitor {
     /// If the member cannot be reached, or if it refuses to report.
     pub async fn add(&mut self, endpoint: &str, client: Client) -> Result<(), TopError> {
         // Only a call with a timeout of its own reports why connecting has failed.
-        client.status().await.map_err(|source| failed(endpoint, source))?;
+        client.status().await.map_err(|source| request_error(endpoint, source))?;
         let reports = client.top(self.options.request.clone()).await;
-        let reports = reports.map_err(|source| no_report(endpoint, source))?;
-        self.reporters.push(Reporter { endpoint: endpoint.to_owned(), client, reports });
+        let reports = reports.map_err(|source| stream_error(endpoint, source))?;
+        self.streams.push(MemberReportStream { endpoint: endpoint.to_owned(), client, reports });
         Ok(())
     }
 
@@ -97,15 +97,15 @@ impl Monitor {
     /// # Errors
     ///
     /// If a member stops or refuses to report.
-    pub async fn next(&mut self) -> Result<Period, TopError> {
+    pub async fn next(&mut self) -> Result<TrafficReport, TopError> {
         if self.names.is_none() {
-            self.names = Some(member_names(&mut self.reporters).await?);
+            self.names = Some(member_names(&mut self.streams).await?);
         }
         // By member, because a member can have several endpoints.
         let mut reports = BTreeMap::new();
-        for reporter in &mut self.reporters {
-            let report = reporter.reports.next().await;
-            let report = report.map_err(|source| no_report(&reporter.endpoint, source))?;
+        for stream in &mut self.streams {
+            let report = stream.reports.next().await;
+            let report = report.map_err(|source| stream_error(&stream.endpoint, source))?;
             reports.insert(report.header.unwrap_or_default().member_id, report);
         }
         if reports.len() > 1 {
@@ -118,28 +118,28 @@ impl Monitor {
                 }
             }
         }
-        Ok(Period {
+        Ok(TrafficReport {
             members: reports.len(),
             elapsed_ms: reports.values().map(|report| report.elapsed_ms).fold(1, u64::max),
-            prefixes: self.ranked(reports.values().flat_map(|report| &report.prefixes)),
-            clients: self.ranked(reports.values().flat_map(|report| &report.clients)),
+            prefixes: self.rank(reports.values().flat_map(|report| &report.prefixes)),
+            clients: self.rank(reports.values().flat_map(|report| &report.clients)),
         })
     }
 
     /// The busiest sources, and then the sum of all others under an empty name.
-    fn ranked<'a>(&self, sources: impl Iterator<Item = &'a Source>) -> Vec<(Bytes, Traffic)> {
+    fn rank<'a>(&self, sources: impl Iterator<Item = &'a Source>) -> Vec<(Bytes, Traffic)> {
         let mut sums = BTreeMap::<Bytes, Traffic>::new();
         for source in sources {
             *sums.entry(source.name.clone()).or_default() += source.traffic.unwrap_or_default();
         }
         let mut others = sums.remove(&Bytes::new());
         let mut ranked: Vec<_> = sums.into_iter().collect();
-        let measure = |sum: &Traffic| match self.options.measure {
-            Measure::Bytes => sum.bytes(),
-            Measure::Requests => sum.requests,
-            Measure::Watchers => sum.watchers,
+        let score = |sum: &Traffic| match self.options.rank_by {
+            RankBy::Bytes => sum.bytes(),
+            RankBy::Requests => sum.requests,
+            RankBy::Watchers => sum.watchers,
         };
-        ranked.sort_by_key(|(_, sum)| Reverse((measure(sum), sum.bytes(), sum.watchers)));
+        ranked.sort_by_key(|(_, sum)| Reverse((score(sum), sum.bytes(), sum.watchers)));
         for (_, traffic) in ranked.split_off(self.options.limit.min(ranked.len())) {
             *others.get_or_insert_default() += traffic;
         }
@@ -150,30 +150,36 @@ impl Monitor {
 
 /// The names of the members by their IDs, if there are several endpoints and one is a voter's. The
 /// borrow is exclusive, so that the future is `Send` even if a stream of reports is not `Sync`.
-async fn member_names(reporters: &mut [Reporter]) -> Result<BTreeMap<u64, String>, TopError> {
-    if reporters.len() > 1 {
-        for Reporter { endpoint, client, .. } in reporters {
+async fn member_names(
+    streams: &mut [MemberReportStream],
+) -> Result<BTreeMap<u64, String>, TopError> {
+    if streams.len() > 1 {
+        for MemberReportStream { endpoint, client, .. } in streams {
             match client.members(Consistency::Serializable).await {
                 Ok(list) => {
-                    return Ok(list.members.into_iter().map(|one| (one.id, one.name)).collect());
+                    return Ok(list
+                        .members
+                        .into_iter()
+                        .map(|member| (member.id, member.name))
+                        .collect());
                 }
                 Err(error) if error.reason() == Reason::NotSupportedForLearner => {}
-                Err(source) => return Err(failed(endpoint, source)),
+                Err(source) => return Err(request_error(endpoint, source)),
             }
         }
     }
     Ok(BTreeMap::new())
 }
 
-fn failed(endpoint: &str, source: Error) -> TopError {
+fn request_error(endpoint: &str, source: Error) -> TopError {
     TopError::Request { endpoint: endpoint.to_owned(), source }
 }
 
 /// etcd refuses the call when it begins. With TLS, it does so in place of the first report.
-fn no_report(endpoint: &str, source: Error) -> TopError {
+fn stream_error(endpoint: &str, source: Error) -> TopError {
     match is_unimplemented(&source) {
         true => TopError::Unsupported { endpoint: endpoint.to_owned() },
-        false => failed(endpoint, source),
+        false => request_error(endpoint, source),
     }
 }
 

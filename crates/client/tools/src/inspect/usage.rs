@@ -9,8 +9,8 @@
 use bytes::Bytes;
 use client::{Get, prefix_end};
 
-use super::cursor::{View, rest, size};
-use super::error::{ReadError, is_unimplemented};
+use super::cursor::{RevisionView, keys_from, record_size};
+use super::error::{KeyReadError, is_unimplemented};
 use super::kubernetes;
 
 /// The most levels below a prefix. It bounds the recursion of the walk.
@@ -43,32 +43,32 @@ impl Default for UsageOptions {
 /// A key or a prefix, with its size.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Entry {
+pub struct UsageEntry {
     /// The whole key or prefix.
     pub name: Bytes,
     /// The levels between the requested prefix and this entry.
     pub depth: u64,
     /// The keys of this entry, and their bytes.
-    pub size: Size,
+    pub size: UsageSize,
     /// What the name stands for.
-    pub content: Content,
+    pub kind: UsageEntryKind,
 }
 
-/// What the name of an [`Entry`] stands for.
+/// What the name of an [`UsageEntry`] stands for.
 #[derive(Clone, Debug)]
-pub enum Content {
+pub enum UsageEntryKind {
     /// A key, with the description of its Kubernetes object.
     Key(Option<String>),
     /// A prefix, with its entries in the order of keys. The last level has none.
-    Prefix(Vec<Entry>),
+    Prefix(Vec<UsageEntry>),
     /// All entries of a prefix beyond the limit.
-    Rest,
+    Remainder,
 }
 
 /// A number of keys, and their bytes.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
-pub struct Size {
+pub struct UsageSize {
     /// The exact number of keys.
     pub keys: u64,
     /// The length of the keys and their values.
@@ -94,30 +94,34 @@ pub enum Accuracy {
 /// # Errors
 ///
 /// If a request fails.
-pub async fn usage(view: &View, prefix: Bytes, options: UsageOptions) -> Result<Entry, ReadError> {
-    let method = if options.is_exact { Method::ReadAll } else { Method::Ask };
+pub async fn usage(
+    view: &RevisionView,
+    prefix: Bytes,
+    options: UsageOptions,
+) -> Result<UsageEntry, KeyReadError> {
+    let method = if options.is_exact { SizingMethod::ReadAll } else { SizingMethod::UsageRpc };
     let options = UsageOptions { depth: options.depth.min(DEPTH_MAX), ..options };
-    let mut walk = Walk { view, options, method, is_outdated: false, quotas: None };
-    walk.prefix(prefix, 0).await
+    let mut walk = UsageWalk { view, options, method, is_outdated: false, quotas: None };
+    walk.visit_prefix(prefix, 0).await
 }
 
-impl Entry {
+impl UsageEntry {
     /// The entries of a prefix; none for a key.
     pub fn entries(&self) -> &[Self] {
-        match &self.content {
-            Content::Prefix(entries) => entries,
-            Content::Key(_) | Content::Rest => &[],
+        match &self.kind {
+            UsageEntryKind::Prefix(entries) => entries,
+            UsageEntryKind::Key(_) | UsageEntryKind::Remainder => &[],
         }
     }
 }
 
-impl Size {
+impl UsageSize {
     /// The bytes, unless they are unknown.
-    pub fn known(self) -> Option<u64> {
+    pub fn known_bytes(self) -> Option<u64> {
         (self.accuracy != Accuracy::Unknown).then_some(self.bytes)
     }
 
-    fn one(bytes: usize) -> Self {
+    fn single_key(bytes: usize) -> Self {
         Self { keys: 1, bytes: bytes as u64, accuracy: Accuracy::Exact }
     }
 
@@ -127,10 +131,10 @@ impl Size {
     }
 }
 
-struct Walk<'a> {
-    view: &'a View,
+struct UsageWalk<'a> {
+    view: &'a RevisionView,
     options: UsageOptions,
-    method: Method,
+    method: SizingMethod,
     /// Whether the server has a newer revision than the view.
     is_outdated: bool,
     /// The prefixes with quotas, once the server has been asked for them.
@@ -139,33 +143,40 @@ struct Walk<'a> {
 
 /// How the bytes of a prefix are measured.
 #[derive(Clone, Copy, PartialEq)]
-enum Method {
-    Ask,
+enum SizingMethod {
+    UsageRpc,
     ReadAll,
     /// For servers that can only count.
     ReadSmall,
 }
 
-impl Walk<'_> {
-    async fn prefix(&mut self, name: Bytes, depth: u64) -> Result<Entry, ReadError> {
+impl UsageWalk<'_> {
+    async fn visit_prefix(&mut self, name: Bytes, depth: u64) -> Result<UsageEntry, KeyReadError> {
         let is_last = depth == self.options.depth;
         let (mut size, entries) = if is_last {
             (self.measure(&name, &name).await?, Vec::new())
         } else {
-            let entries = self.entries(&name, depth + 1).await?;
-            (entries.iter().map(|entry| entry.size).fold(Size::default(), Size::plus), entries)
+            let entries = self.list_entries(&name, depth + 1).await?;
+            (
+                entries.iter().map(|entry| entry.size).fold(UsageSize::default(), UsageSize::plus),
+                entries,
+            )
         };
         // On the last level, the same request was just answered, unless the keys have changed.
         if size.accuracy == Accuracy::Estimated
             && (!is_last || self.is_outdated)
             && self.may_have_quota(&name).await
         {
-            size = self.counted(&name).await?.unwrap_or(size);
+            size = self.exact_size(&name).await?.unwrap_or(size);
         }
-        Ok(Entry { name, depth, size, content: Content::Prefix(entries) })
+        Ok(UsageEntry { name, depth, size, kind: UsageEntryKind::Prefix(entries) })
     }
 
-    async fn entries(&mut self, prefix: &Bytes, depth: u64) -> Result<Vec<Entry>, ReadError> {
+    async fn list_entries(
+        &mut self,
+        prefix: &Bytes,
+        depth: u64,
+    ) -> Result<Vec<UsageEntry>, KeyReadError> {
         let (view, separator) = (self.view, self.options.separator);
         let (mut cursor, mut entries) = (view.cursor(prefix), Vec::new());
         while let Some(record) = cursor.next().await? {
@@ -173,16 +184,27 @@ impl Walk<'_> {
             let key = Bytes::copy_from_slice(&record.key);
             if entries.len() == self.options.limit {
                 let size = self.measure(prefix, &key).await?;
-                entries.push(Entry { name: prefix.clone(), depth, size, content: Content::Rest });
+                entries.push(UsageEntry {
+                    name: prefix.clone(),
+                    depth,
+                    size,
+                    kind: UsageEntryKind::Remainder,
+                });
                 break;
             }
             // A leading separator ends no level, so the first level of `/a/b` is `/a/`.
-            if let Some(end) = (prefix.len() + 1..key.len()).find(|at| key[*at] == separator) {
+            if let Some(end) = (prefix.len() + 1..key.len()).find(|index| key[*index] == separator)
+            {
                 cursor.seek(prefix_end(&key[..=end]));
-                entries.push(Box::pin(self.prefix(key.slice(..=end), depth)).await?);
+                entries.push(Box::pin(self.visit_prefix(key.slice(..=end), depth)).await?);
             } else {
-                let content = Content::Key(kubernetes::describe(&record.value));
-                entries.push(Entry { name: key, depth, size: Size::one(size(&record)), content });
+                let kind = UsageEntryKind::Key(kubernetes::describe_object(&record.value));
+                entries.push(UsageEntry {
+                    name: key,
+                    depth,
+                    size: UsageSize::single_key(record_size(&record)),
+                    kind,
+                });
             }
         }
         Ok(entries)
@@ -193,51 +215,51 @@ impl Walk<'_> {
         if self.quotas.is_none() {
             let list = self.view.client.limits().await;
             self.quotas =
-                Some(list.map(|list| list.quotas.into_iter().map(|one| one.prefix).collect()));
+                Some(list.map(|list| list.quotas.into_iter().map(|quota| quota.prefix).collect()));
         }
         !matches!(&self.quotas, Some(Ok(prefixes)) if !prefixes.contains(prefix))
     }
 
     /// The size of a prefix, if the server knows it exactly.
-    async fn counted(&self, prefix: &Bytes) -> Result<Option<Size>, ReadError> {
+    async fn exact_size(&self, prefix: &Bytes) -> Result<Option<UsageSize>, KeyReadError> {
         let view = self.view;
         let revision = if view.is_current { 0 } else { view.revision() };
-        let answer = view.client.usage(rest(prefix, prefix), revision).await;
-        let usage = answer.map_err(ReadError::Usage)?;
-        let size = Size { keys: usage.keys, bytes: usage.bytes, accuracy: Accuracy::Exact };
+        let result = view.client.usage(keys_from(prefix, prefix), revision).await;
+        let usage = result.map_err(KeyReadError::Usage)?;
+        let size = UsageSize { keys: usage.keys, bytes: usage.bytes, accuracy: Accuracy::Exact };
         Ok((!usage.estimated).then_some(size))
     }
 
     /// Measures the keys with a prefix, from `start` on.
-    async fn measure(&mut self, prefix: &Bytes, start: &Bytes) -> Result<Size, ReadError> {
+    async fn measure(&mut self, prefix: &Bytes, start: &Bytes) -> Result<UsageSize, KeyReadError> {
         let view = self.view;
-        if self.method == Method::Ask {
+        if self.method == SizingMethod::UsageRpc {
             // A walk of one request needs no fixed revision, so a quota's count can answer it.
             let is_newest = view.is_current && self.options.depth == 0;
             let revision = if is_newest { 0 } else { view.revision() };
-            match view.client.usage(rest(prefix, start), revision).await {
+            match view.client.usage(keys_from(prefix, start), revision).await {
                 Ok(usage) => {
                     self.is_outdated =
                         !is_newest && usage.header.unwrap_or_default().revision > view.revision();
                     let accuracy =
                         if usage.estimated { Accuracy::Estimated } else { Accuracy::Exact };
-                    return Ok(Size { keys: usage.keys, bytes: usage.bytes, accuracy });
+                    return Ok(UsageSize { keys: usage.keys, bytes: usage.bytes, accuracy });
                 }
-                Err(error) if is_unimplemented(&error) => self.method = Method::ReadSmall,
-                Err(error) => return Err(ReadError::Usage(error)),
+                Err(error) if is_unimplemented(&error) => self.method = SizingMethod::ReadSmall,
+                Err(error) => return Err(KeyReadError::Usage(error)),
             }
         }
-        if self.method == Method::ReadSmall {
-            let counted = view.get(Get::new(rest(prefix, start)).count_only()).await?;
-            let keys = counted.count.unsigned_abs();
+        if self.method == SizingMethod::ReadSmall {
+            let count_response = view.get(Get::new(keys_from(prefix, start)).count_only()).await?;
+            let keys = count_response.count.unsigned_abs();
             if keys > SMALL_KEYS_MAX {
-                return Ok(Size { keys, bytes: 0, accuracy: Accuracy::Unknown });
+                return Ok(UsageSize { keys, bytes: 0, accuracy: Accuracy::Unknown });
             }
         }
-        let (mut cursor, mut sum) = (view.cursor(prefix), Size::default());
+        let (mut cursor, mut sum) = (view.cursor(prefix), UsageSize::default());
         cursor.seek(start.clone());
         while let Some(record) = cursor.next().await? {
-            sum = sum.plus(Size::one(size(&record)));
+            sum = sum.plus(UsageSize::single_key(record_size(&record)));
         }
         Ok(sum)
     }

@@ -7,13 +7,17 @@ use proto::V2_DEPTH_MAX;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use serde_json::Value;
 
-use super::findings::{Facts, Finding, MemberFacts, Severity, V2Keys, findings};
-use super::inventory::{ClusterInventory, InventoryEntry, MigrateError, MigrateOptions, Program};
-use super::progress::Progress;
+use super::findings::{
+    MemberFacts, MigrationFacts, MigrationFinding, MigrationSeverity, V2Keys, evaluate,
+};
+use super::inventory::{
+    ClusterInventory, InventoryEntry, MemberSoftware, MigrateError, MigrateOptions,
+};
+use super::progress::MigrationProgress;
 use crate::QueryError;
+use crate::http_client;
 use crate::member_queries::AuthProbe;
-use crate::page;
-use crate::shell::addressed;
+use crate::shell::with_flags;
 
 /// Examines a running cluster, and says what to mend before its members are replaced. Some of them
 /// may run etcdd already.
@@ -24,33 +28,37 @@ use crate::shell::addressed;
 pub async fn check(
     client: &Client,
     options: &MigrateOptions,
-) -> Result<Vec<Finding>, MigrateError> {
-    let mut inventory = ClusterInventory::take(client, options).await?;
+) -> Result<Vec<MigrationFinding>, MigrateError> {
+    let mut inventory = ClusterInventory::collect(client, options).await?;
     inventory.find_etcdd().await?;
-    let members = join_all(inventory.members.iter().map(|member| examine(member, options))).await;
-    let in_words = |error: Error| QueryError::other(error);
-    let has_auth = auth_probe(&inventory).ask(client).await.map_err(in_words);
+    let members =
+        join_all(inventory.members.iter().map(|member| collect_member_facts(member, options)))
+            .await;
+    let to_message = |error: Error| QueryError::other(error);
+    let has_auth = auth_probe(&inventory).is_auth_enabled(client).await.map_err(to_message);
     // With authentication, etcd 3.4 is a problem anyway.
     let has_users_of_3_4 =
         if has_auth == Ok(false) { has_users_of_3_4(client, &inventory).await } else { Ok(false) };
-    let progress = Progress::of(&inventory).await?;
-    let mut found = findings(&Facts {
+    let progress = MigrationProgress::from_inventory(&inventory).await?;
+    let mut results = evaluate(&MigrationFacts {
         members,
-        differences: comparison(progress),
+        differences: comparison_problems(progress),
         has_auth,
-        has_users_of_3_4: has_users_of_3_4.map_err(in_words),
-        is_downgrading: is_downgrading(&inventory).await.map_err(in_words),
+        has_users_of_3_4: has_users_of_3_4.map_err(to_message),
+        is_downgrading: is_downgrading(&inventory).await.map_err(to_message),
         free_bytes: options.free_bytes,
-        kept_free_bytes: options.kept_free_bytes,
+        reserved_bytes: options.reserved_bytes,
     });
-    for finding in found.iter_mut().filter(|finding| finding.severity == Severity::Problem) {
-        finding.text = addressed(&finding.text, &inventory.flags);
+    for finding in
+        results.iter_mut().filter(|finding| finding.severity == MigrationSeverity::Problem)
+    {
+        finding.text = with_flags(&finding.text, &inventory.flags);
     }
-    Ok(found)
+    Ok(results)
 }
 
 /// The differences between the members, and why others could not be compared.
-fn comparison(progress: Progress) -> Vec<String> {
+fn comparison_problems(progress: MigrationProgress) -> Vec<String> {
     // The topic about health has the errors that members report.
     let uncompared = progress.problems.into_iter().filter(|one| !one.contains(" reports: "));
     let advised = progress.differences.into_iter().map(|difference| {
@@ -59,40 +67,45 @@ fn comparison(progress: Progress) -> Vec<String> {
     advised.chain(uncompared).collect()
 }
 
-async fn examine(member: &InventoryEntry, options: &MigrateOptions) -> MemberFacts {
-    let may_serve_v2 = member.program.release().is_some_and(|release| release < [3, 6, 0]);
-    let v2 = match member.contact.as_ref().filter(|_| may_serve_v2) {
-        None => V2Keys::Impossible,
-        Some(contact) => {
-            let (tls, within) = (options.tls.as_ref(), options.page_timeout);
-            v2_keys(page::get(&contact.endpoint, "/v2/keys?recursive=true", tls, within).await)
+async fn collect_member_facts(member: &InventoryEntry, options: &MigrateOptions) -> MemberFacts {
+    let may_serve_v2 = member.software.release().is_some_and(|release| release < [3, 6, 0]);
+    let v2 = match member.connection.as_ref().filter(|_| may_serve_v2) {
+        None => V2Keys::NotServed,
+        Some(connection) => {
+            let (tls, timeout) = (options.tls.as_ref(), options.http_timeout);
+            parse_v2_listing(
+                http_client::get(&connection.endpoint, "/v2/keys?recursive=true", tls, timeout)
+                    .await,
+            )
         }
     };
-    let metrics = match &member.contact {
-        Some(contact) => {
-            let (tls, within) = (options.tls.as_ref(), options.page_timeout);
-            page::get(&contact.endpoint, "/metrics", tls, within).await.and_then(|(code, text)| {
-                if code.is_success() {
-                    Ok(text)
-                } else {
-                    Err(QueryError::HttpStatus("/metrics", code))
-                }
-            })
+    let metrics = match &member.connection {
+        Some(connection) => {
+            let (tls, timeout) = (options.tls.as_ref(), options.http_timeout);
+            http_client::get(&connection.endpoint, "/metrics", tls, timeout).await.and_then(
+                |(code, text)| {
+                    if code.is_success() {
+                        Ok(text)
+                    } else {
+                        Err(QueryError::HttpStatus("/metrics", code))
+                    }
+                },
+            )
         }
         None => Ok(String::new()),
     };
     MemberFacts {
         metrics,
         listed: member.listed.clone(),
-        program: member.program.clone(),
-        status: member.contact.as_ref().map(|contact| contact.status.clone()),
-        v2,
+        software: member.software.clone(),
+        status: member.connection.as_ref().map(|connection| connection.status.clone()),
+        v2_keys: v2,
     }
 }
 
-fn v2_keys(page: Result<(StatusCode, String), QueryError>) -> V2Keys {
-    let (code, text) = match page {
-        Ok(page) => page,
+fn parse_v2_listing(response: Result<(StatusCode, String), QueryError>) -> V2Keys {
+    let (code, text) = match response {
+        Ok(response) => response,
         Err(why) => return V2Keys::Unknown(why.to_string()),
     };
     let listing: Value = match serde_json::from_str(&text) {
@@ -103,37 +116,43 @@ fn v2_keys(page: Result<(StatusCode, String), QueryError>) -> V2Keys {
     match listing.get("node") {
         Some(root) if depth(root) > V2_DEPTH_MAX => V2Keys::TooDeep,
         Some(root) => V2Keys::Listed(root["nodes"].as_array().map_or(0, Vec::len)),
-        None if code == StatusCode::NOT_FOUND => V2Keys::Impossible,
+        None if code == StatusCode::NOT_FOUND => V2Keys::NotServed,
         None => V2Keys::Unknown(format!("/v2/keys answers {code}")),
     }
 }
 
 /// The most levels of a key below this node of a listing.
 fn depth(node: &Value) -> usize {
-    node["nodes"].as_array().into_iter().flatten().map(|below| 1 + depth(below)).max().unwrap_or(0)
+    node["nodes"].as_array().into_iter().flatten().map(|child| 1 + depth(child)).max().unwrap_or(0)
 }
 
 fn auth_probe(inventory: &ClusterInventory) -> AuthProbe {
-    let knows_status = |member: &InventoryEntry| {
-        member.program == Program::Etcdd || member.program.release() >= Some([3, 5, 0])
+    let supports_auth_status = |member: &InventoryEntry| {
+        member.software == MemberSoftware::Etcdd || member.software.release() >= Some([3, 5, 0])
     };
-    if inventory.members.iter().all(knows_status) { AuthProbe::Status } else { AuthProbe::Login }
+    if inventory.members.iter().all(supports_auth_status) {
+        AuthProbe::Status
+    } else {
+        AuthProbe::Login
+    }
 }
 
 async fn has_users_of_3_4(client: &Client, inventory: &ClusterInventory) -> Result<bool, Error> {
-    let runs_3_4 = |member: &InventoryEntry| matches!(member.program.release(), Some([3, 4, _]));
+    let runs_3_4 = |member: &InventoryEntry| matches!(member.software.release(), Some([3, 4, _]));
     Ok(inventory.members.iter().any(runs_3_4) && !client.users().await?.users.is_empty())
 }
 
 async fn is_downgrading(inventory: &ClusterInventory) -> Result<bool, Error> {
-    let mut downgrades = inventory.contacts().filter_map(|one| one.status.downgrade_info.as_ref());
+    let mut downgrades =
+        inventory.connections().filter_map(|one| one.status.downgrade_info.as_ref());
     if downgrades.any(|downgrade| downgrade.enabled) {
         return Ok(true);
     }
     // The status of 3.5 does not tell. It refuses to validate a downgrade while one is enabled, and
     // when one has lowered the cluster's version.
-    let mut voters = inventory.contacts().filter(|contact| !contact.status.is_learner);
-    let Some(voter) = voters.find(|contact| contact.status.version.starts_with("3.5.")) else {
+    let mut voters = inventory.connections().filter(|connection| !connection.status.is_learner);
+    let Some(voter) = voters.find(|connection| connection.status.version.starts_with("3.5."))
+    else {
         return Ok(false);
     };
     match voter.client.downgrade(DowngradeAction::Validate, "3.4".to_owned()).await {

@@ -9,7 +9,7 @@ use proto::etcdserverpb::{Member, StatusResponse};
 use proto::{ApplyRule, V2_DEPTH_MAX};
 use urls::{Url, Urls};
 
-use super::inventory::{Program, called};
+use super::inventory::{MemberSoftware, display_name};
 use crate::QueryError;
 use crate::member_queries::{ONE_WAY_REMEDY, cannot_dial};
 
@@ -17,14 +17,14 @@ use crate::member_queries::{ONE_WAY_REMEDY, cannot_dial};
 mod tests;
 
 /// The versions of etcd beside which etcdd can run.
-const VERSIONS: RangeInclusive<[u16; 2]> = [3, 4]..=[3, 7];
+const COMPATIBLE_VERSIONS: RangeInclusive<[u16; 2]> = [3, 4]..=[3, 7];
 
 /// With fewer voters, the cluster has no quorum while one of them is stopped.
 const VOTERS_MIN: usize = 3;
 
 /// A member that receives etcd's snapshot has the data so many times: the file, its converted copy,
 /// and the engine. A conversion in place needs less.
-const COPIES: u64 = 3;
+const SNAPSHOT_COPIES: u64 = 3;
 
 /// What etcd does during an alarm depends on when it has restarted, and etcdd cannot know that.
 const ALARM_REMEDY: &str = "after an alarm, compare the hashes with `etcdctl migrate status`, \
@@ -42,14 +42,14 @@ const PASSWORD_REMEDY: &str = "each member hashes their passwords differently, s
 /// One result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Finding {
+pub struct MigrationFinding {
     /// Whether it prevents the move.
-    pub severity: Severity,
+    pub severity: MigrationSeverity,
     /// What was found, and what to do about it.
     pub text: String,
 }
 
-impl Finding {
+impl MigrationFinding {
     /// A finding that must be mended before the move.
     #[must_use]
     pub fn problem(text: String) -> Self {
@@ -60,7 +60,7 @@ impl Finding {
 /// Whether a finding prevents the move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Severity {
+pub enum MigrationSeverity {
     /// There is nothing to do.
     Ok,
     /// The move is possible, but needs care.
@@ -69,7 +69,7 @@ pub enum Severity {
     Problem,
 }
 
-impl fmt::Display for Severity {
+impl fmt::Display for MigrationSeverity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Ok => "ok",
@@ -80,7 +80,7 @@ impl fmt::Display for Severity {
 }
 
 /// What is known about a cluster. An error says why a fact is unknown.
-pub(super) struct Facts {
+pub(super) struct MigrationFacts {
     pub(super) members: Vec<MemberFacts>,
     /// A sentence for each member that differs, or could not be compared.
     pub(super) differences: Vec<String>,
@@ -89,15 +89,15 @@ pub(super) struct Facts {
     pub(super) has_users_of_3_4: Result<bool, QueryError>,
     pub(super) is_downgrading: Result<bool, QueryError>,
     pub(super) free_bytes: Option<u64>,
-    pub(super) kept_free_bytes: u64,
+    pub(super) reserved_bytes: u64,
 }
 
 pub(super) struct MemberFacts {
     pub(super) listed: Member,
-    pub(super) program: Program,
+    pub(super) software: MemberSoftware,
     /// `None` if the member does not answer.
     pub(super) status: Option<StatusResponse>,
-    pub(super) v2: V2Keys,
+    pub(super) v2_keys: V2Keys,
     /// The text of `/metrics`; empty if the member does not answer.
     pub(super) metrics: Result<String, QueryError>,
 }
@@ -105,7 +105,7 @@ pub(super) struct MemberFacts {
 /// What a member tells about keys of the v2 API.
 pub(super) enum V2Keys {
     /// It does not answer, or does not serve such keys beside etcdd.
-    Impossible,
+    NotServed,
     /// It serves the v2 API, and lists so many nodes in the root.
     Listed(usize),
     /// One of them has too many levels.
@@ -115,100 +115,101 @@ pub(super) enum V2Keys {
 }
 
 impl MemberFacts {
-    fn called(&self) -> String {
-        called(self.listed.id, &self.listed.name)
+    fn display_name(&self) -> String {
+        display_name(self.listed.id, &self.listed.name)
     }
 }
 
-pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
+pub(super) fn evaluate(facts: &MigrationFacts) -> Vec<MigrationFinding> {
     let members = &facts.members;
     let topics = [
-        (health(members), "all members answer, have a leader and report no alarm"),
-        (versions(facts), "etcdd can run beside this version of etcd"),
-        (rules(facts), "authentication and the patch releases of etcd need no change"),
-        (v2(members), "no etcd serves the v2 API"),
-        (membership(members), "the voters keep a quorum while one is replaced"),
-        (peer_urls(members), "etcd and etcdd can use all peer URLs"),
+        (check_health(members), "all members answer, have a leader and report no alarm"),
+        (check_versions(facts), "etcdd can run beside this version of etcd"),
+        (check_apply_rules(facts), "authentication and the patch releases of etcd need no change"),
+        (check_v2(members), "no etcd serves the v2 API"),
+        (check_membership(members), "the voters keep a quorum while one is replaced"),
+        (check_peer_urls(members), "etcd and etcdd can use all peer URLs"),
     ];
-    let or_ok = |(found, text): (Vec<Finding>, &str)| {
-        if found.is_empty() { vec![ok(text.to_owned())] } else { found }
+    let or_ok = |(findings, text): (Vec<MigrationFinding>, &str)| {
+        if findings.is_empty() { vec![ok(text.to_owned())] } else { findings }
     };
     let differences = facts.differences.iter().cloned().map(problem);
-    let found = topics.into_iter().flat_map(or_ok).chain(differences);
-    found
-        .chain(one_way_links(members))
-        .chain(status_needs_login(facts))
-        .chain(passwords(facts))
-        .chain([space(facts)])
+    let findings = topics.into_iter().flat_map(or_ok).chain(differences);
+    findings
+        .chain(check_one_way_links(members))
+        .chain(check_status_login(facts))
+        .chain(check_passwords(facts))
+        .chain([check_disk_space(facts)])
         .collect()
 }
 
-fn health(members: &[MemberFacts]) -> Vec<Finding> {
-    let mut found = Vec::new();
+fn check_health(members: &[MemberFacts]) -> Vec<MigrationFinding> {
+    let mut findings = Vec::new();
     for member in members {
-        let called = member.called();
+        let name = member.display_name();
         let Some(status) = &member.status else {
             let urls = member.listed.client_urls.join(",");
-            found.push(problem(format!(
-                "{called} does not answer at its client URLs [{}]: start it, remove it, or add its \
+            findings.push(problem(format!(
+                "{name} does not answer at its client URLs [{}]: start it, remove it, or add its \
                  address to --endpoints",
                 urls.escape_debug()
             )));
             continue;
         };
-        if member.program == Program::Unreachable {
-            found.push(problem(format!("{called} answers clients, but not its peers")));
+        if member.software == MemberSoftware::Unreachable {
+            findings.push(problem(format!("{name} answers clients, but not its peers")));
         }
-        found.extend(status.errors.iter().map(|error| {
+        findings.extend(status.errors.iter().map(|error| {
             let error = error.trim().escape_debug();
-            problem(format!("{called} reports \"{error}\": mend that first"))
+            problem(format!("{name} reports \"{error}\": mend that first"))
         }));
     }
-    found
+    findings
 }
 
-fn versions(facts: &Facts) -> Vec<Finding> {
-    let (mut found, mut versions) = (Vec::new(), BTreeSet::<[u16; 2]>::new());
-    for member in facts.members.iter().filter(|one| matches!(one.program, Program::Etcd(_))) {
-        let version = member.program.release().map(|[major, minor, _]| [major, minor]);
+fn check_versions(facts: &MigrationFacts) -> Vec<MigrationFinding> {
+    let (mut findings, mut versions) = (Vec::new(), BTreeSet::<[u16; 2]>::new());
+    for member in facts.members.iter().filter(|one| matches!(one.software, MemberSoftware::Etcd(_)))
+    {
+        let version = member.software.release().map(|[major, minor, _]| [major, minor]);
         versions.extend(version);
-        if !version.is_some_and(|version| VERSIONS.contains(&version)) {
-            found.push(problem(format!(
+        if !version.is_some_and(|version| COMPATIBLE_VERSIONS.contains(&version)) {
+            findings.push(problem(format!(
                 "{} runs {}, and etcdd runs only beside etcd {} to {}",
-                member.called(),
-                member.program.to_string().escape_debug(),
-                dotted(VERSIONS.start()),
-                dotted(VERSIONS.end())
+                member.display_name(),
+                member.software.to_string().escape_debug(),
+                format_version(COMPATIBLE_VERSIONS.start()),
+                format_version(COMPATIBLE_VERSIONS.end())
             )));
         }
     }
     if versions.len() > 1 {
-        let all: Vec<String> = versions.iter().map(|version| dotted(version)).collect();
+        let all: Vec<String> = versions.iter().map(|version| format_version(version)).collect();
         let all = all.join(" and ");
-        found.push(problem(format!("the members run etcd {all}: complete the upgrade first")));
+        findings.push(problem(format!("the members run etcd {all}: complete the upgrade first")));
     }
-    if facts.members.iter().all(|member| member.program == Program::Etcdd) {
-        found.push(warning("no member runs etcd: see `etcdctl migrate status`".to_owned()));
+    if facts.members.iter().all(|member| member.software == MemberSoftware::Etcdd) {
+        findings.push(warning("no member runs etcd: see `etcdctl migrate status`".to_owned()));
     }
     match &facts.is_downgrading {
         Ok(false) => {}
-        Ok(true) => found.push(problem(
+        Ok(true) => findings.push(problem(
             "a downgrade is enabled, or the cluster's version is below that of a member: complete \
              the change, or run `etcdctl downgrade cancel`"
                 .to_owned(),
         )),
-        Err(why) => found.push(problem(format!("cannot find out about downgrades: {why}"))),
+        Err(why) => findings.push(problem(format!("cannot find out about downgrades: {why}"))),
     }
-    found
+    findings
 }
 
 /// The releases that would apply an entry differently than etcdd.
-fn rules(facts: &Facts) -> Vec<Finding> {
+fn check_apply_rules(facts: &MigrationFacts) -> Vec<MigrationFinding> {
     let has_auth = match &facts.has_auth {
         Ok(has_auth) => *has_auth,
         Err(why) => return vec![problem(format!("cannot find out about authentication: {why}"))],
     };
-    let releases = facts.members.iter().filter_map(|member| member.program.release());
+    let releases = facts.members.iter().filter_map(|member| member.software.release());
     let releases: BTreeSet<[u16; 3]> = releases.collect();
     if has_auth && releases.iter().any(|release| release[..2] == [3, 4]) {
         return vec![problem(
@@ -219,40 +220,40 @@ fn rules(facts: &Facts) -> Vec<Finding> {
     }
     // Each rule, whether it can decide an entry of this cluster, and what its absence means.
     let rules = [
-        (ApplyRule::PermissionsInTransactions, has_auth, Severity::Problem),
-        (ApplyRule::PermissionsDuringAlarms, has_auth, Severity::Warning),
-        (ApplyRule::GrantedRanges, true, Severity::Warning),
-        (ApplyRule::NestedPutsNeedSpace, true, Severity::Warning),
-        (ApplyRule::SeparateAlarms, true, Severity::Warning),
+        (ApplyRule::PermissionsInTransactions, has_auth, MigrationSeverity::Problem),
+        (ApplyRule::PermissionsDuringAlarms, has_auth, MigrationSeverity::Warning),
+        (ApplyRule::GrantedRanges, true, MigrationSeverity::Warning),
+        (ApplyRule::NestedPutsNeedSpace, true, MigrationSeverity::Warning),
+        (ApplyRule::SeparateAlarms, true, MigrationSeverity::Warning),
     ];
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     for release in releases {
-        for (rule, matters, severity) in rules {
-            if !matters || rule.is_in(release) {
+        for (rule, is_relevant, severity) in rules {
+            if !is_relevant || rule.is_in(release) {
                 continue;
             }
             let is_about_alarms =
                 matches!(rule, ApplyRule::PermissionsDuringAlarms | ApplyRule::SeparateAlarms);
             let remedy = match rule.first_release(release) {
-                Some(first) => format!("upgrade to {} or later", dotted(&first)),
+                Some(first) => format!("upgrade to {} or later", format_version(&first)),
                 None if is_about_alarms => ALARM_REMEDY.to_owned(),
                 None => "avoid such requests until the move is finished".to_owned(),
             };
-            let release = dotted(&release);
+            let release = format_version(&release);
             let text = format!("etcd {release} {rule}, so its data could differ: {remedy}");
-            found.push(Finding { severity, text });
+            findings.push(MigrationFinding { severity, text });
         }
     }
-    found
+    findings
 }
 
-fn one_way_links(members: &[MemberFacts]) -> Vec<Finding> {
-    let mut found = Vec::new();
+fn check_one_way_links(members: &[MemberFacts]) -> Vec<MigrationFinding> {
+    let mut findings = Vec::new();
     for member in members.iter().filter(|_| members.len() > 1) {
-        let called = member.called();
-        let page = member.metrics.as_deref().unwrap_or_else(|why| {
-            found.push(warning(format!(
-                "cannot find out whether {called} can dial its peers: {why}"
+        let member_name = member.display_name();
+        let metrics = member.metrics.as_deref().unwrap_or_else(|why| {
+            findings.push(warning(format!(
+                "cannot find out whether {member_name} can dial its peers: {why}"
             )));
             ""
         });
@@ -260,22 +261,22 @@ fn one_way_links(members: &[MemberFacts]) -> Vec<Finding> {
             let metric = |name: &str, label: &str| {
                 let label = format!("{label}=\"{:x}\"", peer.listed.id);
                 let line =
-                    page.lines().find(|line| line.starts_with(name) && line.contains(&label));
+                    metrics.lines().find(|line| line.starts_with(name) && line.contains(&label));
                 line?.rsplit(' ').next()?.parse().ok()
             };
             if cannot_dial(metric) {
-                let peer = peer.called();
-                found.push(problem(format!(
-                    "the link is one-way, because {called} cannot dial {peer}: {ONE_WAY_REMEDY}"
+                let peer = peer.display_name();
+                findings.push(problem(format!(
+                    "the link is one-way, because {member_name} cannot dial {peer}: {ONE_WAY_REMEDY}"
                 )));
             }
         }
     }
-    found
+    findings
 }
 
-fn status_needs_login(facts: &Facts) -> Option<Finding> {
-    let oldest = facts.members.iter().filter_map(|member| member.program.release()).min()?;
+fn check_status_login(facts: &MigrationFacts) -> Option<MigrationFinding> {
+    let oldest = facts.members.iter().filter_map(|member| member.software.release()).min()?;
     // Authentication must be disabled to migrate from 3.4, but its users show that it will return.
     let has_auth = facts.has_auth == Ok(true) || facts.has_users_of_3_4 == Ok(true);
     (has_auth && oldest < [3, 6, 0]).then(|| {
@@ -287,63 +288,63 @@ fn status_needs_login(facts: &Facts) -> Option<Finding> {
     })
 }
 
-fn passwords(facts: &Facts) -> Option<Finding> {
-    let found = match &facts.has_users_of_3_4 {
+fn check_passwords(facts: &MigrationFacts) -> Option<MigrationFinding> {
+    let observation = match &facts.has_users_of_3_4 {
         Ok(false) => return None,
         Ok(true) => "etcd 3.4 has users".to_owned(),
         Err(why) => format!("cannot find out whether etcd 3.4 has users ({why})"),
     };
-    Some(warning(format!("{found}: {PASSWORD_REMEDY}")))
+    Some(warning(format!("{observation}: {PASSWORD_REMEDY}")))
 }
 
-fn v2(members: &[MemberFacts]) -> Vec<Finding> {
+fn check_v2(members: &[MemberFacts]) -> Vec<MigrationFinding> {
     let finding = |member: &MemberFacts| {
-        let called = member.called();
-        match &member.v2 {
-            V2Keys::Impossible => None,
+        let name = member.display_name();
+        match &member.v2_keys {
+            V2Keys::NotServed => None,
             // The list leaves out keys that begin with an underscore.
-            V2Keys::Listed(0) => Some(warning(format!("{called} serves the v2 API: {V2_REMEDY}"))),
-            V2Keys::Listed(_) => Some(warning(format!("{called} has v2 keys: {V2_REMEDY}"))),
+            V2Keys::Listed(0) => Some(warning(format!("{name} serves the v2 API: {V2_REMEDY}"))),
+            V2Keys::Listed(_) => Some(warning(format!("{name} has v2 keys: {V2_REMEDY}"))),
             V2Keys::TooDeep => Some(problem(format!(
-                "{called} has a v2 key of more than {V2_DEPTH_MAX} levels: delete it"
+                "{name} has a v2 key of more than {V2_DEPTH_MAX} levels: delete it"
             ))),
             V2Keys::Unknown(why) => Some(warning(format!(
-                "cannot find out whether {called} serves the v2 API ({why}): {V2_REMEDY}"
+                "cannot find out whether {name} serves the v2 API ({why}): {V2_REMEDY}"
             ))),
         }
     };
     members.iter().filter_map(finding).collect()
 }
 
-fn membership(members: &[MemberFacts]) -> Vec<Finding> {
+fn check_membership(members: &[MemberFacts]) -> Vec<MigrationFinding> {
     let learners = members.iter().filter(|member| member.listed.is_learner);
-    let mut found: Vec<Finding> = learners
+    let mut findings: Vec<MigrationFinding> = learners
         .map(|learner| {
             warning(format!(
                 "{} is a learner: promote or remove it before you add another one, and give all \
                  members the same --max-learners",
-                learner.called()
+                learner.display_name()
             ))
         })
         .collect();
-    let voters = members.len() - found.len();
+    let voters = members.len() - findings.len();
     if voters < VOTERS_MIN {
-        found.push(warning(format!(
+        findings.push(warning(format!(
             "the cluster has fewer than {VOTERS_MIN} voters, so it does not serve while one is \
              stopped: add etcdd as a new member to avoid that"
         )));
     }
-    found
+    findings
 }
 
-fn peer_urls(members: &[MemberFacts]) -> Vec<Finding> {
+fn check_peer_urls(members: &[MemberFacts]) -> Vec<MigrationFinding> {
     let finding = |member: &MemberFacts| {
         let urls = &member.listed.peer_urls;
         let is_usable = Urls::parse(urls).is_ok_and(|urls| !urls.iter().any(Url::is_quic));
         (!is_usable).then(|| {
-            let (called, id) = (member.called(), member.listed.id);
+            let (name, id) = (member.display_name(), member.listed.id);
             problem(format!(
-                "{called} has the peer URLs {urls:?}: run `etcdctl member update {id:x} \
+                "{name} has the peer URLs {urls:?}: run `etcdctl member update {id:x} \
                  --peer-urls=URL`"
             ))
         })
@@ -351,36 +352,38 @@ fn peer_urls(members: &[MemberFacts]) -> Vec<Finding> {
     members.iter().filter_map(finding).collect()
 }
 
-fn space(facts: &Facts) -> Finding {
+fn check_disk_space(facts: &MigrationFacts) -> MigrationFinding {
     let statuses = facts.members.iter().filter_map(|member| member.status.as_ref());
     let largest = statuses.map(|status| status.db_size).fold(0, i64::max).unsigned_abs();
-    let needed = largest.saturating_mul(COPIES).saturating_add(facts.kept_free_bytes);
-    let needs = format!("each member needs {} of free disk space", format_size(needed));
+    let needed = largest.saturating_mul(SNAPSHOT_COPIES).saturating_add(facts.reserved_bytes);
+    let requirement = format!("each member needs {} of free disk space", format_size(needed));
     match facts.free_bytes {
         None => warning(format!(
-            "{needs}, beside a reserve that depends on the disk: --data-dir checks both on the \
+            "{requirement}, beside a reserve that depends on the disk: --data-dir checks both on the \
              member's machine"
         )),
-        Some(free) if free >= needed => ok(format!("{needs}, and this has {}", format_size(free))),
+        Some(free) if free >= needed => {
+            ok(format!("{requirement}, and this has {}", format_size(free)))
+        }
         Some(free) => problem(format!(
-            "{needs}, and this has only {}: free some, or compact and defragment",
+            "{requirement}, and this has only {}: free some, or compact and defragment",
             format_size(free)
         )),
     }
 }
 
-fn dotted(numbers: &[u16]) -> String {
+fn format_version(numbers: &[u16]) -> String {
     numbers.iter().map(u16::to_string).collect::<Vec<_>>().join(".")
 }
 
-fn ok(text: String) -> Finding {
-    Finding { severity: Severity::Ok, text }
+fn ok(text: String) -> MigrationFinding {
+    MigrationFinding { severity: MigrationSeverity::Ok, text }
 }
 
-fn warning(text: String) -> Finding {
-    Finding { severity: Severity::Warning, text }
+fn warning(text: String) -> MigrationFinding {
+    MigrationFinding { severity: MigrationSeverity::Warning, text }
 }
 
-fn problem(text: String) -> Finding {
-    Finding { severity: Severity::Problem, text }
+fn problem(text: String) -> MigrationFinding {
+    MigrationFinding { severity: MigrationSeverity::Problem, text }
 }

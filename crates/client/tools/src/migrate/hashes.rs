@@ -8,7 +8,7 @@ use proto::migratepb::HashResponse;
 use tokio::time::sleep;
 
 use super::inventory::{
-    ClusterInventory, InventoryEntry, MigrateError, Program, is_out_of_service,
+    ClusterInventory, InventoryEntry, MemberSoftware, MigrateError, is_out_of_service,
 };
 use crate::QueryError;
 
@@ -16,73 +16,76 @@ use crate::QueryError;
 /// enough.
 const ROUNDS_MAX: usize = 6;
 
-/// How often a member is asked for a revision that it has not reached. With [`PAUSE`], it has as
+/// How often a member is asked for a revision that it has not reached. With [`RETRY_DELAY`], it has as
 /// long as an election and the following catch-up take.
 const ATTEMPTS_MAX: usize = 20;
 
 /// The pause before members are asked again.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Hashes that can be compared.
-pub(super) struct Hashes {
+pub(super) struct ComparableHashes {
     pub(super) revision: i64,
     /// In the order of the inventory's members. An error says why a member has no hash.
-    pub(super) of_members: Vec<Result<u32, QueryError>>,
+    pub(super) by_member: Vec<Result<u32, QueryError>>,
 }
 
 /// The hash of a member, with its compacted and its newest revision.
 #[derive(Clone, Copy, Debug)]
-struct Hashed {
+struct MemberHash {
     hash: u32,
     compacted: i64,
     newest: i64,
 }
 
 /// The answer of a member; `None` if there is no way to ask it.
-type Answer = Option<Result<Hashed, MigrateError>>;
+type HashOutcome = Option<Result<MemberHash, MigrateError>>;
 
-pub(super) async fn hashes(inventory: &ClusterInventory) -> Result<Hashes, MigrateError> {
-    let serving = inventory.contacts().filter(|contact| !is_out_of_service(contact));
+pub(super) async fn fetch_hashes(
+    inventory: &ClusterInventory,
+) -> Result<ComparableHashes, MigrateError> {
+    let serving = inventory.connections().filter(|contact| !is_out_of_service(contact));
     let headers = serving.filter_map(|contact| contact.status.header);
     let mut newest = headers.map(|header| header.revision).max().unwrap_or_default();
     for round in 0..ROUNDS_MAX {
         // If the newest revision is the compacted one, some releases of etcd refuse its number, and
         // others answer with a hash from before the compaction. All accept 0 for it.
-        let asked = if round.is_multiple_of(2) { newest } else { 0 };
-        let asking = inventory.members.iter().map(|member| patiently(inventory, member, asked));
-        let answers = join_all(asking).await;
-        if let Some(revision) = common_revision(asked, &answers) {
-            let of_members = answers.into_iter().map(|answer| match answer {
-                Some(Ok(hashed)) => Ok(hashed.hash),
+        let requested = if round.is_multiple_of(2) { newest } else { 0 };
+        let requests =
+            inventory.members.iter().map(|member| fetch_with_retry(inventory, member, requested));
+        let outcomes = join_all(requests).await;
+        if let Some(revision) = common_revision(requested, &outcomes) {
+            let by_member = outcomes.into_iter().map(|outcome| match outcome {
+                Some(Ok(hash)) => Ok(hash.hash),
                 Some(Err(error)) if has_reason(&error, Reason::FutureRevision) => {
                     Err(QueryError::Behind(revision))
                 }
                 Some(Err(error)) => Err(QueryError::other(error)),
                 None => Err(QueryError::NotReached),
             });
-            return Ok(Hashes { revision, of_members: of_members.collect() });
+            return Ok(ComparableHashes { revision, by_member: by_member.collect() });
         }
-        newest = hashed(&answers).map(|hashed| hashed.newest).fold(newest, i64::max);
-        sleep(PAUSE).await;
+        newest = successful_hashes(&outcomes).map(|hash| hash.newest).fold(newest, i64::max);
+        sleep(RETRY_DELAY).await;
     }
     Err(MigrateError::Compacting)
 }
 
 /// The revision of the hashes, if they all cover the same part of the history.
-fn common_revision(asked: i64, answers: &[Answer]) -> Option<i64> {
-    let mut errors = answers.iter().flatten().filter_map(|answer| answer.as_ref().err());
+fn common_revision(requested: i64, outcomes: &[HashOutcome]) -> Option<i64> {
+    let mut errors = outcomes.iter().flatten().filter_map(|outcome| outcome.as_ref().err());
     if errors.any(|error| has_reason(error, Reason::Compacted)) {
         return None;
     }
     // Before the first compaction, the compacted revision is -1 or 0.
-    let mut spans = hashed(answers)
-        .map(|hashed| (hashed.compacted.max(0), if asked == 0 { hashed.newest } else { asked }));
-    let Some(first) = spans.next() else { return Some(asked) };
-    spans.all(|span| span == first).then_some(first.1)
+    let mut ranges = successful_hashes(outcomes)
+        .map(|hash| (hash.compacted.max(0), if requested == 0 { hash.newest } else { requested }));
+    let Some(first) = ranges.next() else { return Some(requested) };
+    ranges.all(|range| range == first).then_some(first.1)
 }
 
-fn hashed(answers: &[Answer]) -> impl Iterator<Item = &Hashed> {
-    answers.iter().flatten().flatten()
+fn successful_hashes(outcomes: &[HashOutcome]) -> impl Iterator<Item = &MemberHash> {
+    outcomes.iter().flatten().flatten()
 }
 
 fn has_reason(error: &MigrateError, reason: Reason) -> bool {
@@ -90,53 +93,76 @@ fn has_reason(error: &MigrateError, reason: Reason) -> bool {
 }
 
 /// Asks a member until it has reached the revision.
-async fn patiently(inventory: &ClusterInventory, member: &InventoryEntry, revision: i64) -> Answer {
+async fn fetch_with_retry(
+    inventory: &ClusterInventory,
+    member: &InventoryEntry,
+    revision: i64,
+) -> HashOutcome {
     for _ in 1..ATTEMPTS_MAX {
-        match ask(inventory, member, revision).await {
-            Some(Err(error)) if has_reason(&error, Reason::FutureRevision) => sleep(PAUSE).await,
-            answer => return answer,
+        match fetch_hash(inventory, member, revision).await {
+            Some(Err(error)) if has_reason(&error, Reason::FutureRevision) => {
+                sleep(RETRY_DELAY).await
+            }
+            outcome => return outcome,
         }
     }
-    ask(inventory, member, revision).await
+    fetch_hash(inventory, member, revision).await
 }
 
 /// Learners refuse `HashKV`, and client URLs can be out of this program's reach. A member that runs
 /// etcdd then asks for the hash.
-async fn ask(inventory: &ClusterInventory, member: &InventoryEntry, revision: i64) -> Answer {
+async fn fetch_hash(
+    inventory: &ClusterInventory,
+    member: &InventoryEntry,
+    revision: i64,
+) -> HashOutcome {
     let id = member.listed.id;
-    if member.contact.as_ref().is_some_and(is_out_of_service) {
+    if member.connection.as_ref().is_some_and(is_out_of_service) {
         return None;
     }
-    if let Some(contact) = member.contact.as_ref().filter(|contact| !contact.status.is_learner) {
-        return Some(directly(&contact.client, id, revision).await);
+    if let Some(contact) = member.connection.as_ref().filter(|contact| !contact.status.is_learner) {
+        return Some(fetch_directly(&contact.client, id, revision).await);
     }
-    let etcdd = inventory.etcdd.as_ref().filter(|_| member.program != Program::Unreachable)?;
-    let answer = etcdd.client.migrate_hash(id, revision).await.map_err(MigrateError::from);
-    Some(answer.map(|HashResponse { hash, compacted, newest, .. }| Hashed {
+    let etcdd =
+        inventory.etcdd.as_ref().filter(|_| member.software != MemberSoftware::Unreachable)?;
+    let outcome = etcdd.client.migrate_hash(id, revision).await.map_err(MigrateError::from);
+    Some(outcome.map(|HashResponse { hash, compacted, newest, .. }| MemberHash {
         hash,
         compacted,
         newest,
     }))
 }
 
-async fn directly(client: &Client, id: u64, revision: i64) -> Result<Hashed, MigrateError> {
-    let answer = client.hash_kv(revision).await?;
-    let header = answer.header.unwrap_or_default();
+async fn fetch_directly(
+    client: &Client,
+    id: u64,
+    revision: i64,
+) -> Result<MemberHash, MigrateError> {
+    let response = client.hash_kv(revision).await?;
+    let header = response.header.unwrap_or_default();
     if header.member_id != id {
-        return Err(MigrateError::Answer("its endpoint leads to several members".to_owned()));
+        return Err(MigrateError::InvalidResponse(
+            "its endpoint leads to several members".to_owned(),
+        ));
     }
-    Ok(Hashed { hash: answer.hash, compacted: answer.compact_revision, newest: header.revision })
+    Ok(MemberHash {
+        hash: response.hash,
+        compacted: response.compact_revision,
+        newest: header.revision,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use client::Error;
 
-    use super::{Answer, Hashed, common_revision};
+    use super::{HashOutcome, MemberHash, common_revision};
 
     #[test]
-    fn only_hashes_of_the_same_history_are_compared() {
-        let at = |compacted, newest| -> Answer { Some(Ok(Hashed { hash: 1, compacted, newest })) };
+    fn only_hashes_of_the_same_revision_range_are_compared() {
+        let at = |compacted, newest| -> HashOutcome {
+            Some(Ok(MemberHash { hash: 1, compacted, newest }))
+        };
         assert_eq!(common_revision(7, &[at(-1, 7), at(0, 9), None]), Some(7));
         assert_eq!(common_revision(7, &[at(2, 7), at(5, 7)]), None);
         assert_eq!(common_revision(0, &[at(7, 7), at(7, 7)]), Some(7));

@@ -7,7 +7,7 @@ use client::{Client, Code, Consistency, Error, Reason};
 use proto::etcdserverpb::{Member, MemberListResponse, StatusResponse};
 use proto::migratepb::{self, MemberProgram};
 
-use crate::member_queries::{ask_all, is_from, out_of_service};
+use crate::member_queries::{find_out_of_service, is_from, query_all};
 use crate::shell::endpoints_flag;
 
 /// Enough for a member to hash 8 GiB.
@@ -20,26 +20,26 @@ pub struct MigrateOptions {
     /// How long a reachable member may take for a hash, or to close or open the cluster.
     pub work_timeout: Duration,
     /// How long a member may take for an HTTP page.
-    pub page_timeout: Duration,
+    pub http_timeout: Duration,
     /// The TLS settings for HTTP pages.
     pub tls: Option<tls::Settings>,
     /// The free space on the disk of a member, if it is known.
     pub free_bytes: Option<u64>,
     /// The free space that a member needs on that disk to accept writes.
-    pub kept_free_bytes: u64,
+    pub reserved_bytes: u64,
     /// The flags of the commands in remedies. If there are none, these name the client's endpoints.
     pub etcdctl_flags: Vec<String>,
 }
 
 impl Default for MigrateOptions {
     fn default() -> Self {
-        let page_timeout = Duration::from_secs(5);
+        let http_timeout = Duration::from_secs(5);
         Self {
             work_timeout: WORK_TIMEOUT,
-            page_timeout,
+            http_timeout,
             tls: None,
             free_bytes: None,
-            kept_free_bytes: 0,
+            reserved_bytes: 0,
             etcdctl_flags: Vec::new(),
         }
     }
@@ -54,7 +54,7 @@ pub enum MigrateError {
     Client(#[from] Error),
     /// The answer of a member is invalid.
     #[error("cannot read the answer of a member: {0}")]
-    Answer(String),
+    InvalidResponse(String),
     /// The members never had the same compacted revision.
     #[error(
         "cannot compare hashes, because the members have compacted different revisions: repeat \
@@ -75,7 +75,7 @@ pub enum MigrateError {
 /// The program that a member runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Program {
+pub enum MemberSoftware {
     /// etcd, with its version. A release of etcdd without these commands looks the same.
     Etcd(String),
     /// etcdd.
@@ -84,8 +84,8 @@ pub enum Program {
     Unreachable,
 }
 
-impl Program {
-    fn of(member: &MemberProgram) -> Self {
+impl MemberSoftware {
+    fn from_proto(member: &MemberProgram) -> Self {
         match member.program() {
             migratepb::Program::Etcd => Self::Etcd(member.etcd_release.clone()),
             migratepb::Program::Etcdd => Self::Etcdd,
@@ -102,7 +102,7 @@ impl Program {
     }
 }
 
-impl fmt::Display for Program {
+impl fmt::Display for MemberSoftware {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Etcd(version) => write!(f, "etcd {version}"),
@@ -116,23 +116,23 @@ impl fmt::Display for Program {
 pub(super) struct ClusterInventory {
     pub(super) members: Vec<InventoryEntry>,
     /// A member that runs etcdd. It is a learner only if no voter that answers runs etcdd.
-    pub(super) etcdd: Option<Contact>,
+    pub(super) etcdd: Option<RespondingEndpoint>,
     /// The version of etcd for which that member says that the cluster is open.
-    pub(super) open: Option<String>,
+    pub(super) open_for_etcd: Option<String>,
     /// The flags that make a command act on this cluster.
     pub(super) flags: Vec<String>,
 }
 
 pub(super) struct InventoryEntry {
     pub(super) listed: Member,
-    pub(super) program: Program,
+    pub(super) software: MemberSoftware,
     /// `None` if the member answers at no known endpoint.
-    pub(super) contact: Option<Contact>,
+    pub(super) connection: Option<RespondingEndpoint>,
 }
 
 /// An endpoint that has answered.
 #[derive(Clone)]
-pub(super) struct Contact {
+pub(super) struct RespondingEndpoint {
     pub(super) endpoint: String,
     /// Has the timeout for work.
     pub(super) client: Client,
@@ -141,52 +141,52 @@ pub(super) struct Contact {
 
 impl ClusterInventory {
     /// Asks all members for their status. Each one that answers counts as etcd.
-    pub(super) async fn take(
+    pub(super) async fn collect(
         client: &Client,
         options: &MigrateOptions,
     ) -> Result<Self, MigrateError> {
         let mut list = list_members(client).await?;
         list.members.sort_by_key(|member| member.id);
-        let ask = |endpoint| Some(contact(client, endpoint, options));
-        let answers = ask_all(&list, client.endpoints(), ask).await;
-        let answers: Vec<_> = answers.into_iter().map(|(_, answer)| answer).collect();
+        let query = |endpoint| Some(connect(client, endpoint, options));
+        let results = query_all(&list, client.endpoints(), query).await;
+        let results: Vec<_> = results.into_iter().map(|(_, result)| result).collect();
         let is_denied =
             |error: &&Error| matches!(error.reason(), Reason::PermissionDenied | Reason::UserEmpty);
-        if let Some(error) = answers.iter().filter_map(|one| one.as_ref().err()).find(is_denied) {
+        if let Some(error) = results.iter().filter_map(|one| one.as_ref().err()).find(is_denied) {
             return Err(error.clone().into());
         }
         let cluster = list.header.unwrap_or_default().cluster_id;
         let entry = |listed: Member| {
-            let mut contacts = answers.iter().flatten();
-            let contact = contacts.find(|one| is_from(&one.status, cluster, listed.id));
-            let version = contact.map(|contact| contact.status.version.clone());
-            let program = version.map_or(Program::Unreachable, Program::Etcd);
-            InventoryEntry { listed, program, contact: contact.cloned() }
+            let mut connections = results.iter().flatten();
+            let connection = connections.find(|one| is_from(&one.status, cluster, listed.id));
+            let version = connection.map(|connection| connection.status.version.clone());
+            let software = version.map_or(MemberSoftware::Unreachable, MemberSoftware::Etcd);
+            InventoryEntry { listed, software, connection: connection.cloned() }
         };
         let members = list.members.into_iter().map(entry).collect();
         let flags = match options.etcdctl_flags.is_empty() {
             true => vec![endpoints_flag(client.endpoints())],
             false => options.etcdctl_flags.clone(),
         };
-        Ok(Self { members, etcdd: None, open: None, flags })
+        Ok(Self { members, etcdd: None, open_for_etcd: None, flags })
     }
 
     /// Looks for a member that runs etcdd, and takes the programs of all members from it.
     pub(super) async fn find_etcdd(&mut self) -> Result<(), MigrateError> {
-        let mut contacts: Vec<Contact> = self.contacts().cloned().collect();
+        let mut connections: Vec<RespondingEndpoint> = self.connections().cloned().collect();
         // Such a member runs etcdd, and answers nothing else.
         for member in &mut self.members {
-            if member.contact.as_ref().is_some_and(is_out_of_service) {
-                member.program = Program::Etcdd;
+            if member.connection.as_ref().is_some_and(is_out_of_service) {
+                member.software = MemberSoftware::Etcdd;
             }
         }
-        contacts.retain(|contact| !is_out_of_service(contact));
-        contacts.sort_by_key(|contact| contact.status.is_learner);
+        connections.retain(|connection| !is_out_of_service(connection));
+        connections.sort_by_key(|connection| connection.status.is_learner);
         let mut failure = None;
-        for contact in contacts {
-            let programs = match contact.client.migrate_status().await {
-                Ok(answer) => answer,
-                Err(error) if is_from_etcd(&error) => continue,
+        for connection in connections {
+            let migration = match connection.client.migrate_status().await {
+                Ok(status) => status,
+                Err(error) if is_unsupported(&error) => continue,
                 Err(error) => {
                     failure = Some(error);
                     continue;
@@ -194,28 +194,28 @@ impl ClusterInventory {
             };
             for member in &mut self.members {
                 let id = member.listed.id;
-                if let Some(known) = programs.members.iter().find(|known| known.id == id) {
-                    member.program = Program::of(known);
+                if let Some(known) = migration.members.iter().find(|known| known.id == id) {
+                    member.software = MemberSoftware::from_proto(known);
                 }
             }
-            (self.etcdd, self.open) = (Some(contact), programs.open_for);
+            (self.etcdd, self.open_for_etcd) = (Some(connection), migration.open_for);
             return Ok(());
         }
         failure.map_or(Ok(()), |error| Err(error.into()))
     }
 
-    pub(super) fn contacts(&self) -> impl Iterator<Item = &Contact> {
-        self.members.iter().filter_map(|member| member.contact.as_ref())
+    pub(super) fn connections(&self) -> impl Iterator<Item = &RespondingEndpoint> {
+        self.members.iter().filter_map(|member| member.connection.as_ref())
     }
 }
 
 /// Whether the member says that its data is wrong.
-pub(super) fn is_out_of_service(contact: &Contact) -> bool {
-    out_of_service(&contact.status.errors).is_some()
+pub(super) fn is_out_of_service(connection: &RespondingEndpoint) -> bool {
+    find_out_of_service(&connection.status.errors).is_some()
 }
 
 /// A member in a sentence.
-pub(super) fn called(id: u64, name: &str) -> String {
+pub(super) fn display_name(id: u64, name: &str) -> String {
     match name {
         "" => format!("member {id:x}"),
         name => format!("member {id:x} ({})", name.escape_debug()),
@@ -223,33 +223,37 @@ pub(super) fn called(id: u64, name: &str) -> String {
 }
 
 async fn list_members(client: &Client) -> Result<MemberListResponse, MigrateError> {
-    let listed = client.members(Consistency::Linearizable).await;
+    let result = client.members(Consistency::Linearizable).await;
     // A member that is out of service refuses each attempt.
-    if matches!(listed, Err(Error::Deadline { last: Some(_) } | Error::Refused { .. }))
+    if matches!(result, Err(Error::Deadline { last: Some(_) } | Error::Refused { .. }))
         && let Ok(status) = client.status().await
-        && let Some(notice) = out_of_service(&status.errors)
+        && let Some(notice) = find_out_of_service(&status.errors)
     {
         return Err(MigrateError::OutOfService(notice.replace(char::is_control, " ")));
     }
-    match listed {
+    match result {
         // The cluster may have no quorum.
         Err(Error::Deadline { .. }) => Ok(client.members(Consistency::Serializable).await?),
-        listed => Ok(listed?),
+        result => Ok(result?),
     }
 }
 
-async fn contact(
+async fn connect(
     client: &Client,
     endpoint: String,
     options: &MigrateOptions,
-) -> Result<Contact, Error> {
+) -> Result<RespondingEndpoint, Error> {
     let client = client.separate(vec![endpoint.clone()])?;
     let status = client.status().await?;
-    Ok(Contact { endpoint, client: client.with_timeout(Some(options.work_timeout)), status })
+    Ok(RespondingEndpoint {
+        endpoint,
+        client: client.with_timeout(Some(options.work_timeout)),
+        status,
+    })
 }
 
 /// Whether this is how etcd rejects a call about a migration.
-fn is_from_etcd(error: &Error) -> bool {
+fn is_unsupported(error: &Error) -> bool {
     let Error::Refused { code, message, reason } = error else { return false };
     *code == Code::Unimplemented
         || *reason == Reason::NotSupportedForLearner

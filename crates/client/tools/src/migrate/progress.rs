@@ -2,23 +2,23 @@
 
 use client::Client;
 
-use super::hashes::hashes;
+use super::hashes::fetch_hashes;
 use super::inventory::{
-    ClusterInventory, InventoryEntry, MigrateError, MigrateOptions, Program, called,
+    ClusterInventory, InventoryEntry, MemberSoftware, MigrateError, MigrateOptions, display_name,
 };
-use super::state::{self, odd_ones};
+use super::state::{self, describe_outliers};
 use crate::QueryError;
-use crate::shell::addressed;
+use crate::shell::with_flags;
 
 /// The next step in a closed cluster. Scripts may wait for these words.
-const NOTHING: &str = "nothing; to go back to etcd, run `etcdctl migrate reopen`";
+const NOTHING_TO_DO: &str = "nothing; to go back to etcd, run `etcdctl migrate reopen`";
 
 /// The programs and the hashes of all members.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-pub struct Progress {
+pub struct MigrationProgress {
     /// Which programs can be members.
-    pub state: ClusterState,
+    pub state: MigrationState,
     /// The revision of the hashes.
     pub revision: i64,
     /// The members, in the order of their ids.
@@ -34,13 +34,13 @@ pub struct Progress {
 /// Which programs can be members of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum ClusterState {
+pub enum MigrationState {
     /// No member that answers runs etcdd.
-    OnlyEtcd,
+    EtcdOnly,
     /// etcdd, and etcd with this version, such as `3.5`.
-    Open(String),
+    Mixed(String),
     /// Only etcdd.
-    Closed,
+    EtcddOnly,
 }
 
 /// The program and the hash of a member.
@@ -52,7 +52,7 @@ pub struct MemberProgress {
     /// Its name; empty if it has never started.
     pub name: String,
     /// The program that it runs.
-    pub program: Program,
+    pub software: MemberSoftware,
     /// The hash of its keys, or why there is none.
     pub hash: Result<u32, QueryError>,
     /// Whether it is a learner.
@@ -67,13 +67,16 @@ pub struct MemberProgress {
 ///
 /// If the members cannot be listed, if the user is not root, or if they have compacted different
 /// revisions for several seconds.
-pub async fn status(client: &Client, options: &MigrateOptions) -> Result<Progress, MigrateError> {
-    let mut inventory = ClusterInventory::take(client, options).await?;
+pub async fn status(
+    client: &Client,
+    options: &MigrateOptions,
+) -> Result<MigrationProgress, MigrateError> {
+    let mut inventory = ClusterInventory::collect(client, options).await?;
     inventory.find_etcdd().await?;
-    Progress::of(&inventory).await
+    MigrationProgress::from_inventory(&inventory).await
 }
 
-impl Progress {
+impl MigrationProgress {
     /// Whether all members that have a hash have the same one.
     #[must_use]
     pub fn has_equal_hashes(&self) -> bool {
@@ -85,9 +88,9 @@ impl Progress {
     /// Whether all members serve and are known to be equal, so that one of them may be stopped.
     #[must_use]
     pub fn is_safe(&self) -> bool {
-        let is_well =
-            |one: &MemberProgress| one.hash.is_ok() && one.program != Program::Unreachable;
-        self.has_equal_states() && self.problems.is_empty() && self.members.iter().all(is_well)
+        let is_healthy =
+            |one: &MemberProgress| one.hash.is_ok() && one.software != MemberSoftware::Unreachable;
+        self.has_equal_states() && self.problems.is_empty() && self.members.iter().all(is_healthy)
     }
 
     /// Whether no difference was found.
@@ -100,29 +103,30 @@ impl Progress {
     #[must_use]
     pub fn next_step(&self) -> String {
         let advice = self.advice();
-        if advice == NOTHING { advice } else { addressed(&advice, &self.flags) }
+        if advice == NOTHING_TO_DO { advice } else { with_flags(&advice, &self.flags) }
     }
 
     fn advice(&self) -> String {
         let members = &self.members;
         if !self.has_equal_states() {
-            return self.remedy();
+            return self.divergence_remedy();
         }
-        if let Some(member) = members.iter().find(|one| one.program == Program::Unreachable) {
+        if let Some(member) = members.iter().find(|one| one.software == MemberSoftware::Unreachable)
+        {
             return format!(
                 "start {}, and let its peers reach it; stop no other member",
-                member.called()
+                member.display_name()
             );
         }
         if let Some(problem) = self.problems.first() {
             return format!("mend this before you change another member: {problem}");
         }
-        if let Some(why) = members.iter().find_map(MemberProgress::lack_of_hash) {
+        if let Some(why) = members.iter().find_map(MemberProgress::missing_hash_message) {
             return format!("repeat this command before you change a member: {why}");
         }
         if let Some(learner) = members.iter().find(|member| member.is_learner) {
-            let (called, id) = (learner.called(), learner.id);
-            return format!("make {called} a voter: `etcdctl member promote {id:x}`");
+            let (name, id) = (learner.display_name(), learner.id);
+            return format!("make {name} a voter: `etcdctl member promote {id:x}`");
         }
         self.next_replacement()
     }
@@ -131,52 +135,55 @@ impl Progress {
     /// direction it is being migrated, so this gives the step for each.
     fn next_replacement(&self) -> String {
         // The leader comes last, so that there is only one election.
-        let next_running = |runs: fn(&Program) -> bool| {
-            let running = self.members.iter().filter(|member| runs(&member.program));
-            running.min_by_key(|member| member.is_leader).map(MemberProgress::called)
+        let next_running = |runs: fn(&MemberSoftware) -> bool| {
+            let running = self.members.iter().filter(|member| runs(&member.software));
+            running.min_by_key(|member| member.is_leader).map(MemberProgress::display_name)
         };
-        let forward = match (&self.state, next_running(|it| matches!(it, Program::Etcd(_)))) {
-            (ClusterState::Closed, _) => return NOTHING.to_owned(),
-            (ClusterState::OnlyEtcd, Some(member)) => {
+        let forward = match (&self.state, next_running(|it| matches!(it, MemberSoftware::Etcd(_))))
+        {
+            (MigrationState::EtcddOnly, _) => return NOTHING_TO_DO.to_owned(),
+            (MigrationState::EtcdOnly, Some(member)) => {
                 format!("run `etcdctl migrate check`, then replace {member} with etcdd")
             }
             (_, Some(member)) => format!("replace {member} with etcdd"),
             (_, None) => "run `etcdctl migrate finish`".to_owned(),
         };
-        match next_running(|it| *it == Program::Etcdd) {
+        match next_running(|it| *it == MemberSoftware::Etcdd) {
             Some(member) => format!("{forward}; to go back to etcd instead, convert {member}"),
             None => format!("{forward}; to stay on etcd instead, do nothing"),
         }
     }
 
-    pub(super) async fn of(inventory: &ClusterInventory) -> Result<Self, MigrateError> {
-        let hashes = hashes(inventory).await?;
-        let hashed = inventory.members.iter().zip(&hashes.of_members);
+    pub(super) async fn from_inventory(inventory: &ClusterInventory) -> Result<Self, MigrateError> {
+        let hashes = fetch_hashes(inventory).await?;
+        let hashed = inventory.members.iter().zip(&hashes.by_member);
         let (hashed, values): (Vec<_>, Vec<u32>) =
             hashed.filter_map(|(member, hash)| Some((member, *hash.as_ref().ok()?))).unzip();
-        let mut differences = odd_ones(&hashed, &values, "keys");
-        let mut problems: Vec<String> = inventory.members.iter().flat_map(reported).collect();
+        let mut differences = describe_outliers(&hashed, &values, "keys");
+        let mut problems: Vec<String> =
+            inventory.members.iter().flat_map(reported_errors).collect();
         // Without a leader, no member can show that it is up to date.
-        if inventory.contacts().all(|contact| contact.status.leader != 0) {
-            match state::differences(inventory).await {
+        if inventory.connections().all(|contact| contact.status.leader != 0) {
+            match state::find_differences(inventory).await {
                 Ok(found) => differences.extend(found),
                 Err(why) => problems.push(why.to_string()),
             }
         }
-        let state = match (&inventory.etcdd, &inventory.open) {
-            (None, _) => open_version(inventory).map_or(ClusterState::OnlyEtcd, ClusterState::Open),
-            (Some(_), Some(version)) => ClusterState::Open(version.clone()),
-            (Some(_), None) => ClusterState::Closed,
+        let state = match (&inventory.etcdd, &inventory.open_for_etcd) {
+            (None, _) => oldest_etcd_version(inventory)
+                .map_or(MigrationState::EtcdOnly, MigrationState::Mixed),
+            (Some(_), Some(version)) => MigrationState::Mixed(version.clone()),
+            (Some(_), None) => MigrationState::EtcddOnly,
         };
-        let members = inventory.members.iter().zip(hashes.of_members).map(|(member, hash)| {
+        let members = inventory.members.iter().zip(hashes.by_member).map(|(member, hash)| {
             let id = member.listed.id;
             MemberProgress {
                 id,
                 name: member.listed.name.clone(),
-                program: member.program.clone(),
+                software: member.software.clone(),
                 hash,
                 is_learner: member.listed.is_learner,
-                is_leader: member.contact.as_ref().is_some_and(|one| one.status.leader == id),
+                is_leader: member.connection.as_ref().is_some_and(|one| one.status.leader == id),
             }
         });
         let (revision, flags) = (hashes.revision, inventory.flags.clone());
@@ -186,21 +193,22 @@ impl Progress {
     /// Why the cluster must not be closed, as far as the comparison tells. The cluster itself
     /// refuses members that are unreachable or run etcd.
     pub(super) fn obstacles_to_finish(&self) -> Vec<String> {
-        let differ = (!self.has_equal_hashes())
+        let mismatch = (!self.has_equal_hashes())
             .then(|| format!("the hashes differ at revision {}", self.revision));
-        let etcdds = self.members.iter().filter(|member| member.program == Program::Etcdd);
+        let etcdd_members =
+            self.members.iter().filter(|member| member.software == MemberSoftware::Etcdd);
         let found = self.differences.iter().chain(&self.problems).cloned();
-        differ
+        mismatch
             .into_iter()
             .chain(found)
-            .chain(etcdds.filter_map(MemberProgress::lack_of_hash))
+            .chain(etcdd_members.filter_map(MemberProgress::missing_hash_message))
             .collect()
     }
 
     /// The next step if hashes differ. While etcd is a member, a majority proves nothing, because
     /// all members that run one program can be wrong in the same way.
-    fn remedy(&self) -> String {
-        if self.state == ClusterState::Closed {
+    fn divergence_remedy(&self) -> String {
+        if self.state == MigrationState::EtcddOnly {
             return "run `etcdctl member repair ID` for each member that differs".to_owned();
         }
         "save a snapshot of each member; then remove the members with wrong data, and add them \
@@ -210,61 +218,72 @@ impl Progress {
 }
 
 /// A sentence for each error in the status of a member.
-fn reported(member: &InventoryEntry) -> impl Iterator<Item = String> {
-    let errors = member.contact.iter().flat_map(|contact| &contact.status.errors);
+fn reported_errors(member: &InventoryEntry) -> impl Iterator<Item = String> {
+    let errors = member.connection.iter().flat_map(|contact| &contact.status.errors);
     errors.map(|error| {
         let error = error.trim().replace(char::is_control, " ");
-        format!("{} reports: {error}", called(member.listed.id, &member.listed.name))
+        format!("{} reports: {error}", display_name(member.listed.id, &member.listed.name))
     })
 }
 
 impl MemberProgress {
-    fn called(&self) -> String {
-        called(self.id, &self.name)
+    fn display_name(&self) -> String {
+        display_name(self.id, &self.name)
     }
 
-    fn lack_of_hash(&self) -> Option<String> {
+    fn missing_hash_message(&self) -> Option<String> {
         let why = self.hash.as_ref().err()?;
-        Some(format!("{} has no hash ({why})", self.called()))
+        Some(format!("{} has no hash ({why})", self.display_name()))
     }
 }
 
 /// The version of the members that run etcd, if a member runs etcdd but is out of service.
-fn open_version(inventory: &ClusterInventory) -> Option<String> {
-    inventory.members.iter().find(|member| member.program == Program::Etcdd)?;
+fn oldest_etcd_version(inventory: &ClusterInventory) -> Option<String> {
+    inventory.members.iter().find(|member| member.software == MemberSoftware::Etcdd)?;
     let [major, minor, _] =
-        inventory.members.iter().filter_map(|one| one.program.release()).min()?;
+        inventory.members.iter().filter_map(|one| one.software.release()).min()?;
     Some(format!("{major}.{minor}"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ClusterState, MemberProgress, Program, Progress};
+    use super::{MemberProgress, MemberSoftware, MigrationProgress, MigrationState};
 
-    /// An open cluster in which the first member leads. The first `etcds` members run etcd.
-    fn cluster(etcds: u64) -> Progress {
+    /// An open cluster in which the first member leads. The first `etcd_count` members run etcd.
+    fn cluster(etcd_count: u64) -> MigrationProgress {
         let member = |id| MemberProgress {
             id,
             name: format!("m{id}"),
-            program: if id <= etcds { Program::Etcd("3.6.14".to_owned()) } else { Program::Etcdd },
+            software: if id <= etcd_count {
+                MemberSoftware::Etcd("3.6.14".to_owned())
+            } else {
+                MemberSoftware::Etcdd
+            },
             hash: Ok(7),
             is_learner: false,
             is_leader: id == 1,
         };
-        let state = ClusterState::Open("3.6".to_owned());
+        let state = MigrationState::Mixed("3.6".to_owned());
         let (members, flags) = ((1..=3).map(member).collect(), vec!["--endpoints=a".to_owned()]);
-        Progress { state, revision: 9, members, differences: vec![], problems: vec![], flags }
+        MigrationProgress {
+            state,
+            revision: 9,
+            members,
+            differences: vec![],
+            problems: vec![],
+            flags,
+        }
     }
 
     #[test]
-    fn the_leader_is_replaced_last_and_then_the_cluster_is_closed() {
-        let before = Progress { state: ClusterState::OnlyEtcd, ..cluster(3) };
+    fn the_leader_is_replaced_last_and_then_the_migration_is_finished() {
+        let before = MigrationProgress { state: MigrationState::EtcdOnly, ..cluster(3) };
         assert!(before.next_step().contains("migrate check"));
         assert!(cluster(2).next_step().starts_with("replace member 2 (m2) with etcdd;"));
         assert!(cluster(1).next_step().starts_with("replace member 1 (m1) with etcdd;"));
         assert!(cluster(0).next_step().contains("migrate finish"));
         assert!(cluster(0).obstacles_to_finish().is_empty());
-        let after = Progress { state: ClusterState::Closed, ..cluster(0) };
+        let after = MigrationProgress { state: MigrationState::EtcddOnly, ..cluster(0) };
         assert!(after.next_step().starts_with("nothing"));
     }
 
@@ -286,7 +305,7 @@ mod tests {
         assert!(progress.has_equal_hashes() && !progress.is_safe());
         assert!(progress.next_step().starts_with("repeat this command"));
         assert_eq!(progress.obstacles_to_finish(), ["member 3 (m3) has no hash (it is behind)"]);
-        progress.members[2].program = Program::Unreachable;
+        progress.members[2].software = MemberSoftware::Unreachable;
         assert!(progress.next_step().starts_with("start member 3 (m3)"));
         progress.members[1].hash = Ok(8);
         assert!(!progress.has_equal_hashes());

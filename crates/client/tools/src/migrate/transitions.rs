@@ -3,7 +3,7 @@
 use client::{Client, Code, Error, Reason};
 
 use super::inventory::{ClusterInventory, MigrateError, MigrateOptions};
-use super::progress::Progress;
+use super::progress::MigrationProgress;
 
 /// Closes the cluster, if all members run etcdd and have the same state.
 ///
@@ -12,11 +12,11 @@ use super::progress::Progress;
 /// [`MigrateError::CannotFinish`] with the reasons, or as [`status`](super::status).
 pub async fn finish(client: &Client, options: &MigrateOptions) -> Result<(), MigrateError> {
     let (inventory, voter) = find_voter(client, options, MigrateError::CannotFinish).await?;
-    let obstacles = Progress::of(&inventory).await?.obstacles_to_finish();
+    let obstacles = MigrationProgress::from_inventory(&inventory).await?.obstacles_to_finish();
     if !obstacles.is_empty() {
         return Err(MigrateError::CannotFinish(obstacles.join("; ")));
     }
-    voter.migrate_finish().await.map_err(|error| explained(error, MigrateError::CannotFinish))
+    voter.migrate_finish().await.map_err(|error| map_rejection(error, MigrateError::CannotFinish))
 }
 
 /// Opens the cluster for a version of etcd, such as `3.6`. An empty one stands for the version from
@@ -31,33 +31,34 @@ pub async fn reopen(
     options: &MigrateOptions,
 ) -> Result<String, MigrateError> {
     let (_, voter) = find_voter(client, options, MigrateError::CannotReopen).await?;
-    let answer = voter.migrate_reopen(version).await;
-    answer.map_err(|error| explained(error, MigrateError::CannotReopen))
+    let result = voter.migrate_reopen(version).await;
+    result.map_err(|error| map_rejection(error, MigrateError::CannotReopen))
 }
 
 /// The members, and a client of a voter that runs etcdd.
 async fn find_voter(
     client: &Client,
     options: &MigrateOptions,
-    prevented: fn(String) -> MigrateError,
+    make_error: fn(String) -> MigrateError,
 ) -> Result<(ClusterInventory, Client), MigrateError> {
-    let mut inventory = ClusterInventory::take(client, options).await?;
+    let mut inventory = ClusterInventory::collect(client, options).await?;
     inventory.find_etcdd().await?;
-    let Some(voter) = inventory.etcdd.clone().filter(|contact| !contact.status.is_learner) else {
+    let Some(voter) = inventory.etcdd.clone().filter(|connection| !connection.status.is_learner)
+    else {
         let why = "each voter runs etcd or an etcdd without this command, or is not reachable \
                    at its own client URL; a proxy is not enough";
-        return Err(prevented(why.to_owned()));
+        return Err(make_error(why.to_owned()));
     };
     Ok((inventory, voter.client))
 }
 
-fn explained(error: Error, prevented: fn(String) -> MigrateError) -> MigrateError {
+fn map_rejection(error: Error, make_error: fn(String) -> MigrateError) -> MigrateError {
     match error {
         Error::Refused {
             code: Code::FailedPrecondition | Code::InvalidArgument,
             reason: Reason::Other,
             message,
-        } => prevented(message),
+        } => make_error(message),
         error => error.into(),
     }
 }

@@ -13,11 +13,11 @@ use parking_lot::Mutex;
 /// Limit of polls in one run. The longest run of a test needs about a tenth.
 const POLLS_MAX: usize = 1_000_000;
 
-type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
+type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Accepts futures that the driver runs later.
 #[derive(Clone, Default)]
-pub(crate) struct Spawner(Arc<Mutex<Vec<Work>>>);
+pub(crate) struct Spawner(Arc<Mutex<Vec<BoxedTask>>>);
 
 impl Spawner {
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
@@ -26,33 +26,33 @@ impl Spawner {
 }
 
 /// Whether a future has been woken since it was last polled.
-struct Woken(AtomicBool);
+struct WakeFlag(AtomicBool);
 
-impl Woken {
+impl WakeFlag {
     /// A new future must be polled once before something can wake it.
     fn new() -> Arc<Self> {
         Arc::new(Self(AtomicBool::new(true)))
     }
 }
 
-impl Wake for Woken {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
 struct Task {
-    work: Work,
-    woken: Arc<Woken>,
+    work: BoxedTask,
+    woken: Arc<WakeFlag>,
 }
 
-pub(crate) struct Driver {
+pub(crate) struct SeededExecutor {
     random: Rng,
     spawner: Spawner,
     tasks: Vec<Task>,
 }
 
-impl Driver {
+impl SeededExecutor {
     pub(crate) fn new(seed: u64) -> Self {
         Self { random: Rng::with_seed(seed), spawner: Spawner::default(), tasks: Vec::new() }
     }
@@ -77,9 +77,9 @@ impl Driver {
 
     /// Runs this future together with the tasks. Drops it and returns `None` if it waits for
     /// something that no task does.
-    pub(crate) fn complete<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
+    pub(crate) fn block_on<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
         let mut future = pin!(future);
-        let woken = Woken::new();
+        let woken = WakeFlag::new();
         for _ in 0..POLLS_MAX {
             if woken.0.swap(false, Ordering::Relaxed) {
                 let waker = Waker::from(Arc::clone(&woken));
@@ -97,7 +97,7 @@ impl Driver {
     /// Polls one of the tasks that were woken. Returns whether there was one.
     fn step(&mut self) -> bool {
         let spawned = mem::take(&mut *self.spawner.0.lock());
-        self.tasks.extend(spawned.into_iter().map(|work| Task { work, woken: Woken::new() }));
+        self.tasks.extend(spawned.into_iter().map(|work| Task { work, woken: WakeFlag::new() }));
         let is_woken = |&index: &usize| self.tasks[index].woken.0.load(Ordering::Relaxed);
         let ready: Vec<usize> = (0..self.tasks.len()).filter(is_woken).collect();
         let Some(&chosen) = self.random.choice(&ready) else { return false };
@@ -112,14 +112,14 @@ impl Driver {
 }
 
 /// Polls a future at most this many times, and drops it then.
-pub(crate) async fn within<T>(polls: usize, future: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn cancel_after<T>(polls: usize, future: impl Future<Output = T>) -> Option<T> {
     let mut future = pin!(future);
-    let mut left = polls;
+    let mut polls_left = polls;
     poll_fn(|context| {
-        if left == 0 {
+        if polls_left == 0 {
             return Poll::Ready(None);
         }
-        left -= 1;
+        polls_left -= 1;
         context.waker().wake_by_ref();
         future.as_mut().poll(context).map(Some)
     })

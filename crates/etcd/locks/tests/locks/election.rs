@@ -7,30 +7,38 @@ use locks::{Error, Ownership, campaign, leader, observe, proclaim, resign};
 use parking_lot::Mutex;
 use proto::mvccpb::KeyValue;
 
-use crate::driver::{Driver, within};
-use crate::store::{Fault, Store};
+use crate::driver::{SeededExecutor, cancel_after};
+use crate::store::{MemoryKeyspace, StoreError};
 use crate::{NAME, SEEDS, start};
 
 /// Wins an election that has no other candidates.
-fn win(driver: &mut Driver, store: &Store, lease: i64, value: &'static str) -> Ownership {
-    let won = driver.complete(campaign(store, NAME, lease, value.into()));
+fn win(
+    driver: &mut SeededExecutor,
+    store: &MemoryKeyspace,
+    lease: i64,
+    value: &'static str,
+) -> Ownership {
+    let won = driver.block_on(campaign(store, NAME, lease, value.into()));
     won.expect("there is no other candidate").expect("the store does not fail").0
 }
 
 /// The leader's value.
-fn led_by(driver: &mut Driver, store: &Store) -> Result<Bytes, Error<Fault>> {
-    let found = driver.complete(leader(store, NAME)).expect("reading does not wait");
+fn leader_value(
+    driver: &mut SeededExecutor,
+    store: &MemoryKeyspace,
+) -> Result<Bytes, Error<StoreError>> {
+    let found = driver.block_on(leader(store, NAME)).expect("reading does not wait");
     found.map(|response| response.kv.expect("the response contains a key").value)
 }
 
 #[test]
 fn a_leader_proclaims_and_resigns() {
     let (mut driver, store) = start(1);
-    assert_eq!(led_by(&mut driver, &store), Err(Error::NoLeader));
+    assert_eq!(leader_value(&mut driver, &store), Err(Error::NoLeader));
     let first = win(&mut driver, &store, 1, "one");
-    assert_eq!(led_by(&mut driver, &store), Ok("one".into()));
-    assert!(driver.complete(proclaim(&store, &first, "uno".into())).is_some_and(|p| p.is_ok()));
-    assert_eq!(led_by(&mut driver, &store), Ok("uno".into()));
+    assert_eq!(leader_value(&mut driver, &store), Ok("one".into()));
+    assert!(driver.block_on(proclaim(&store, &first, "uno".into())).is_some_and(|p| p.is_ok()));
+    assert_eq!(leader_value(&mut driver, &store), Ok("uno".into()));
 
     let next = store.clone();
     driver.spawn(async move {
@@ -40,15 +48,15 @@ fn a_leader_proclaims_and_resigns() {
         assert_eq!(header.revision, leadership.revision);
     });
     assert_eq!(driver.run(), 1);
-    assert_eq!(led_by(&mut driver, &store), Ok("uno".into()));
-    assert!(driver.complete(resign(&store, &first)).is_some_and(|resigned| resigned.is_ok()));
+    assert_eq!(leader_value(&mut driver, &store), Ok("uno".into()));
+    assert!(driver.block_on(resign(&store, &first)).is_some_and(|resigned| resigned.is_ok()));
     assert_eq!(driver.run(), 0);
-    assert_eq!(led_by(&mut driver, &store), Ok("two".into()));
+    assert_eq!(leader_value(&mut driver, &store), Ok("two".into()));
 
-    let proclaimed = driver.complete(proclaim(&store, &first, "tres".into()));
+    let proclaimed = driver.block_on(proclaim(&store, &first, "tres".into()));
     assert_eq!(proclaimed, Some(Err(Error::NotLeader)));
-    assert!(driver.complete(resign(&store, &first)).is_some_and(|resigned| resigned.is_ok()));
-    assert_eq!(led_by(&mut driver, &store), Ok("two".into()));
+    assert!(driver.block_on(resign(&store, &first)).is_some_and(|resigned| resigned.is_ok()));
+    assert_eq!(leader_value(&mut driver, &store), Ok("two".into()));
 }
 
 #[test]
@@ -58,7 +66,7 @@ fn a_leader_that_campaigns_again_changes_its_value() {
     assert_eq!(win(&mut driver, &store, 1, "one"), leadership);
     assert_eq!(store.keys()[0].version, 1);
     assert_eq!(win(&mut driver, &store, 1, "uno"), leadership);
-    assert_eq!(led_by(&mut driver, &store), Ok("uno".into()));
+    assert_eq!(leader_value(&mut driver, &store), Ok("uno".into()));
 }
 
 #[test]
@@ -77,23 +85,23 @@ fn an_expired_candidate_does_not_lead() {
 }
 
 /// Changes the leader's value a few times.
-async fn change(store: &Store, leadership: &Ownership) {
-    for value in 0..store.draw(3) {
-        store.pause().await;
+async fn proclaim_randomly(store: &MemoryKeyspace, leadership: &Ownership) {
+    for value in 0..store.random_below(3) {
+        store.random_delay().await;
         let proclaimed = proclaim(store, leadership, format!("{value}").into()).await;
         proclaimed.expect("the lease has not ended");
     }
 }
 
 /// Campaigns a few times. Sometimes this gives up, or its lease ends.
-async fn compete(store: Store, number: i64) {
+async fn compete(store: MemoryKeyspace, candidate: i64) {
     for round in 0..5 {
-        let lease = 10 * number + round;
+        let lease = 10 * candidate + round;
         let campaigning = campaign(&store, NAME, lease, format!("{lease}").into());
-        if let Some(won) = within(store.draw(200), campaigning).await {
+        if let Some(won) = cancel_after(store.random_below(200), campaigning).await {
             let (leadership, _) = won.expect("the store does not fail");
-            change(&store, &leadership).await;
-            if store.draw(2) == 0 {
+            proclaim_randomly(&store, &leadership).await;
+            if store.random_below(2) == 0 {
                 resign(&store, &leadership).await.expect("the store does not fail");
             }
         }
@@ -102,12 +110,12 @@ async fn compete(store: Store, number: i64) {
 }
 
 /// Observes the election for ever. The first calls are sometimes dropped.
-async fn follow(store: Store, seen: Arc<Mutex<Vec<KeyValue>>>) {
+async fn observe_forever(store: MemoryKeyspace, seen: Arc<Mutex<Vec<KeyValue>>>) {
     let mut observer = observe(&store, NAME);
     for call in 0.. {
-        let patience = store.draw(30);
+        let poll_budget = store.random_below(30);
         let next = observer.next();
-        let next = if call < 50 { within(patience, next).await } else { Some(next.await) };
+        let next = if call < 50 { cancel_after(poll_budget, next).await } else { Some(next.await) };
         if let Some(response) = next {
             let kv = response.expect("the store does not fail").kv;
             seen.lock().extend(kv);
@@ -121,10 +129,10 @@ fn observers_see_the_last_leader() {
         let (mut driver, store) = start(seed);
         let seen: [Arc<Mutex<Vec<KeyValue>>>; 2] = Default::default();
         for seen in &seen {
-            driver.spawn(follow(store.clone(), Arc::clone(seen)));
+            driver.spawn(observe_forever(store.clone(), Arc::clone(seen)));
         }
-        for number in 1..=4 {
-            driver.spawn(compete(store.clone(), number));
+        for candidate in 1..=4 {
+            driver.spawn(compete(store.clone(), candidate));
         }
         driver.spawn(store.clone().compact_often());
         assert_eq!(driver.run(), seen.len(), "seed {seed}: a candidate waits for ever");
@@ -134,7 +142,7 @@ fn observers_see_the_last_leader() {
         let last = store.clone();
         driver.spawn(async move {
             let won = campaign(&last, NAME, 1, "last".into()).await;
-            change(&last, &won.expect("the store does not fail").0).await;
+            proclaim_randomly(&last, &won.expect("the store does not fail").0).await;
         });
         assert_eq!(driver.run(), seen.len());
         for seen in &seen {

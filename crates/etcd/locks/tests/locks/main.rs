@@ -6,8 +6,8 @@ mod election;
 mod mutex;
 mod store;
 
-use driver::Driver;
-use store::Store;
+use driver::SeededExecutor;
+use store::MemoryKeyspace;
 
 /// The name of the lock or the election.
 const NAME: &[u8] = b"a";
@@ -15,8 +15,8 @@ const NAME: &[u8] = b"a";
 /// Seeds with which each random test runs.
 const SEEDS: u64 = 300;
 
-fn start(seed: u64) -> (Driver, Store) {
-    let driver = Driver::new(seed);
-    let store = Store::new(seed, driver.spawner());
+fn start(seed: u64) -> (SeededExecutor, MemoryKeyspace) {
+    let driver = SeededExecutor::new(seed);
+    let store = MemoryKeyspace::new(seed, driver.spawner());
     (driver, store)
 }

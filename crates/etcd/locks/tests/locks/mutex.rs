@@ -5,22 +5,22 @@ use std::sync::Arc;
 use locks::{Error, Keyspace, Ownership, lock, try_lock, unlock};
 use parking_lot::Mutex;
 
-use crate::driver::{Driver, within};
-use crate::store::{Fault, Store};
+use crate::driver::{SeededExecutor, cancel_after};
+use crate::store::{MemoryKeyspace, StoreError};
 use crate::{NAME, SEEDS, start};
 
 /// Takes the lock, which must be free.
-fn take(driver: &mut Driver, store: &Store, lease: i64) -> Ownership {
-    let locked = driver.complete(lock(store, NAME, lease)).expect("the lock is free");
+fn acquire(driver: &mut SeededExecutor, store: &MemoryKeyspace, lease: i64) -> Ownership {
+    let locked = driver.block_on(lock(store, NAME, lease)).expect("the lock is free");
     locked.expect("the store does not fail").0
 }
 
 /// The result of a call that runs as a task.
-type Outcome = Arc<Mutex<Option<Result<Ownership, Error<Fault>>>>>;
+type LockResult = Arc<Mutex<Option<Result<Ownership, Error<StoreError>>>>>;
 
 /// Waits for the lock in a task.
-fn wait(driver: &Driver, store: &Store, lease: i64) -> Outcome {
-    let outcome = Outcome::default();
+fn spawn_waiter(driver: &SeededExecutor, store: &MemoryKeyspace, lease: i64) -> LockResult {
+    let outcome = LockResult::default();
     let (store, result) = (store.clone(), Arc::clone(&outcome));
     driver.spawn(async move {
         let locked = lock(&store, NAME, lease).await.map(|(lock, _)| lock);
@@ -29,11 +29,11 @@ fn wait(driver: &Driver, store: &Store, lease: i64) -> Outcome {
     outcome
 }
 
-fn error(outcome: &Outcome) -> Option<Error<Fault>> {
+fn error(outcome: &LockResult) -> Option<Error<StoreError>> {
     outcome.lock().clone()?.err()
 }
 
-fn is_held(outcome: &Outcome) -> bool {
+fn is_held(outcome: &LockResult) -> bool {
     matches!(*outcome.lock(), Some(Ok(_)))
 }
 
@@ -42,32 +42,32 @@ fn is_held(outcome: &Outcome) -> bool {
 struct LockHolders {
     holder: Option<i64>,
     /// The revision of the last holder's key.
-    last: i64,
+    last_revision: i64,
 }
 
 /// Takes the lock a few times. Sometimes this gives up, and tries again at once.
-async fn compete(store: Store, lease: i64, turns: Arc<Mutex<LockHolders>>) {
+async fn compete(store: MemoryKeyspace, lease: i64, holders: Arc<Mutex<LockHolders>>) {
     for _ in 0..6 {
         let locking = lock(&store, NAME, lease);
-        let locked = match store.draw(2) {
+        let locked = match store.random_below(2) {
             0 => Some(locking.await),
-            _ => within(store.draw(60), locking).await,
+            _ => cancel_after(store.random_below(60), locking).await,
         };
         let Some(locked) = locked else { continue };
         let (lock, header) = locked.expect("the store does not fail");
         {
-            let mut turns = turns.lock();
-            assert_eq!(turns.holder.replace(lease), None, "two sessions hold the lock");
-            assert!(turns.last < lock.revision, "a session overtook another one");
+            let mut holders = holders.lock();
+            assert_eq!(holders.holder.replace(lease), None, "two sessions hold the lock");
+            assert!(holders.last_revision < lock.revision, "a session overtook another one");
             assert!(lock.revision <= header.revision);
-            turns.last = lock.revision;
+            holders.last_revision = lock.revision;
         }
-        store.pause().await;
+        store.random_delay().await;
         let oldest = store.keys().into_iter().min_by_key(|kv| kv.create_revision);
         assert_eq!(oldest.map(|kv| kv.key).as_ref(), Some(&lock.key));
-        turns.lock().holder = None;
+        holders.lock().holder = None;
         // The request completes even if the session does not wait for it.
-        let unlocked = within(1 + store.draw(20), unlock(&store, &lock)).await;
+        let unlocked = cancel_after(1 + store.random_below(20), unlock(&store, &lock)).await;
         assert!(unlocked.is_none_or(|unlocked| unlocked.is_ok()));
     }
 }
@@ -76,9 +76,9 @@ async fn compete(store: Store, lease: i64, turns: Arc<Mutex<LockHolders>>) {
 fn sessions_hold_the_lock_one_after_the_other() {
     for seed in 0..SEEDS {
         let (mut driver, store) = start(seed);
-        let turns = Arc::new(Mutex::new(LockHolders::default()));
+        let holders = Arc::new(Mutex::new(LockHolders::default()));
         for lease in 1..=5 {
-            driver.spawn(compete(store.clone(), lease, Arc::clone(&turns)));
+            driver.spawn(compete(store.clone(), lease, Arc::clone(&holders)));
         }
         driver.spawn(store.clone().compact_often());
         assert_eq!(driver.run(), 0, "seed {seed}: a session waits for ever");
@@ -87,13 +87,13 @@ fn sessions_hold_the_lock_one_after_the_other() {
 }
 
 #[test]
-fn a_key_of_another_client_holds_the_lock() {
+fn a_key_created_by_another_client_holds_the_lock() {
     let (mut driver, store) = start(1);
     store.put("a/5849a201be6c3b6b", 7);
     // These keys are not below the name of the lock.
     store.put("a", 8);
     store.put("a0", 8);
-    let waiting = wait(&driver, &store, 1);
+    let waiting = spawn_waiter(&driver, &store, 1);
     assert_eq!(driver.run(), 1);
     store.end_lease(7);
     assert_eq!(driver.run(), 0);
@@ -104,11 +104,12 @@ fn a_key_of_another_client_holds_the_lock() {
 #[test]
 fn a_deletion_wakes_one_session() {
     let (mut driver, store) = start(2);
-    let held = take(&mut driver, &store, 1);
-    let waiting: Vec<Outcome> = (2..10).map(|lease| wait(&driver, &store, lease)).collect();
+    let held = acquire(&mut driver, &store, 1);
+    let waiting: Vec<LockResult> =
+        (2..10).map(|lease| spawn_waiter(&driver, &store, lease)).collect();
     assert_eq!(driver.run(), waiting.len());
     let reads = store.reads();
-    assert!(driver.complete(unlock(&store, &held)).is_some_and(|unlocked| unlocked.is_ok()));
+    assert!(driver.block_on(unlock(&store, &held)).is_some_and(|unlocked| unlocked.is_ok()));
     assert_eq!(driver.run(), waiting.len() - 1);
     assert_eq!(store.reads(), reads + 1);
     assert_eq!(waiting.iter().filter(|outcome| is_held(outcome)).count(), 1);
@@ -119,27 +120,27 @@ fn a_deletion_wakes_one_session() {
 fn a_dropped_call_leaves_no_key() {
     for polls in 0..40 {
         let (mut driver, store) = start(3);
-        let held = take(&mut driver, &store, 1);
-        let dropped = driver.complete(within(polls, lock(&store, NAME, 2)));
+        let held = acquire(&mut driver, &store, 1);
+        let dropped = driver.block_on(cancel_after(polls, lock(&store, NAME, 2)));
         assert!(dropped.is_some_and(|locked| locked.is_none()), "{polls}");
-        let waiting = wait(&driver, &store, 3);
+        let waiting = spawn_waiter(&driver, &store, 3);
         assert_eq!(driver.run(), 1);
         let keys: Vec<_> = store.keys().into_iter().map(|kv| kv.key).collect();
         assert_eq!(keys, ["a/1", "a/3"], "{polls}");
-        assert!(driver.complete(unlock(&store, &held)).is_some_and(|unlocked| unlocked.is_ok()));
+        assert!(driver.block_on(unlock(&store, &held)).is_some_and(|unlocked| unlocked.is_ok()));
         assert_eq!(driver.run(), 0);
         assert!(is_held(&waiting));
     }
 }
 
 #[test]
-fn a_session_can_take_its_lock_again() {
+fn the_holder_can_acquire_its_lock_again() {
     for polls in 0..20 {
         let (mut driver, store) = start(4);
-        let held = take(&mut driver, &store, 1);
-        assert_eq!(take(&mut driver, &store, 1), held);
+        let held = acquire(&mut driver, &store, 1);
+        assert_eq!(acquire(&mut driver, &store, 1), held);
         // A dropped call does not take the lock from the caller that holds it.
-        driver.complete(within(polls, lock(&store, NAME, 1)));
+        driver.block_on(cancel_after(polls, lock(&store, NAME, 1)));
         assert_eq!(driver.run(), 0);
         assert_eq!(store.keys().len(), 1, "{polls}");
     }
@@ -148,16 +149,16 @@ fn a_session_can_take_its_lock_again() {
 #[test]
 fn an_expired_session_stops_waiting() {
     let (mut driver, store) = start(5);
-    let held = take(&mut driver, &store, 1);
-    let expired = wait(&driver, &store, 2);
+    let held = acquire(&mut driver, &store, 1);
+    let expired = spawn_waiter(&driver, &store, 2);
     assert_eq!(driver.run(), 1);
-    let waiting = wait(&driver, &store, 3);
+    let waiting = spawn_waiter(&driver, &store, 3);
     assert_eq!(driver.run(), 2);
     store.end_lease(2);
     assert_eq!(driver.run(), 1);
     assert_eq!(error(&expired), Some(Error::SessionExpired));
     assert!(!is_held(&waiting));
-    assert!(driver.complete(unlock(&store, &held)).is_some_and(|unlocked| unlocked.is_ok()));
+    assert!(driver.block_on(unlock(&store, &held)).is_some_and(|unlocked| unlocked.is_ok()));
     assert_eq!(driver.run(), 0);
     assert!(is_held(&waiting));
 }
@@ -165,36 +166,36 @@ fn an_expired_session_stops_waiting() {
 #[test]
 fn a_failed_call_leaves_no_key() {
     let (mut driver, store) = start(6);
-    let held = take(&mut driver, &store, 1);
-    let failed = wait(&driver, &store, 2);
+    let held = acquire(&mut driver, &store, 1);
+    let failed = spawn_waiter(&driver, &store, 2);
     assert_eq!(driver.run(), 1);
     store.break_watches();
     assert_eq!(driver.run(), 0);
-    assert_eq!(error(&failed), Some(Error::Keyspace(Fault::Stopped)));
+    assert_eq!(error(&failed), Some(Error::Keyspace(StoreError::Stopped)));
     assert_eq!(store.keys().into_iter().map(|kv| kv.key).collect::<Vec<_>>(), [held.key]);
 }
 
 #[test]
-fn a_lock_can_be_tried() {
+fn try_lock_succeeds_only_if_the_lock_is_free() {
     let (mut driver, store) = start(7);
-    let held = take(&mut driver, &store, 1);
-    let tried = driver.complete(try_lock(&store, NAME, 2));
+    let held = acquire(&mut driver, &store, 1);
+    let tried = driver.block_on(try_lock(&store, NAME, 2));
     assert_eq!(tried.map(|tried| tried.map(|_| ())), Some(Err(Error::Locked)));
     assert_eq!(store.keys().len(), 1);
-    assert!(driver.complete(unlock(&store, &held)).is_some_and(|unlocked| unlocked.is_ok()));
-    let tried = driver.complete(try_lock(&store, NAME, 2));
+    assert!(driver.block_on(unlock(&store, &held)).is_some_and(|unlocked| unlocked.is_ok()));
+    let tried = driver.block_on(try_lock(&store, NAME, 2));
     assert!(tried.is_some_and(|tried| tried.is_ok()));
 }
 
 #[test]
-fn a_lost_lock_is_not_released_for_its_next_holder() {
+fn unlocking_a_lost_lock_does_not_delete_the_next_holders_key() {
     let (mut driver, store) = start(8);
-    let lost = take(&mut driver, &store, 1);
+    let lost = acquire(&mut driver, &store, 1);
     store.end_lease(1);
-    let released = driver.complete(unlock(&store, &lost));
+    let released = driver.block_on(unlock(&store, &lost));
     assert_eq!(released, Some(Err(Error::Released)));
     store.put("a/1", 0);
-    let released = driver.complete(unlock(&store, &lost));
+    let released = driver.block_on(unlock(&store, &lost));
     assert_eq!(released, Some(Err(Error::Released)));
     assert_eq!(store.keys().len(), 1);
 }
@@ -202,7 +203,7 @@ fn a_lost_lock_is_not_released_for_its_next_holder() {
 /// Servers and clients need futures that can move between threads. This compiles for every keyspace
 /// only if the algorithms hold nothing that cannot.
 #[test]
-fn futures_can_move_between_threads() {
+fn all_futures_are_send() {
     fn assert_send(_: &impl Send) {}
     fn check<K: Keyspace>(keyspace: &K, held: &Ownership) {
         assert_send(&lock(keyspace, NAME, 1));
@@ -215,12 +216,12 @@ fn futures_can_move_between_threads() {
         assert_send(&locks::observe(keyspace, NAME).next());
     }
     let (mut driver, store) = start(9);
-    let held = take(&mut driver, &store, 1);
+    let held = acquire(&mut driver, &store, 1);
     check(&store, &held);
 }
 
 #[test]
-fn errors_have_the_texts_of_etcd() {
+fn error_messages_match_those_of_etcd() {
     let texts = [
         (Error::Locked, "mutex: Locked by another session"),
         (Error::NoLeader, "election: no leader"),

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use fastrand::Rng;
-use locks::{Keyspace, Unfinished};
+use locks::{Keyspace, PendingLockRequests};
 use parking_lot::{Mutex, MutexGuard};
 use proto::etcdserverpb::compare::TargetUnion;
 use proto::etcdserverpb::range_request::SortOrder;
@@ -28,21 +28,21 @@ use crate::driver::Spawner;
 const DELAY_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Fault {
+pub(crate) enum StoreError {
     Compacted,
     LeaseNotFound,
     Stopped,
 }
 
 #[derive(Clone)]
-pub(crate) struct Store {
-    state: Arc<Mutex<State>>,
+pub(crate) struct MemoryKeyspace {
+    state: Arc<Mutex<StoreState>>,
     spawner: Spawner,
-    unfinished: Unfinished,
+    pending_requests: PendingLockRequests,
 }
 
 #[derive(Default)]
-struct State {
+struct StoreState {
     random: Rng,
     revision: i64,
     compacted: i64,
@@ -51,34 +51,39 @@ struct State {
     ended_leases: BTreeSet<i64>,
     /// How often all watches have been broken.
     outages: usize,
-    waiting: Vec<Waker>,
+    wakers: Vec<Waker>,
     /// How many ranges have been read outside of transactions.
     reads: usize,
 }
 
-impl Store {
+impl MemoryKeyspace {
     pub(crate) fn new(seed: u64, spawner: Spawner) -> Self {
-        let state = State { random: Rng::with_seed(seed), revision: 1, ..State::default() };
-        Self { state: Arc::new(Mutex::new(state)), spawner, unfinished: Unfinished::default() }
+        let state =
+            StoreState { random: Rng::with_seed(seed), revision: 1, ..StoreState::default() };
+        Self {
+            state: Arc::new(Mutex::new(state)),
+            spawner,
+            pending_requests: PendingLockRequests::default(),
+        }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, StoreState> {
         self.state.lock()
     }
 
     /// A random number below the limit.
-    pub(crate) fn draw(&self, limit: usize) -> usize {
+    pub(crate) fn random_below(&self, limit: usize) -> usize {
         self.state().random.usize(..limit)
     }
 
     /// Lets other tasks run for a while.
-    pub(crate) async fn pause(&self) {
-        let mut left = self.draw(DELAY_MAX + 1);
+    pub(crate) async fn random_delay(&self) {
+        let mut polls_left = self.random_below(DELAY_MAX + 1);
         poll_fn(|context| {
-            if left == 0 {
+            if polls_left == 0 {
                 return Poll::Ready(());
             }
-            left -= 1;
+            polls_left -= 1;
             context.waker().wake_by_ref();
             Poll::Pending
         })
@@ -96,7 +101,7 @@ impl Store {
     /// Writes a key as another client would.
     pub(crate) fn put(&self, key: &'static str, lease: i64) {
         let mut state = self.state();
-        state.change(|state| {
+        state.commit(|state| {
             state.put(PutRequest { key: key.into(), lease, ..PutRequest::default() });
         });
     }
@@ -107,18 +112,18 @@ impl Store {
         state.ended_leases.insert(lease);
         let keys: Vec<Bytes> =
             state.keys.values().filter(|kv| kv.lease == lease).map(|kv| kv.key.clone()).collect();
-        state.change(|state| keys.iter().for_each(|key| state.delete(key)));
+        state.commit(|state| keys.iter().for_each(|key| state.delete(key)));
     }
 
     /// Discards the whole history again and again. Watches that need it fail, as if their
     /// connections had broken.
     pub(crate) async fn compact_often(self) {
         for _ in 0..40 {
-            self.pause().await;
+            self.random_delay().await;
             let mut state = self.state();
             state.compacted = state.revision;
             state.history.clear();
-            state.change(|_| {});
+            state.commit(|_| {});
         }
     }
 
@@ -126,20 +131,20 @@ impl Store {
     pub(crate) fn break_watches(&self) {
         let mut state = self.state();
         state.outages += 1;
-        state.change(|_| {});
+        state.commit(|_| {});
     }
 }
 
-impl State {
+impl StoreState {
     /// Makes changes at a new revision, and wakes all watches.
-    fn change<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
+    fn commit<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
         let events = self.history.len();
         self.revision += 1;
         let output = change(self);
         if self.history.len() == events {
             self.revision -= 1;
         }
-        mem::take(&mut self.waiting).into_iter().for_each(Waker::wake);
+        mem::take(&mut self.wakers).into_iter().for_each(Waker::wake);
         output
     }
 
@@ -190,7 +195,7 @@ impl State {
         RangeResponse { header: self.header(), kvs, ..RangeResponse::default() }
     }
 
-    fn txn(&mut self, request: TxnRequest) -> Result<TxnResponse, Fault> {
+    fn txn(&mut self, request: TxnRequest) -> Result<TxnResponse, StoreError> {
         let succeeded = request.compare.iter().all(|compare| self.holds(compare));
         let operations = if succeeded { request.success } else { request.failure };
         let requests: Vec<Request> =
@@ -199,10 +204,10 @@ impl State {
             if let Request::RequestPut(put) = request
                 && self.ended_leases.contains(&put.lease)
             {
-                return Err(Fault::LeaseNotFound);
+                return Err(StoreError::LeaseNotFound);
             }
         }
-        let responses = self.change(|state| {
+        let responses = self.commit(|state| {
             requests.into_iter().map(|request| state.execute(request)).collect::<Vec<_>>()
         });
         Ok(TxnResponse { header: self.header(), succeeded, responses })
@@ -236,23 +241,23 @@ fn is_within(key: &Bytes, start: &Bytes, end: &Bytes) -> bool {
     if end.is_empty() { key == start } else { key >= start && key < end }
 }
 
-pub(crate) struct Watcher {
-    store: Store,
+pub(crate) struct MemoryWatcher {
+    store: MemoryKeyspace,
     request: WatchCreateRequest,
     outages: usize,
     /// Whether the response that confirms the creation was returned.
     is_confirmed: bool,
 }
 
-impl Watcher {
-    fn poll(&mut self, context: &Context<'_>) -> Poll<Result<WatchResponse, Fault>> {
+impl MemoryWatcher {
+    fn poll(&mut self, context: &Context<'_>) -> Poll<Result<WatchResponse, StoreError>> {
         let mut state = self.store.state();
         if self.outages != state.outages {
-            return Poll::Ready(Err(Fault::Stopped));
+            return Poll::Ready(Err(StoreError::Stopped));
         }
         let start = &mut self.request.start_revision;
         if *start <= state.compacted {
-            return Poll::Ready(Err(Fault::Compacted));
+            return Poll::Ready(Err(StoreError::Compacted));
         }
         let filters = &self.request.filters;
         let is_wanted = |event: &&Event| {
@@ -266,7 +271,7 @@ impl Watcher {
         };
         let events: Vec<Event> = state.history.iter().filter(is_wanted).cloned().collect();
         if events.is_empty() && mem::replace(&mut self.is_confirmed, true) {
-            state.waiting.push(context.waker().clone());
+            state.wakers.push(context.waker().clone());
             return Poll::Pending;
         }
         if !events.is_empty() {
@@ -276,49 +281,49 @@ impl Watcher {
     }
 }
 
-impl Keyspace for Store {
-    type Error = Fault;
-    type Watcher = Watcher;
+impl Keyspace for MemoryKeyspace {
+    type Error = StoreError;
+    type Watcher = MemoryWatcher;
 
-    async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Fault> {
-        self.pause().await;
+    async fn range(&self, request: RangeRequest) -> Result<RangeResponse, StoreError> {
+        self.random_delay().await;
         let response = {
             let mut state = self.state();
             state.reads += 1;
             state.range(&request)
         };
-        self.pause().await;
+        self.random_delay().await;
         Ok(response)
     }
 
-    async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Fault> {
-        self.pause().await;
+    async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, StoreError> {
+        self.random_delay().await;
         let response = self.state().txn(request);
-        self.pause().await;
+        self.random_delay().await;
         response
     }
 
-    async fn watch(&self, request: WatchCreateRequest) -> Result<Watcher, Fault> {
-        self.pause().await;
+    async fn watch(&self, request: WatchCreateRequest) -> Result<MemoryWatcher, StoreError> {
+        self.random_delay().await;
         let outages = self.state().outages;
-        Ok(Watcher { store: self.clone(), request, outages, is_confirmed: false })
+        Ok(MemoryWatcher { store: self.clone(), request, outages, is_confirmed: false })
     }
 
-    async fn next(watcher: &mut Watcher) -> Result<WatchResponse, Fault> {
+    async fn next(watcher: &mut MemoryWatcher) -> Result<WatchResponse, StoreError> {
         let response = poll_fn(|context| watcher.poll(context)).await;
-        watcher.store.pause().await;
+        watcher.store.random_delay().await;
         response
     }
 
-    fn is_compacted(error: &Fault) -> bool {
-        *error == Fault::Compacted
+    fn is_compacted(error: &StoreError) -> bool {
+        *error == StoreError::Compacted
     }
 
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.spawner.spawn(work);
     }
 
-    fn unfinished(&self) -> &Unfinished {
-        &self.unfinished
+    fn pending_requests(&self) -> &PendingLockRequests {
+        &self.pending_requests
     }
 }

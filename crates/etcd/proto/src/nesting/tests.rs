@@ -9,7 +9,7 @@ use crate::etcdserverpb::{DeleteRangeRequest, InternalRaftRequest, PutRequest, R
 
 /// The message that `prost` would generate for the outermost transaction.
 #[derive(Clone, Message, PartialEq)]
-struct Plain {
+struct ProstTxn {
     #[prost(message, repeated, tag = "1")]
     compare: Vec<Compare>,
     #[prost(message, repeated, tag = "2")]
@@ -33,12 +33,12 @@ fn nested(levels: usize) -> Vec<u8> {
     (0..levels).fold(Vec::new(), |txn, _| embedded(SUCCESS, &embedded(REQUEST_TXN, &txn)))
 }
 
-fn in_an_entry(txn: &[u8]) -> Vec<u8> {
+fn wrap_in_entry(txn: &[u8]) -> Vec<u8> {
     embedded(6, txn)
 }
 
 #[test]
-fn the_encoding_is_the_same_as_prosts() {
+fn the_encoding_matches_prost() {
     let key = Bytes::from_static(b"k");
     let compare = Compare { key: key.clone(), ..Compare::default() };
     let put = PutRequest { key: key.clone(), ..PutRequest::default() };
@@ -51,9 +51,9 @@ fn the_encoding_is_the_same_as_prosts() {
         failure: vec![op(Request::RequestDeleteRange(delete)), op(Request::RequestTxn(inner))],
     };
     let bytes = txn.encode_to_vec();
-    let plain = Plain::decode(&*bytes).expect("prost decodes it");
+    let plain = ProstTxn::decode(&*bytes).expect("prost decodes it");
     let TxnRequest { compare, success, failure } = txn.clone();
-    assert_eq!(plain, Plain { compare, success, failure });
+    assert_eq!(plain, ProstTxn { compare, success, failure });
     assert_eq!(plain.encode_to_vec(), bytes);
     assert_eq!(TxnRequest::decode(Bytes::from(bytes)), Ok(txn));
 }
@@ -86,22 +86,22 @@ fn truncated_messages_are_rejected() {
 /// Does everything that this crate can do with a transaction, on a stack smaller than the default
 /// of threads.
 #[test]
-fn nesting_is_bounded_alike_in_requests_and_in_entries() {
+fn requests_and_log_entries_have_the_same_nesting_limit() {
     let small = std::thread::Builder::new().stack_size(1 << 20);
     let test = small.spawn(|| {
         for levels in [49, 50, 100, 128, NESTING_MAX] {
             let txn = TxnRequest::decode(&*nested(levels)).expect("it is not too deep");
             assert_eq!(txn.encode_to_vec(), nested(levels));
             assert_eq!(txn.clone(), txn);
-            let entry = in_an_entry(&nested(levels));
+            let entry = wrap_in_entry(&nested(levels));
             let entry = InternalRaftRequest::decode(&*entry).expect("it is not too deep");
             assert_eq!(entry.txn, Some(txn));
             assert!(std::format!("{entry:?}").contains("RequestTxn") || levels == 0);
         }
         for levels in [NESTING_MAX + 1, 10_000] {
-            let refused = TxnRequest::decode(&*nested(levels)).expect_err("it is too deep");
-            assert!(std::format!("{refused}").ends_with("transactions are nested too deep"));
-            let entry = in_an_entry(&nested(levels));
+            let error = TxnRequest::decode(&*nested(levels)).expect_err("it is too deep");
+            assert!(std::format!("{error}").ends_with("transactions are nested too deep"));
+            let entry = wrap_in_entry(&nested(levels));
             assert!(InternalRaftRequest::decode(&*entry).is_err(), "it is too deep");
         }
     });

@@ -32,27 +32,27 @@ impl RangeResponse {
     /// The records are not copied: their pieces are returned unchanged.
     #[must_use]
     pub fn into_pieces(self, mut buffer: BytesMut) -> Vec<Bytes> {
-        self.encode_before(&mut buffer);
-        let mut behind = Vec::new();
-        self.encode_behind(&mut behind);
-        let records = self.kvs.into_pieces();
-        let mut pieces = Vec::with_capacity(records.len() + 2);
-        pieces.push(buffer.freeze());
-        pieces.extend(records);
-        pieces.push(behind.into());
-        pieces.retain(|piece| !piece.is_empty());
-        pieces
+        self.encode_leading_fields(&mut buffer);
+        let mut trailer = Vec::new();
+        self.encode_trailing_fields(&mut trailer);
+        let records = self.kvs.into_chunks();
+        let mut chunks = Vec::with_capacity(records.len() + 2);
+        chunks.push(buffer.freeze());
+        chunks.extend(records);
+        chunks.push(trailer.into());
+        chunks.retain(|chunk| !chunk.is_empty());
+        chunks
     }
 
     /// Encodes the fields before the records.
-    fn encode_before(&self, buffer: &mut impl BufMut) {
+    fn encode_leading_fields(&self, buffer: &mut impl BufMut) {
         if let Some(header) = &self.header {
             encoding::message::encode(HEADER, header, buffer);
         }
     }
 
     /// Encodes the fields after the records.
-    fn encode_behind(&self, buffer: &mut impl BufMut) {
+    fn encode_trailing_fields(&self, buffer: &mut impl BufMut) {
         if self.more {
             encoding::bool::encode(MORE, &self.more, buffer);
         }
@@ -64,9 +64,9 @@ impl RangeResponse {
 
 impl Message for RangeResponse {
     fn encode_raw(&self, buffer: &mut impl BufMut) {
-        self.encode_before(buffer);
-        self.kvs.pieces().for_each(|piece| buffer.put_slice(piece));
-        self.encode_behind(buffer);
+        self.encode_leading_fields(buffer);
+        self.kvs.chunks().for_each(|chunk| buffer.put_slice(chunk));
+        self.encode_trailing_fields(buffer);
     }
 
     fn encoded_len(&self) -> usize {

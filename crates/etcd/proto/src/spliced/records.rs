@@ -15,12 +15,12 @@ const PREFIX_BYTES_MAX: usize = 11;
 
 /// The smallest capacity of a piece, except for the first. The first piece has the size of its
 /// record, because most ranges return one key.
-const PIECE_BYTES_MIN: usize = 4 << 10;
+const CHUNK_BYTES_MIN: usize = 4 << 10;
 
 /// The largest capacity of a piece, except for a larger record. Such a piece fills several HTTP/2
 /// frames. It is small in comparison to a long answer, whose pieces are freed one after the other
 /// while it is sent.
-const PIECE_BYTES_MAX: usize = 64 << 10;
+const CHUNK_BYTES_MAX: usize = 64 << 10;
 
 /// From this length on, [`Records::push_shared`] does not copy a record, but makes it a piece.
 const SHARED_BYTES_MIN: usize = 4 << 10;
@@ -31,7 +31,7 @@ const SHARED_BYTES_MIN: usize = 4 << 10;
 /// The contents are in a box, so that this type is small. Answers to nested transactions contain it
 /// on the stack, once for each level.
 #[derive(Clone, Default)]
-pub struct Records(Option<Box<Laid>>);
+pub struct Records(Option<Box<RecordChunks>>);
 
 /// The encoded records.
 ///
@@ -41,21 +41,21 @@ pub struct Records(Option<Box<Laid>>);
 /// - Each record is in one piece. Its prefix is also in one piece: the same one, or the end of the
 ///   previous one.
 #[derive(Clone, Default)]
-struct Laid {
-    pieces: Vec<Bytes>,
+struct RecordChunks {
+    chunks: Vec<Bytes>,
     /// The last piece, to which records are appended within its capacity.
-    open: BytesMut,
+    tail: BytesMut,
     len: usize,
-    bytes: usize,
+    encoded_len: usize,
     /// The length of the last record.
-    last: usize,
+    last_len: usize,
 }
 
 impl Records {
     /// How many records there are.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.as_ref().map_or(0, |laid| laid.len)
+        self.0.as_ref().map_or(0, |encoded| encoded.len)
     }
 
     /// Whether there are no records.
@@ -67,12 +67,12 @@ impl Records {
     /// Adds a copy of a record.
     pub fn push(&mut self, record: &[u8]) {
         let mut prefix = [0; PREFIX_BYTES_MAX];
-        let prefix = prefix_of(record, &mut prefix);
-        let laid = self.0.get_or_insert_default();
-        laid.make_room(prefix.len() + record.len());
-        laid.open.extend_from_slice(prefix);
-        laid.open.extend_from_slice(record);
-        laid.note(prefix.len(), record.len());
+        let prefix = encode_prefix(record, &mut prefix);
+        let encoded = self.0.get_or_insert_default();
+        encoded.reserve(prefix.len() + record.len());
+        encoded.tail.extend_from_slice(prefix);
+        encoded.tail.extend_from_slice(record);
+        encoded.count_record(prefix.len(), record.len());
     }
 
     /// Adds a record. Does not copy it if it is large.
@@ -81,43 +81,43 @@ impl Records {
             return self.push(&record);
         }
         let mut prefix = [0; PREFIX_BYTES_MAX];
-        let prefix = prefix_of(&record, &mut prefix);
-        let laid = self.0.get_or_insert_default();
-        laid.make_room(prefix.len());
-        laid.open.extend_from_slice(prefix);
-        laid.note(prefix.len(), record.len());
-        laid.close();
-        laid.pieces.push(record);
+        let prefix = encode_prefix(&record, &mut prefix);
+        let encoded = self.0.get_or_insert_default();
+        encoded.reserve(prefix.len());
+        encoded.tail.extend_from_slice(prefix);
+        encoded.count_record(prefix.len(), record.len());
+        encoded.seal_tail();
+        encoded.chunks.push(record);
     }
 
     /// Adds other records, without a copy.
     pub fn append(&mut self, others: Self) {
         let Some(others) = others.0 else { return };
-        let laid = self.0.get_or_insert_default();
-        laid.close();
-        laid.pieces.extend(others.pieces);
-        (laid.open, laid.last) = (others.open, others.last);
-        laid.len += others.len;
-        laid.bytes += others.bytes;
+        let encoded = self.0.get_or_insert_default();
+        encoded.seal_tail();
+        encoded.chunks.extend(others.chunks);
+        (encoded.tail, encoded.last_len) = (others.tail, others.last_len);
+        encoded.len += others.len;
+        encoded.encoded_len += others.encoded_len;
     }
 
     /// The records, in order.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
-        let mut pieces = self.pieces();
+        let mut chunks = self.chunks();
         let mut rest: &[u8] = &[];
         iter::from_fn(move || {
             if rest.is_empty() {
-                rest = pieces.next()?;
+                rest = chunks.next()?;
             }
             rest = &rest[1..];
             let length = decode_varint(&mut rest).expect("a prefix is whole");
             let length = usize::try_from(length).expect("it was the length of a slice");
             // A large record is a piece of its own, after the piece that ends with its prefix.
             if rest.is_empty() && length > 0 {
-                rest = pieces.next().expect("a record is whole");
+                rest = chunks.next().expect("a record is whole");
             }
-            let (record, behind) = rest.split_at(length);
-            rest = behind;
+            let (record, remaining) = rest.split_at(length);
+            rest = remaining;
             Some(record)
         })
     }
@@ -125,9 +125,9 @@ impl Records {
     /// The last record.
     #[must_use]
     pub fn last(&self) -> Option<&[u8]> {
-        let last = self.0.as_ref()?.last;
-        let piece = self.pieces().last().unwrap_or_default();
-        Some(&piece[piece.len() - last..])
+        let last_len = self.0.as_ref()?.last_len;
+        let chunk = self.chunks().last().unwrap_or_default();
+        Some(&chunk[chunk.len() - last_len..])
     }
 
     /// The bytes that a record of this length adds to the encoding.
@@ -139,59 +139,59 @@ impl Records {
     /// The length of the encoding, in bytes.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
-        self.0.as_ref().map_or(0, |laid| laid.bytes)
+        self.0.as_ref().map_or(0, |encoded| encoded.encoded_len)
     }
 
     /// The encoding, piece by piece.
-    pub(crate) fn pieces(&self) -> impl Iterator<Item = &[u8]> {
-        self.0.iter().flat_map(|laid| {
-            let open = Some(&laid.open[..]).filter(|open| !open.is_empty());
-            laid.pieces.iter().map(|piece| &piece[..]).chain(open)
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().flat_map(|encoded| {
+            let tail = Some(&encoded.tail[..]).filter(|tail| !tail.is_empty());
+            encoded.chunks.iter().map(|chunk| &chunk[..]).chain(tail)
         })
     }
 
     /// The encoding, piece by piece.
-    pub(crate) fn into_pieces(self) -> Vec<Bytes> {
-        let mut laid = self.0.unwrap_or_default();
-        laid.close();
-        laid.pieces
+    pub(crate) fn into_chunks(self) -> Vec<Bytes> {
+        let mut encoded = self.0.unwrap_or_default();
+        encoded.seal_tail();
+        encoded.chunks
     }
 }
 
-impl Laid {
-    fn note(&mut self, prefix: usize, record: usize) {
+impl RecordChunks {
+    fn count_record(&mut self, prefix_len: usize, record_len: usize) {
         self.len += 1;
-        self.bytes += prefix + record;
-        self.last = record;
+        self.encoded_len += prefix_len + record_len;
+        self.last_len = record_len;
     }
 
     /// Begins another piece if `bytes` more bytes do not fit into the open one.
-    fn make_room(&mut self, bytes: usize) {
-        if self.open.capacity() - self.open.len() >= bytes {
+    fn reserve(&mut self, bytes: usize) {
+        if self.tail.capacity() - self.tail.len() >= bytes {
             return;
         }
-        self.close();
+        self.seal_tail();
         // The new piece is as large as all earlier ones together, within the limits.
-        let piece = match self.bytes {
+        let capacity = match self.encoded_len {
             0 => 0,
-            gathered => gathered.clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX),
+            total => total.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX),
         };
-        self.open = BytesMut::with_capacity(piece.max(bytes));
+        self.tail = BytesMut::with_capacity(capacity.max(bytes));
     }
 
-    fn close(&mut self) {
-        if !self.open.is_empty() {
-            self.pieces.push(self.open.split().freeze());
+    fn seal_tail(&mut self) {
+        if !self.tail.is_empty() {
+            self.chunks.push(self.tail.split().freeze());
         }
     }
 }
 
 /// The tag and the length before a record.
-fn prefix_of<'a>(record: &[u8], into: &'a mut [u8; PREFIX_BYTES_MAX]) -> &'a [u8] {
+fn encode_prefix<'a>(record: &[u8], into: &'a mut [u8; PREFIX_BYTES_MAX]) -> &'a [u8] {
     into[0] = TAG;
-    let mut behind = &mut into[1..];
-    encode_varint(record.len() as u64, &mut behind);
-    let free = behind.len();
+    let mut remaining = &mut into[1..];
+    encode_varint(record.len() as u64, &mut remaining);
+    let free = remaining.len();
     &into[..PREFIX_BYTES_MAX - free]
 }
 

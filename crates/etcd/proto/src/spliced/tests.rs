@@ -39,7 +39,7 @@ fn records() -> Records {
 }
 
 #[track_caller]
-fn assert_twins<P, S>(plain: &P, spliced: &S)
+fn assert_wire_compatible<P, S>(plain: &P, spliced: &S)
 where
     P: Message + Default + PartialEq + Debug,
     S: Message + Default + PartialEq + Debug,
@@ -103,25 +103,25 @@ fn txn(
 #[test]
 fn range_is_the_same_on_the_wire() {
     let (plain, spliced) = range();
-    assert_twins(&plain, &spliced);
+    assert_wire_compatible(&plain, &spliced);
     let plain = etcdserverpb::RangeStreamResponse { range_response: Some(plain) };
-    assert_twins(&plain, &RangeStreamResponse { range_response: Some(spliced) });
+    assert_wire_compatible(&plain, &RangeStreamResponse { range_response: Some(spliced) });
 }
 
 #[test]
-fn a_range_in_pieces_has_the_same_bytes() {
+fn a_chunked_range_response_has_the_same_bytes() {
     let (whole, default) = (range().1, RangeResponse::default());
     for header in [header(), None] {
         for kvs in [records(), Records::default()] {
             for (more, count) in [(true, 0), (false, -1), (true, 1), (false, 0)] {
                 let range = RangeResponse { header, kvs: kvs.clone(), more, count };
-                let mut wanted = b"prefix".to_vec();
-                wanted.extend(range.encode_to_vec());
-                assert_eq!(range.into_pieces(b"prefix"[..].into()).concat(), wanted);
+                let mut expected = b"prefix".to_vec();
+                expected.extend(range.encode_to_vec());
+                assert_eq!(range.into_pieces(b"prefix"[..].into()).concat(), expected);
             }
         }
     }
-    assert!(whole.into_pieces(BytesMut::new()).iter().all(|piece| !piece.is_empty()));
+    assert!(whole.into_pieces(BytesMut::new()).iter().all(|chunk| !chunk.is_empty()));
     assert!(default.into_pieces(BytesMut::new()).is_empty());
 }
 
@@ -129,7 +129,7 @@ fn a_range_in_pieces_has_the_same_bytes() {
 fn put_is_the_same_on_the_wire() {
     for prev_kv in kvs().into_iter().map(Some).chain([None]) {
         let (plain, spliced) = put(prev_kv);
-        assert_twins(&plain, &spliced);
+        assert_wire_compatible(&plain, &spliced);
     }
 }
 
@@ -137,8 +137,8 @@ fn put_is_the_same_on_the_wire() {
 fn txn_is_the_same_on_the_wire() {
     let empty = (etcdserverpb::TxnResponse::default(), TxnResponse::default());
     let (plain, spliced) = txn(txn(empty));
-    assert_twins(&plain, &spliced);
-    assert_twins(&etcdserverpb::ResponseOp::default(), &ResponseOp::default());
+    assert_wire_compatible(&plain, &spliced);
+    assert_wire_compatible(&etcdserverpb::ResponseOp::default(), &ResponseOp::default());
 }
 
 #[test]
@@ -169,5 +169,5 @@ fn watch_is_the_same_on_the_wire() {
         fragment: true,
         events,
     };
-    assert_twins(&plain, &spliced);
+    assert_wire_compatible(&plain, &spliced);
 }

@@ -21,13 +21,13 @@ const TABLE: &str = include_str!("../rpc.json");
 type Facts = BTreeSet<String>;
 
 #[test]
-fn protos_are_etcds() {
+fn the_protos_match_the_descriptors_of_etcd() {
     let (table, proto) = (facts_of_table(&table()), facts_of_proto());
     let missing: Vec<_> = table.difference(&proto).collect();
-    let surplus: Vec<_> = proto.difference(&table).collect();
+    let extra: Vec<_> = proto.difference(&table).collect();
     assert!(
-        missing.is_empty() && surplus.is_empty(),
-        "only in etcd: {missing:#?}\nonly in proto/: {surplus:#?}"
+        missing.is_empty() && extra.is_empty(),
+        "only in etcd: {missing:#?}\nonly in proto/: {extra:#?}"
     );
     let fields = table.iter().filter(|fact| fact.contains(" json_name ")).count();
     assert!(fields > 360, "the table has lost most of its {fields} fields");
@@ -35,7 +35,7 @@ fn protos_are_etcds() {
 
 /// The comparison notices every kind of change in the table.
 #[test]
-fn every_change_is_a_difference() {
+fn every_kind_of_descriptor_change_is_detected() {
     let proto = facts_of_proto();
     let changes: [fn(&mut Value); 12] = [
         |table| table["files"][0]["syntax"] = json!("proto2"),
@@ -87,8 +87,8 @@ fn facts(path: &str, value: &Value) -> Facts {
         }
         Value::Object(properties) => {
             let name = properties.get("name").unwrap_or(&value["file"]);
-            let of_property = |(key, value)| facts(&format!("{path} {name} {key}"), value);
-            properties.iter().flat_map(of_property).collect()
+            let property_facts = |(key, value)| facts(&format!("{path} {name} {key}"), value);
+            properties.iter().flat_map(property_facts).collect()
         }
         _ => Facts::from([format!("{path} {value}")]),
     }
@@ -98,19 +98,19 @@ fn facts(path: &str, value: &Value) -> Facts {
 fn facts_of_proto() -> Facts {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/proto");
     let mut compiler = protox::Compiler::new([root]).expect("the folder is there");
-    compiler.open_files(protos(root.as_ref())).expect("the files compile");
+    compiler.open_files(find_protos(root.as_ref())).expect("the files compile");
     let pool = compiler.descriptor_pool();
     let files = pool.files().filter(|file| file.package_name() != "google.protobuf");
     let files = files.filter(|file| !file.name().starts_with("etcdd/"));
     facts("file", &files.map(|file| read_file(&pool, &file)).collect())
 }
 
-/// Every `.proto` file under `folder`, so that the comparison covers all of them.
-fn protos(folder: &Path) -> Vec<PathBuf> {
+/// Every `.proto` file under `directory`, so that the comparison covers all of them.
+fn find_protos(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in folder.read_dir().expect("the folder is readable") {
+    for entry in directory.read_dir().expect("the folder is readable") {
         let path = entry.expect("its entries are readable").path();
-        if path.is_dir() { found.extend(protos(&path)) } else { found.push(path) }
+        if path.is_dir() { found.extend(find_protos(&path)) } else { found.push(path) }
     }
     found
 }
@@ -135,7 +135,7 @@ fn read_file(pool: &DescriptorPool, file: &FileDescriptor) -> Value {
         "syntax": format!("{:?}", file.syntax()).to_lowercase(),
         "services": Value::from_iter(services),
         "messages": Value::from_iter(file.messages().map(|message| read_message(pool, &message))),
-        "enums": Value::from_iter(file.enums().map(|one| read_enum(pool, &one))),
+        "enums": Value::from_iter(file.enums().map(|enumeration| read_enum(pool, &enumeration))),
         "extensions": Value::from_iter(extensions),
     })
 }
@@ -158,9 +158,9 @@ fn read_message(pool: &DescriptorPool, message: &MessageDescriptor) -> Value {
     let reserved = proto.reserved_range.iter().map(|range| json!([range.start(), range.end() - 1]));
     json!({
         "name": message.name(),
-        "since": since(pool, "msg", message.options()),
+        "since": since_version(pool, "msg", message.options()),
         "fields": Value::from_iter(message.fields().map(|field| read_field(pool, &field))),
-        "enums": Value::from_iter(message.child_enums().map(|one| read_enum(pool, &one))),
+        "enums": Value::from_iter(message.child_enums().map(|enumeration| read_enum(pool, &enumeration))),
         "reserved_numbers": Value::from_iter(reserved),
         "reserved_names": proto.reserved_name,
     })
@@ -175,7 +175,7 @@ fn read_field(pool: &DescriptorPool, field: &FieldDescriptor) -> Value {
     };
     let kind = match field.kind() {
         Kind::Message(message) => message.full_name().into(),
-        Kind::Enum(one) => one.full_name().into(),
+        Kind::Enum(enumeration) => enumeration.full_name().into(),
         scalar => format!("{scalar:?}"),
     };
     json!({
@@ -189,23 +189,23 @@ fn read_field(pool: &DescriptorPool, field: &FieldDescriptor) -> Value {
         "json_name": field.json_name(),
         "packed": repeated.then(|| field.is_packed()),
         "presence": presence,
-        "since": since(pool, "field", field.options()),
+        "since": since_version(pool, "field", field.options()),
     })
 }
 
-fn read_enum(pool: &DescriptorPool, one: &EnumDescriptor) -> Value {
-    let values = one.values().map(|value| {
-        let since = since(pool, "enum_value", value.options());
+fn read_enum(pool: &DescriptorPool, enumeration: &EnumDescriptor) -> Value {
+    let values = enumeration.values().map(|value| {
+        let since = since_version(pool, "enum_value", value.options());
         json!({ "name": value.name(), "number": value.number(), "since": since })
     });
-    let since = since(pool, "enum", one.options());
-    json!({ "name": one.name(), "since": since, "values": Value::from_iter(values) })
+    let since = since_version(pool, "enum", enumeration.options());
+    json!({ "name": enumeration.name(), "since": since, "values": Value::from_iter(values) })
 }
 
 /// The release that an option of `versionpb` contains, if the option is set.
-fn since(pool: &DescriptorPool, what: &str, options: DynamicMessage) -> Option<String> {
+fn since_version(pool: &DescriptorPool, kind: &str, options: DynamicMessage) -> Option<String> {
     let option = pool
-        .get_extension_by_name(&format!("versionpb.etcd_version_{what}"))
+        .get_extension_by_name(&format!("versionpb.etcd_version_{kind}"))
         .expect("versionpb declares its options");
     options
         .has_extension(&option)

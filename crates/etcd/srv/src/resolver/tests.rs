@@ -6,17 +6,17 @@ use simple_dns::rdata::SRV;
 use super::*;
 
 /// A name server without TCP. `fill` gets the reply and the size that the query offers.
-fn server(fill: fn(&mut Packet<'_>, Option<u16>)) -> SocketAddr {
+fn spawn_dns_server(fill: fn(&mut Packet<'_>, Option<u16>)) -> SocketAddr {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
     let address = socket.local_addr().expect("it is bound");
     thread::spawn(move || {
         let mut bytes = [0; 512];
         while let Ok((length, from)) = socket.recv_from(&mut bytes) {
             let query = Packet::parse(&bytes[..length]).expect("the query is valid");
-            let offered = query.opt().map(|opt| opt.udp_packet_size);
+            let advertised_size = query.opt().map(|opt| opt.udp_packet_size);
             let mut reply = query.into_reply();
-            fill(&mut reply, offered);
-            let limit = usize::from(offered.unwrap_or(512));
+            fill(&mut reply, advertised_size);
+            let limit = usize::from(advertised_size.unwrap_or(512));
             if reply.build_bytes_vec().expect("it is valid").len() > limit {
                 reply.answers.clear();
                 reply.set_flags(PacketFlag::TRUNCATION);
@@ -28,48 +28,50 @@ fn server(fill: fn(&mut Packet<'_>, Option<u16>)) -> SocketAddr {
     address
 }
 
-fn add_records(reply: &mut Packet<'_>, count: u16) {
-    for port in 0..count {
+fn add_records(reply: &mut Packet<'_>, count_records: u16) {
+    for port in 0..count_records {
         let srv = SRV { priority: 0, weight: 0, port, target: Name::new_unchecked("member.test") };
         let name = reply.questions[0].qname.clone();
         reply.answers.push(ResourceRecord::new(name, CLASS::IN, 60, RData::SRV(srv)));
     }
 }
 
-fn count(servers: &[SocketAddr]) -> Result<usize, String> {
-    let resolver = Resolver { servers: servers.to_vec(), settings: resolv_conf::Config::new() };
+fn count_records(servers: &[SocketAddr]) -> Result<usize, String> {
+    let resolver = DnsResolver { servers: servers.to_vec(), config: resolv_conf::Config::new() };
     resolver.lookup("a.test.").map(|records| records.len()).map_err(|error| error.to_string())
 }
 
 #[test]
-fn an_answer_above_512_bytes_needs_no_tcp() {
-    assert_eq!(count(&[server(|reply, _| add_records(reply, 25))]), Ok(25));
+fn a_response_above_512_bytes_needs_no_tcp() {
+    assert_eq!(count_records(&[spawn_dns_server(|reply, _| add_records(reply, 25))]), Ok(25));
 }
 
 #[test]
-fn a_server_without_edns0_is_asked_without_it() {
-    let old = server(|reply, offered| match offered {
+fn a_query_is_retried_without_edns0_if_the_server_rejects_it() {
+    let old = spawn_dns_server(|reply, advertised_size| match advertised_size {
         Some(_) => *reply.rcode_mut() = RCODE::FormatError,
         None => add_records(reply, 1),
     });
-    assert_eq!(count(&[old]), Ok(1));
+    assert_eq!(count_records(&[old]), Ok(1));
 }
 
 #[test]
-fn an_empty_answer_counts_only_if_the_server_can_know_the_name() {
-    let (lame, good) = (server(|_, _| {}), server(|reply, _| add_records(reply, 1)));
-    assert_eq!(count(&[lame, good]), Ok(1));
-    assert_eq!(count(&[lame]), Err(format!("lookup a.test. on {lame}: lame referral")));
-    let authoritative = server(|reply, _| reply.set_flags(PacketFlag::AUTHORITATIVE_ANSWER));
-    let recursive = server(|reply, _| reply.set_flags(PacketFlag::RECURSION_AVAILABLE));
+fn an_empty_response_counts_only_from_an_authoritative_or_recursive_server() {
+    let (lame, good) =
+        (spawn_dns_server(|_, _| {}), spawn_dns_server(|reply, _| add_records(reply, 1)));
+    assert_eq!(count_records(&[lame, good]), Ok(1));
+    assert_eq!(count_records(&[lame]), Err(format!("lookup a.test. on {lame}: lame referral")));
+    let authoritative =
+        spawn_dns_server(|reply, _| reply.set_flags(PacketFlag::AUTHORITATIVE_ANSWER));
+    let recursive = spawn_dns_server(|reply, _| reply.set_flags(PacketFlag::RECURSION_AVAILABLE));
     for first in [authoritative, recursive] {
-        assert_eq!(count(&[first, good]), Err("lookup a.test.: no such host".to_owned()));
+        assert_eq!(count_records(&[first, good]), Err("lookup a.test.: no such host".to_owned()));
     }
 }
 
 #[test]
 fn short_names_are_looked_up_in_the_search_domains_first() {
-    let resolver = Resolver::parse(b"nameserver ::1\nnonsense\nsearch x y.\noptions ndots:2\n");
+    let resolver = DnsResolver::parse(b"nameserver ::1\nnonsense\nsearch x y.\noptions ndots:2\n");
     assert_eq!(resolver.servers[0].to_string(), "[::1]:53");
     assert_eq!(resolver.candidates("a.b"), ["a.b.x", "a.b.y", "a.b"]);
     assert_eq!(resolver.candidates("a.b.c"), ["a.b.c", "a.b.c.x", "a.b.c.y"]);

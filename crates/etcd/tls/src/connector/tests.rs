@@ -9,19 +9,19 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
 use tower_service::Service;
 
-use super::{Connector, KEEPALIVE_IDLE, Route};
+use super::{Connector, DialTarget, KEEPALIVE_IDLE};
 use crate::authority::{Authority, Subject};
 use crate::{Acceptor, ConnectError, ConnectErrorKind, Settings};
 
 /// An address that does not answer. Its listener's queue is full, so the kernel drops packets for
 /// new connections.
-struct Silent {
+struct BlackHole {
     _listener: TcpListener,
-    _waiting: TcpStream,
+    _queued: TcpStream,
 }
 
-impl Silent {
-    async fn at(address: SocketAddr) -> Option<Self> {
+impl BlackHole {
+    async fn bind(address: SocketAddr) -> Option<Self> {
         let socket = match address {
             SocketAddr::V4(_) => TcpSocket::new_v4(),
             SocketAddr::V6(_) => TcpSocket::new_v6(),
@@ -32,30 +32,30 @@ impl Silent {
             bound => bound.expect("the loopback interface has IPv4 and IPv6"),
         }
         let listener = socket.listen(0).expect("a bound socket can listen");
-        let waiting = TcpStream::connect(address).await.expect("the queue has one place");
-        Some(Self { _listener: listener, _waiting: waiting })
+        let queued = TcpStream::connect(address).await.expect("the queue has one place");
+        Some(Self { _listener: listener, _queued: queued })
     }
 }
 
 /// A member at an IPv4 address, and a silent IPv6 address with the same port.
-async fn half_silent() -> (TcpListener, Silent, Vec<SocketAddr>) {
+async fn listener_and_black_hole() -> (TcpListener, BlackHole, Vec<SocketAddr>) {
     loop {
         let member = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
         let address = member.local_addr().expect("it is bound");
-        let silent = SocketAddr::from((Ipv6Addr::LOCALHOST, address.port()));
+        let unresponsive = SocketAddr::from((Ipv6Addr::LOCALHOST, address.port()));
         // Another program may use the same port of IPv6.
-        if let Some(there) = Silent::at(silent).await {
-            return (member, there, vec![silent, address]);
+        if let Some(black_hole) = BlackHole::bind(unresponsive).await {
+            return (member, black_hole, vec![unresponsive, address]);
         }
     }
 }
 
-struct Security {
+struct TlsFixture {
     settings: Settings,
     _directory: TempDir,
 }
 
-impl Security {
+impl TlsFixture {
     fn new() -> Self {
         let directory = TempDir::new().expect("a folder can be created");
         let settings =
@@ -69,7 +69,7 @@ impl Security {
 }
 
 /// Connects to the URI and receives what the member sends.
-async fn greeted(mut connector: Connector, uri: &str) -> String {
+async fn read_greeting(mut connector: Connector, uri: &str) -> String {
     let connecting = connector.call(Uri::try_from(uri).expect("this is a URI"));
     let stream = within("an address that answers", connecting).await;
     let mut greeting = String::new();
@@ -78,54 +78,59 @@ async fn greeted(mut connector: Connector, uri: &str) -> String {
     greeting
 }
 
-async fn greet(mut stream: impl super::Stream) {
+async fn send_greeting(mut stream: impl super::Stream) {
     stream.write_all(b"hello").await.expect("the client reads");
     stream.shutdown().await.expect("the client reads");
 }
 
 /// Checks that the connector reaches the member at `host`, without and with TLS.
-async fn assert_greeted<S: super::Stream>(
-    security: &Security,
+async fn assert_connects<S: super::Stream>(
+    fixture: &TlsFixture,
     connector: Connector,
     host: &str,
     accept: impl AsyncFn() -> S,
 ) {
     let (plain, secured) = (format!("http://{host}"), format!("https://{host}"));
-    let serving = async { greet(accept().await).await };
-    assert_eq!(tokio::join!(greeted(connector.clone(), &plain), serving).0, "hello", "{plain}");
-    let acceptor = Acceptor::new(&security.settings, &[b"h2"]);
+    let serving = async { send_greeting(accept().await).await };
+    assert_eq!(
+        tokio::join!(read_greeting(connector.clone(), &plain), serving).0,
+        "hello",
+        "{plain}"
+    );
+    let acceptor = Acceptor::new(&fixture.settings, &[b"h2"]);
     let serving = async {
-        greet(acceptor.accept(accept().await, None).await.expect("the client is trusted")).await;
+        send_greeting(acceptor.accept(accept().await, None).await.expect("the client is trusted"))
+            .await;
     };
-    assert_eq!(tokio::join!(greeted(connector, &secured), serving).0, "hello", "{secured}");
+    assert_eq!(tokio::join!(read_greeting(connector, &secured), serving).0, "hello", "{secured}");
 }
 
 #[tokio::test]
-async fn an_address_that_does_not_answer_does_not_hold_up_the_others() {
-    let security = Security::new();
-    let (member, _silent, addresses) = half_silent().await;
+async fn an_unresponsive_address_does_not_block_the_others() {
+    let fixture = TlsFixture::new();
+    let (member, _black_hole, addresses) = listener_and_black_hole().await;
     let port = addresses[1].port();
-    let connector = Connector { route: Route::Addresses(addresses), ..security.connector() };
+    let connector = Connector { target: DialTarget::Addresses(addresses), ..fixture.connector() };
     let accept = async || member.accept().await.expect("it is reached").0;
-    assert_greeted(&security, connector, &format!("localhost:{port}"), accept).await;
+    assert_connects(&fixture, connector, &format!("localhost:{port}"), accept).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn several_addresses_of_a_family_share_the_time() {
+async fn addresses_in_one_family_share_the_connect_timeout() {
     let member = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
     let port = member.local_addr().expect("it is bound").port();
-    let silent = SocketAddr::from(([127, 0, 0, 2], port));
-    let _silent = Silent::at(silent).await.expect("the address is free");
-    let addresses = vec![silent, member.local_addr().expect("it is bound")];
+    let unresponsive = SocketAddr::from(([127, 0, 0, 2], port));
+    let _black_hole = BlackHole::bind(unresponsive).await.expect("the address is free");
+    let addresses = vec![unresponsive, member.local_addr().expect("it is bound")];
     let connector = Connector::new(&Settings::default(), &[]);
     let connector = connector.with_connect_timeout(Duration::from_millis(400));
-    let connector = Connector { route: Route::Addresses(addresses), ..connector };
+    let connector = Connector { target: DialTarget::Addresses(addresses), ..connector };
     let connecting = within("a connection", connector.connect_plain("localhost", port)).await;
     connecting.expect("the second address answers");
 }
 
 #[tokio::test]
-async fn connections_are_tested_by_the_kernel_and_send_at_once() {
+async fn connections_enable_tcp_keepalive_and_nodelay() {
     let member = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
     let port = member.local_addr().expect("it is bound").port();
     let connector = Connector::new(&Settings::default(), &[]);
@@ -136,32 +141,33 @@ async fn connections_are_tested_by_the_kernel_and_send_at_once() {
 }
 
 #[tokio::test]
-async fn connections_come_from_the_local_address() {
+async fn connections_bind_to_the_configured_local_address() {
     let member = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
     let address = member.local_addr().expect("it is bound");
     let from = Ipv4Addr::new(127, 0, 0, 3).into();
     let connector = Connector::new(&Settings::default(), &[]).with_local_address(Some(from));
     // The IPv6 address cannot be reached from an IPv4 address.
     let unreachable = SocketAddr::from((Ipv6Addr::LOCALHOST, address.port()));
-    let connector = Connector { route: Route::Addresses(vec![unreachable, address]), ..connector };
+    let connector =
+        Connector { target: DialTarget::Addresses(vec![unreachable, address]), ..connector };
     let stream = connector.connect_plain("localhost", address.port()).await;
     let stream = stream.expect("one address can be reached");
     assert_eq!(stream.local_addr().expect("it is open").ip(), from);
 }
 
 #[tokio::test]
-async fn unix_sockets_are_connected_to_with_and_without_tls() {
-    let security = Security::new();
+async fn unix_sockets_work_with_and_without_tls() {
+    let fixture = TlsFixture::new();
     let directory = TempDir::new().expect("a folder can be created");
     let path = directory.path().join("localhost:2379");
     let member = UnixListener::bind(&path).expect("the path is free");
-    let connector = security.connector().with_unix_socket(&path);
+    let connector = fixture.connector().with_unix_socket(&path);
     let accept = async || member.accept().await.expect("it is reached").0;
-    assert_greeted(&security, connector, "localhost", accept).await;
+    assert_connects(&fixture, connector, "localhost", accept).await;
 }
 
 #[tokio::test]
-async fn errors_name_the_address() {
+async fn dial_errors_include_the_address() {
     let refusing = TcpSocket::new_v4().expect("a socket can be made");
     refusing.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a port is free");
     let port = refusing.local_addr().expect("it is bound").port();
@@ -176,16 +182,16 @@ async fn errors_name_the_address() {
 }
 
 #[tokio::test]
-async fn a_failed_handshake_has_a_kind() {
-    let (own, foreign) = (Security::new(), Security::new());
+async fn alpn_mismatch_and_unknown_ca_have_distinct_error_kinds() {
+    let (own, foreign) = (TlsFixture::new(), TlsFixture::new());
     for (server, protocol, kind) in [
         (&own, b"h3", ConnectErrorKind::NoApplicationProtocol),
         (&foreign, b"h2", ConnectErrorKind::UnknownCa),
     ] {
-        let (near, far) = tokio::io::duplex(1 << 16);
+        let (client_io, server_io) = tokio::io::duplex(1 << 16);
         let (connector, acceptor) = (own.connector(), Acceptor::new(&server.settings, &[protocol]));
         let (result, _) =
-            tokio::join!(connector.over(near, "localhost"), acceptor.accept(far, None));
+            tokio::join!(connector.over(client_io, "localhost"), acceptor.accept(server_io, None));
         assert_eq!(result.err().map(|error| ConnectError::of(&error).kind), Some(kind));
     }
 }

@@ -1,28 +1,28 @@
 use rustls::version::{TLS12, TLS13};
 
-use super::{BadProtocol, ONLY_GOS, Protocol, SUITES};
+use super::{BadProtocol, GO_ONLY_SUITES, Protocol, SUITES};
 
-fn of(min: &str, max: &str, suites: &[&str]) -> Result<Protocol, BadProtocol> {
+fn parse(min: &str, max: &str, suites: &[&str]) -> Result<Protocol, BadProtocol> {
     let suites: Vec<String> = suites.iter().map(|name| (*name).to_owned()).collect();
     Protocol::of(min, max, &suites)
 }
 
 #[test]
-fn versions_are_between_the_limits() {
-    let versions = |min, max| of(min, max, &[]).expect("they are fine").versions;
+fn min_and_max_select_the_enabled_versions() {
+    let versions = |min, max| parse(min, max, &[]).expect("they are fine").versions;
     assert_eq!(versions("TLS1.2", ""), [&TLS13, &TLS12]);
     assert_eq!(versions("", "TLS1.2"), [&TLS12]);
     assert_eq!(versions("TLS1.2", "TLS1.2"), [&TLS12]);
     assert_eq!(versions("TLS1.3", ""), [&TLS13]);
     assert_eq!(versions("", "TLS1.3"), [&TLS13, &TLS12]);
-    let has_13 = |max| of("", max, &[]).expect("they are fine").has_13();
+    let has_13 = |max| parse("", max, &[]).expect("they are fine").has_13();
     assert_eq!((has_13("TLS1.2"), has_13("")), (false, true));
 }
 
 #[test]
-fn suites_are_of_tls_1_2_in_the_order_they_are_named_in() {
+fn configured_suites_apply_to_tls_1_2_and_keep_their_order() {
     let names = ["TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"];
-    let protocol = of("TLS1.2", "", &names).expect("they are known");
+    let protocol = parse("TLS1.2", "", &names).expect("they are known");
     assert_eq!(protocol.suites(), [&format!("{}_SHA256", names[0]), names[1]]);
     let provider = protocol.provider();
     let chosen: Vec<String> =
@@ -40,17 +40,17 @@ fn suites_are_of_tls_1_2_in_the_order_they_are_named_in() {
 }
 
 #[test]
-fn unsupported_suites_are_left_out_as_long_as_one_remains() {
+fn unsupported_suites_are_ignored_if_a_supported_one_remains() {
     let cbc = "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256";
     let gcm = "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384";
-    let protocol = of("", "", &[cbc, gcm]).expect("one remains");
+    let protocol = parse("", "", &[cbc, gcm]).expect("one remains");
     assert_eq!((protocol.suites(), protocol.unsupported_suites()), (vec![gcm], &[cbc.into()][..]));
-    assert_eq!(of("", "", &[gcm, "NULL"]), Err(BadProtocol::Suite("NULL".to_owned())));
+    assert_eq!(parse("", "", &[gcm, "NULL"]), Err(BadProtocol::Suite("NULL".to_owned())));
 }
 
 #[test]
-fn invalid_choices_have_etcds_errors() {
-    for (min, max, suites, words) in [
+fn invalid_versions_and_suites_fail_with_etcds_messages() {
+    for (min, max, suites, message) in [
         ("x", "", &[][..], "unexpected TLS version \"x\" (must be one of: TLS1.2, TLS1.3)"),
         ("", "TLS1.1", &[], "unexpected TLS version \"TLS1.1\" (must be one of: TLS1.2, TLS1.3)"),
         ("TLS1.3", "TLS1.2", &[], "min version (TLS1.3) is greater than max version (TLS1.2)"),
@@ -70,23 +70,23 @@ fn invalid_choices_have_etcds_errors() {
              TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
         ),
     ] {
-        let error = of(min, max, suites).expect_err("the choice is invalid").to_string();
-        assert_eq!(error, words, "{min} {max} {suites:?}");
+        let error = parse(min, max, suites).expect_err("the choice is invalid").to_string();
+        assert_eq!(error, message, "{min} {max} {suites:?}");
     }
 }
 
 #[test]
-fn no_suite_is_both_ours_and_not() {
-    assert!(!SUITES.iter().any(|(name, _)| ONLY_GOS.contains(name)));
+fn supported_and_go_only_suites_are_disjoint() {
+    assert!(!SUITES.iter().any(|(name, _)| GO_ONLY_SUITES.contains(name)));
 }
 
 #[test]
-fn no_suite_of_tls_1_2_ends_a_connection_after_many_records() {
+fn tls_1_2_suites_have_no_record_limit() {
     let suites = &Protocol::default().provider().cipher_suites;
-    let mut of_12 = suites.iter().filter_map(|suite| match suite {
+    let mut tls12_limits = suites.iter().filter_map(|suite| match suite {
         rustls::SupportedCipherSuite::Tls12(suite) => Some(suite.common.confidentiality_limit),
         rustls::SupportedCipherSuite::Tls13(_) => None,
     });
-    assert!(of_12.clone().count() >= 6);
-    assert!(of_12.all(|limit| limit == u64::MAX));
+    assert!(tls12_limits.clone().count() >= 6);
+    assert!(tls12_limits.all(|limit| limit == u64::MAX));
 }

@@ -9,28 +9,28 @@ use tempfile::TempDir;
 use super::Reloading;
 use crate::Error;
 
-struct World {
+struct Fixture {
     _directory: TempDir,
     file: PathBuf,
     reloading: Reloading<String>,
-    read: Arc<AtomicUsize>,
+    load_count: Arc<AtomicUsize>,
 }
 
 /// A value that is the text of a file. The text `broken` is not usable.
-fn world() -> World {
+fn fixture() -> Fixture {
     let directory = TempDir::new().expect("a folder can be created");
     let file = directory.path().join("file");
-    let (from, read) = (file.clone(), Arc::new(AtomicUsize::new(0)));
-    let counted = Arc::clone(&read);
+    let (path, load_count) = (file.clone(), Arc::new(AtomicUsize::new(0)));
+    let counter = Arc::clone(&load_count);
     let reloading = Reloading::new(vec![file.clone()], move || {
-        counted.fetch_add(1, Ordering::Relaxed);
-        let text = fs::read_to_string(&from).map_err(|error| Error::open(&from, &error))?;
-        if text == "broken" { Err(Error::content(&from, text)) } else { Ok(text) }
+        counter.fetch_add(1, Ordering::Relaxed);
+        let text = fs::read_to_string(&path).map_err(|error| Error::open(&path, &error))?;
+        if text == "broken" { Err(Error::content(&path, text)) } else { Ok(text) }
     });
-    World { _directory: directory, file, reloading, read }
+    Fixture { _directory: directory, file, reloading, load_count }
 }
 
-impl World {
+impl Fixture {
     fn write(&self, text: &str) {
         fs::write(&self.file, text).expect("the file is writable");
     }
@@ -41,48 +41,48 @@ impl World {
 }
 
 #[test]
-fn a_change_is_noticed_immediately() {
-    let world = world();
+fn a_file_change_is_detected_immediately() {
+    let fixture = fixture();
     for text in ["one", "two", "six", "ten"] {
-        world.write(text);
-        assert_eq!(world.current().as_deref(), Ok(text));
+        fixture.write(text);
+        assert_eq!(fixture.current().as_deref(), Ok(text));
     }
 }
 
 #[test]
-fn unusable_files_leave_the_former_value_in_use() {
-    let world = world();
-    assert!(matches!(world.current(), Err(Error::Open { .. })), "there is no former value yet");
-    world.write("one");
-    assert_eq!(world.current().as_deref(), Ok("one"));
-    world.write("broken");
-    assert_eq!(world.current().as_deref(), Ok("one"));
-    fs::remove_file(&world.file).expect("the file exists");
-    assert_eq!(world.current().as_deref(), Ok("one"));
-    world.write("two");
-    assert_eq!(world.current().as_deref(), Ok("two"));
+fn invalid_files_keep_the_last_good_value() {
+    let fixture = fixture();
+    assert!(matches!(fixture.current(), Err(Error::Open { .. })), "there is no former value yet");
+    fixture.write("one");
+    assert_eq!(fixture.current().as_deref(), Ok("one"));
+    fixture.write("broken");
+    assert_eq!(fixture.current().as_deref(), Ok("one"));
+    fs::remove_file(&fixture.file).expect("the file exists");
+    assert_eq!(fixture.current().as_deref(), Ok("one"));
+    fixture.write("two");
+    assert_eq!(fixture.current().as_deref(), Ok("two"));
 }
 
 #[test]
 fn files_without_a_recent_change_are_not_read_again() {
-    let world = world();
-    world.write("one");
+    let fixture = fixture();
+    fixture.write("one");
     let later = SystemTime::now() + Duration::from_secs(10);
     for _ in 0..3 {
-        world.reloading.current_at(later).expect("the file is usable");
+        fixture.reloading.current_at(later).expect("the file is usable");
     }
-    assert_eq!(world.read.load(Ordering::Relaxed), 1);
-    world.write("three");
-    let text = world.reloading.current_at(later).map(|text| (*text).clone());
+    assert_eq!(fixture.load_count.load(Ordering::Relaxed), 1);
+    fixture.write("three");
+    let text = fixture.reloading.current_at(later).map(|text| (*text).clone());
     assert_eq!(text.as_deref(), Ok("three"));
 }
 
 #[test]
 fn files_with_a_recent_change_are_read_again() {
-    let world = world();
-    world.write("one");
+    let fixture = fixture();
+    fixture.write("one");
     for _ in 0..3 {
-        assert_eq!(world.current().as_deref(), Ok("one"));
+        assert_eq!(fixture.current().as_deref(), Ok("one"));
     }
-    assert_eq!(world.read.load(Ordering::Relaxed), 3);
+    assert_eq!(fixture.load_count.load(Ordering::Relaxed), 3);
 }

@@ -9,33 +9,33 @@ use x509_cert::der::asn1::ObjectIdentifier;
 use x509_cert::name::RdnSequence;
 use x509_cert::time::Time;
 
-use super::constraints::Constraints;
+use super::constraints::NameConstraints;
 use super::error::CertificateSyntaxError::{self, Invalid, Malformed};
-use super::names::{Alternatives, Name, URI};
-use super::policies::Policies;
-use super::reader::{BOOLEAN, INTEGER, OCTET_STRING, Reader, SEQUENCE, constructed, context};
+use super::names::{SubjectAltNames, URI, X509Name};
+use super::policies::PolicyExtensions;
+use super::reader::{BOOLEAN, DerReader, INTEGER, OCTET_STRING, SEQUENCE, constructed, context};
 use super::signature::PublicKey;
 
 /// The first bytes of the identifiers of extensions (2.5.29). The following constants are the last
 /// bytes.
-const EXTENSIONS: [u8; 2] = [0x55, 0x1d];
+const EXTENSION_OID_PREFIX: [u8; 2] = [0x55, 0x1d];
 const SUBJECT_KEY_IDENTIFIER: u8 = 14;
 const KEY_USAGE: u8 = 15;
 const SUBJECT_ALTERNATIVE_NAMES: u8 = 17;
 const BASIC_CONSTRAINTS: u8 = 19;
 const NAME_CONSTRAINTS: u8 = 30;
-const REVOCATION_LISTS: u8 = 31;
-const POLICIES: u8 = 32;
+const CRL_DISTRIBUTION_POINTS: u8 = 31;
+const CERTIFICATE_POLICIES: u8 = 32;
 const POLICY_MAPPINGS: u8 = 33;
 const AUTHORITY_KEY_IDENTIFIER: u8 = 35;
 const POLICY_CONSTRAINTS: u8 = 36;
 const EXTENDED_KEY_USAGE: u8 = 37;
 const INHIBIT_ANY_POLICY: u8 = 54;
 /// 1.3.6.1.5.5.7.1.1: addresses with information about the authority.
-const AUTHORITY_INFORMATION: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 1, 1];
+const AUTHORITY_INFO_ACCESS: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 1, 1];
 
 /// The bit in the first byte of the key usage that allows the key to sign certificates.
-const SIGNS_CERTIFICATES: u8 = 0x80 >> 5;
+const KEY_CERT_SIGN: u8 = 0x80 >> 5;
 
 /// A certificate that is well-formed by the rules of Go's `ParseCertificate`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,13 +43,13 @@ pub(crate) struct Certificate {
     /// The whole certificate.
     pub(crate) der: Vec<u8>,
     /// The bytes that the authority has signed.
-    pub(super) signed: Vec<u8>,
+    pub(super) tbs: Vec<u8>,
     /// The algorithm of the signature, with its parameters.
     pub(super) signature_algorithm: Vec<u8>,
     pub(super) signature: Vec<u8>,
     pub(super) key: PublicKey,
-    pub(super) issuer: Name,
-    pub(super) subject: Name,
+    pub(super) issuer: X509Name,
+    pub(super) subject: X509Name,
     pub(crate) not_before: UnixTime,
     pub(super) not_after: UnixTime,
     pub(super) extensions: Extensions,
@@ -62,59 +62,60 @@ pub(crate) struct Certificate {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Extensions {
     /// Whether the subject is an authority, if there are basic constraints.
-    pub(super) is_authority: Option<bool>,
+    pub(super) is_ca: Option<bool>,
     /// How many other authorities a chain may have between this one and the certificate of a host
     /// or user.
-    pub(super) authorities_below_max: Option<u64>,
+    pub(super) path_length_max: Option<u64>,
     /// Whether the key may sign certificates, if there is a key usage.
-    pub(super) signs_certificates: Option<bool>,
+    pub(super) can_sign_certificates: Option<bool>,
     /// The identifiers of the purposes of the key. Without any, all purposes are allowed.
-    pub(super) purposes: Vec<Vec<u8>>,
-    pub(super) alternatives: Option<Alternatives>,
-    pub(super) constraints: Option<Constraints>,
-    pub(super) policies: Policies,
+    pub(super) extended_key_usages: Vec<Vec<u8>>,
+    pub(super) sans: Option<SubjectAltNames>,
+    pub(super) constraints: Option<NameConstraints>,
+    pub(super) policies: PolicyExtensions,
     /// Whether there is a critical extension that is not supported.
     pub(super) has_unknown_critical: bool,
 }
 
 impl Certificate {
     /// Parses a certificate in DER. Errors are in Go's words if Go has the same error.
-    pub(crate) fn read(der: &[u8]) -> Result<Self, CertificateSyntaxError> {
-        let mut input = Reader::new(der);
-        let mut whole = input.inside(SEQUENCE).ok_or(Malformed("certificate"))?;
+    pub(crate) fn parse(der: &[u8]) -> Result<Self, CertificateSyntaxError> {
+        let mut input = DerReader::new(der);
+        let mut outer = input.read_nested(SEQUENCE).ok_or(Malformed("certificate"))?;
         if !input.is_empty() {
             return Err(CertificateSyntaxError::TrailingData);
         }
-        let signed = whole.element(SEQUENCE).ok_or(Malformed("tbs certificate"))?;
-        let mut fields = Reader::new(signed.content);
+        let tbs = outer.read_element(SEQUENCE).ok_or(Malformed("tbs certificate"))?;
+        let mut fields = DerReader::new(tbs.content);
         let version = version(&mut fields)?;
-        let serial = fields.integer().ok_or(Malformed("serial number"))?;
+        let serial = fields.read_integer().ok_or(Malformed("serial number"))?;
         if serial[0] >= 0x80 {
             return Err(CertificateSyntaxError::NegativeSerialNumber);
         }
-        let algorithm = fields.content(SEQUENCE);
+        let algorithm = fields.read_content(SEQUENCE);
         let algorithm = algorithm.ok_or(Malformed("signature algorithm identifier"))?;
-        let again = whole.content(SEQUENCE).ok_or(Malformed("algorithm identifier"))?;
-        if algorithm != again {
+        let outer_algorithm =
+            outer.read_content(SEQUENCE).ok_or(Malformed("algorithm identifier"))?;
+        if algorithm != outer_algorithm {
             return Err(CertificateSyntaxError::AlgorithmMismatch);
         }
-        Reader::new(algorithm).algorithm()?;
-        let issuer = fields.element(SEQUENCE).ok_or(Malformed("issuer"))?;
-        let issuer = Name::read(issuer.whole)?;
-        let mut validity = fields.inside(SEQUENCE).ok_or(Malformed("validity"))?;
-        let (not_before, not_after) = (time(&mut validity)?, time(&mut validity)?);
-        let subject = fields.element(SEQUENCE).ok_or(Malformed("subject"))?;
-        let subject = Name::read(subject.whole)?;
-        let key = PublicKey::read(fields.element(SEQUENCE).ok_or(Malformed("spki"))?)?;
+        DerReader::new(algorithm).read_algorithm()?;
+        let issuer = fields.read_element(SEQUENCE).ok_or(Malformed("issuer"))?;
+        let issuer = X509Name::read(issuer.encoded)?;
+        let mut validity = fields.read_nested(SEQUENCE).ok_or(Malformed("validity"))?;
+        let (not_before, not_after) = (read_time(&mut validity)?, read_time(&mut validity)?);
+        let subject = fields.read_element(SEQUENCE).ok_or(Malformed("subject"))?;
+        let subject = X509Name::read(subject.encoded)?;
+        let key = PublicKey::read(fields.read_element(SEQUENCE).ok_or(Malformed("spki"))?)?;
         if version > 1 {
             fields.skip_optional(context(1)).ok_or(Malformed("issuerUniqueID"))?;
             fields.skip_optional(context(2)).ok_or(Malformed("subjectUniqueID"))?;
         }
         let extensions = if version == 3 { extensions(fields)? } else { Extensions::default() };
-        let signature = whole.aligned_bits().ok_or(Malformed("signature"))?;
+        let signature = outer.read_aligned_bits().ok_or(Malformed("signature"))?;
         Ok(Self {
             der: der.to_vec(),
-            signed: signed.whole.to_vec(),
+            tbs: tbs.encoded.to_vec(),
             signature_algorithm: algorithm.to_vec(),
             signature,
             key,
@@ -124,7 +125,7 @@ impl Certificate {
             not_after,
             extensions,
             version,
-            serial: significant(serial).to_vec(),
+            serial: strip_leading_zeros(serial).to_vec(),
         })
     }
 
@@ -140,12 +141,12 @@ impl Certificate {
 
     /// The hosts that the certificate is valid for.
     pub(crate) fn hosts(&self) -> &[String] {
-        self.extensions.alternatives.as_ref().map_or(&[], |names| &names.hosts)
+        self.extensions.sans.as_ref().map_or(&[], |names| &names.hosts)
     }
 
     /// The addresses that the certificate is valid for.
     pub(crate) fn addresses(&self) -> &[IpAddr] {
-        self.extensions.alternatives.as_ref().map_or(&[], |names| &names.addresses)
+        self.extensions.sans.as_ref().map_or(&[], |names| &names.addresses)
     }
 
     /// The serial number without leading zeros.
@@ -159,12 +160,12 @@ impl Certificate {
     }
 
     /// The public key with its algorithm, in DER.
-    pub(crate) fn key_der(&self) -> &[u8] {
+    pub(crate) fn spki_der(&self) -> &[u8] {
         &self.key.der
     }
 
     /// The subject in text form, such as `CN=client,O=example`. If it is empty, the serial number.
-    pub(crate) fn title(&self) -> String {
+    pub(crate) fn display_name(&self) -> String {
         let name = RdnSequence::from_der(&self.subject.der).map(|name| name.to_string());
         name.ok().filter(|name| !name.is_empty()).unwrap_or_else(|| {
             let serial: String = self.serial.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -174,124 +175,125 @@ impl Certificate {
 }
 
 /// A number without leading zeros, so that equal numbers have equal bytes.
-pub(crate) fn significant(number: &[u8]) -> &[u8] {
+pub(crate) fn strip_leading_zeros(number: &[u8]) -> &[u8] {
     let zeros = number.iter().take_while(|byte| **byte == 0).count();
     &number[zeros..]
 }
 
-fn version(fields: &mut Reader<'_>) -> Result<u64, CertificateSyntaxError> {
+fn version(fields: &mut DerReader<'_>) -> Result<u64, CertificateSyntaxError> {
     const VERSION: u8 = constructed(0);
-    if !fields.has(VERSION) {
+    if !fields.peek_tag(VERSION) {
         return Ok(1);
     }
     let version = fields
-        .inside(VERSION)
-        .and_then(|mut field| field.small_integer().filter(|_| field.is_empty()));
+        .read_nested(VERSION)
+        .and_then(|mut field| field.read_small_integer().filter(|_| field.is_empty()));
     match version.ok_or(Malformed("version"))? {
         version @ 0..=2 => Ok(version + 1),
         _ => Err(Invalid("version")),
     }
 }
 
-fn time(fields: &mut Reader<'_>) -> Result<UnixTime, CertificateSyntaxError> {
-    let time = fields.any().and_then(|time| Time::from_der(time.whole).ok());
+fn read_time(fields: &mut DerReader<'_>) -> Result<UnixTime, CertificateSyntaxError> {
+    let time = fields.read_any().and_then(|time| Time::from_der(time.encoded).ok());
     let time = time.ok_or(Malformed("or unsupported time"))?;
     Ok(UnixTime::since_unix_epoch(time.to_unix_duration()))
 }
 
 /// Reads the extensions from the last fields.
-fn extensions(mut fields: Reader<'_>) -> Result<Extensions, CertificateSyntaxError> {
-    let mut read = Extensions::default();
-    if !fields.has(constructed(3)) {
-        return Ok(read);
+fn extensions(mut fields: DerReader<'_>) -> Result<Extensions, CertificateSyntaxError> {
+    let mut parsed = Extensions::default();
+    if !fields.peek_tag(constructed(3)) {
+        return Ok(parsed);
     }
-    let list = fields.inside(constructed(3)).and_then(|mut list| list.inside(SEQUENCE));
+    let list = fields.read_nested(constructed(3)).and_then(|mut list| list.read_nested(SEQUENCE));
     let mut list = list.ok_or(Malformed("extensions"))?;
     let mut seen = BTreeSet::new();
     while !list.is_empty() {
-        let mut extension = list.inside(SEQUENCE).ok_or(Malformed("extension"))?;
-        let id = extension.identifier();
+        let mut extension = list.read_nested(SEQUENCE).ok_or(Malformed("extension"))?;
+        let id = extension.read_oid();
         let id = id.ok_or(Malformed("extension OID field"))?;
-        let is_critical = extension.has(BOOLEAN)
-            && extension.boolean().ok_or(Malformed("extension critical field"))?;
-        let value = extension.content(OCTET_STRING);
+        let is_critical = extension.peek_tag(BOOLEAN)
+            && extension.read_boolean().ok_or(Malformed("extension critical field"))?;
+        let value = extension.read_content(OCTET_STRING);
         let value = value.ok_or(Malformed("extension value field"))?;
         if !seen.insert(id) {
             let id = ObjectIdentifier::from_bytes(id);
             let id = id.map_or_else(|_| "?".to_owned(), |id| id.to_string());
             return Err(CertificateSyntaxError::DuplicateExtension(id));
         }
-        let is_known = read.take(id, is_critical, value)?;
-        read.has_unknown_critical |= is_critical && !is_known;
+        let is_supported = parsed.parse_extension(id, is_critical, value)?;
+        parsed.has_unknown_critical |= is_critical && !is_supported;
     }
-    Ok(read)
+    Ok(parsed)
 }
 
 impl Extensions {
     /// Reads one extension. Returns whether all of it is supported.
-    fn take(
+    fn parse_extension(
         &mut self,
         id: &[u8],
         is_critical: bool,
         value: &[u8],
     ) -> Result<bool, CertificateSyntaxError> {
-        let never_critical = |what| match is_critical {
+        let reject_if_critical = |what| match is_critical {
             true => Err(CertificateSyntaxError::MarkedCritical(what)),
             false => Ok(()),
         };
-        let sequence = |what| Reader::new(value).inside(SEQUENCE).ok_or(Invalid(what));
-        if id == AUTHORITY_INFORMATION {
-            never_critical("authority info access")?;
-            check_each(value, check_access).ok_or(Invalid("authority info access"))?;
+        let sequence = |what| DerReader::new(value).read_nested(SEQUENCE).ok_or(Invalid(what));
+        if id == AUTHORITY_INFO_ACCESS {
+            reject_if_critical("authority info access")?;
+            check_each(value, check_access_description).ok_or(Invalid("authority info access"))?;
             return Ok(true);
         }
-        let Some([number]) = id.strip_prefix(&EXTENSIONS) else { return Ok(false) };
+        let Some([number]) = id.strip_prefix(&EXTENSION_OID_PREFIX) else { return Ok(false) };
         match *number {
             KEY_USAGE => {
-                let bits = Reader::new(value).bits().ok_or(Invalid("key usage"))?.0;
+                let bits = DerReader::new(value).read_bit_string().ok_or(Invalid("key usage"))?.0;
                 // As in Go's `CheckSignatureFrom`, a key usage without any bit is ignored.
-                let is_said = bits.iter().any(|byte| *byte != 0);
-                let signs = bits.first().is_some_and(|byte| byte & SIGNS_CERTIFICATES != 0);
-                self.signs_certificates = is_said.then_some(signs);
+                let has_any_bit = bits.iter().any(|byte| *byte != 0);
+                let signs = bits.first().is_some_and(|byte| byte & KEY_CERT_SIGN != 0);
+                self.can_sign_certificates = has_any_bit.then_some(signs);
             }
             BASIC_CONSTRAINTS => self.read_basic_constraints(sequence("basic constraints")?)?,
             SUBJECT_ALTERNATIVE_NAMES => {
-                let names = Alternatives::read(value)?;
+                let names = SubjectAltNames::read(value)?;
                 // As in Go, the extension counts as unsupported if it has only names of other
                 // kinds.
-                let is_known = !names.is_empty();
-                self.alternatives = Some(names);
-                return Ok(is_known);
+                let is_supported = !names.is_empty();
+                self.sans = Some(names);
+                return Ok(is_supported);
             }
             NAME_CONSTRAINTS => {
-                let (constraints, is_known) = Constraints::read(value)?;
+                let (constraints, is_supported) = NameConstraints::read(value)?;
                 self.constraints = Some(constraints);
-                return Ok(is_known);
+                return Ok(is_supported);
             }
             EXTENDED_KEY_USAGE => {
                 let mut purposes = sequence("extended key usages")?;
                 while !purposes.is_empty() {
-                    let purpose = purposes.identifier();
+                    let purpose = purposes.read_oid();
                     let purpose = purpose.ok_or(Invalid("extended key usages"))?;
-                    self.purposes.push(purpose.to_vec());
+                    self.extended_key_usages.push(purpose.to_vec());
                 }
             }
-            POLICIES => self.policies.read_policies(value)?,
+            CERTIFICATE_POLICIES => self.policies.read_policies(value)?,
             POLICY_MAPPINGS => self.policies.read_mappings(value)?,
             POLICY_CONSTRAINTS => self.policies.read_constraints(value)?,
-            INHIBIT_ANY_POLICY => self.policies.read_inhibition(value)?,
+            INHIBIT_ANY_POLICY => self.policies.read_inhibit_any_policy(value)?,
             SUBJECT_KEY_IDENTIFIER => {
-                never_critical("subject key identifier")?;
-                let id = Reader::new(value).content(OCTET_STRING);
+                reject_if_critical("subject key identifier")?;
+                let id = DerReader::new(value).read_content(OCTET_STRING);
                 id.ok_or(Invalid("subject key identifier"))?;
             }
             AUTHORITY_KEY_IDENTIFIER => {
-                never_critical("authority key identifier")?;
+                reject_if_critical("authority key identifier")?;
                 let id = sequence("authority key identifier")?.skip_optional(context(0));
                 id.ok_or(Invalid("authority key identifier"))?;
             }
-            REVOCATION_LISTS => {
-                check_each(value, check_point).ok_or(Invalid("CRL distribution points"))?;
+            CRL_DISTRIBUTION_POINTS => {
+                check_each(value, check_distribution_point)
+                    .ok_or(Invalid("CRL distribution points"))?;
             }
             _ => return Ok(false),
         }
@@ -300,38 +302,38 @@ impl Extensions {
 
     fn read_basic_constraints(
         &mut self,
-        mut fields: Reader<'_>,
+        mut fields: DerReader<'_>,
     ) -> Result<(), CertificateSyntaxError> {
         const BAD: CertificateSyntaxError = Invalid("basic constraints");
-        self.is_authority = Some(fields.has(BOOLEAN) && fields.boolean().ok_or(BAD)?);
-        if fields.has(INTEGER) {
-            self.authorities_below_max = Some(fields.small_integer().ok_or(BAD)?);
+        self.is_ca = Some(fields.peek_tag(BOOLEAN) && fields.read_boolean().ok_or(BAD)?);
+        if fields.peek_tag(INTEGER) {
+            self.path_length_max = Some(fields.read_small_integer().ok_or(BAD)?);
         }
         Ok(())
     }
 }
 
 /// Checks a list of sequences. Their contents have no effect, but Go rejects malformed ones.
-fn check_each(value: &[u8], check: fn(Reader<'_>) -> Option<()>) -> Option<()> {
-    let mut list = Reader::new(value).inside(SEQUENCE)?;
+fn check_each(value: &[u8], check: fn(DerReader<'_>) -> Option<()>) -> Option<()> {
+    let mut list = DerReader::new(value).read_nested(SEQUENCE)?;
     while !list.is_empty() {
-        check(list.inside(SEQUENCE)?)?;
+        check(list.read_nested(SEQUENCE)?)?;
     }
     Some(())
 }
 
 /// Checks an address with information about the authority.
-fn check_access(mut fields: Reader<'_>) -> Option<()> {
-    fields.identifier()?;
+fn check_access_description(mut fields: DerReader<'_>) -> Option<()> {
+    fields.read_oid()?;
     fields.skip_optional(URI)
 }
 
 /// Checks a distribution point of revocation lists.
-fn check_point(mut fields: Reader<'_>) -> Option<()> {
-    if fields.has(constructed(0)) {
-        let mut names = fields.inside(constructed(0))?.inside(constructed(0))?;
-        while names.has(URI) {
-            names.any()?;
+fn check_distribution_point(mut fields: DerReader<'_>) -> Option<()> {
+    if fields.peek_tag(constructed(0)) {
+        let mut names = fields.read_nested(constructed(0))?.read_nested(constructed(0))?;
+        while names.peek_tag(URI) {
+            names.read_any()?;
         }
     }
     Some(())

@@ -11,19 +11,19 @@ use super::{Certificate, constraints, policies, signature};
 
 /// The most signatures that are verified for one certificate, as in Go (`maxChainSignatureChecks`).
 /// Otherwise a client could keep a processor busy with many certificates that sign each other.
-const SIGNATURES_MAX: usize = 100;
+const SIGNATURE_CHECKS_MAX: usize = 100;
 
 /// The sizes of RSA keys that Go accepts (`checkKeySize` of both `crypto/rsa` and `crypto/tls`).
 const RSA_BITS: RangeInclusive<usize> = 1024..=8192;
 
 /// The identifiers of key purposes (RFC 5280, 4.2.1.12).
-const ANY_PURPOSE: &[u8] = &[0x55, 0x1d, 0x25, 0];
-const OF_SERVERS: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
-const OF_CLIENTS: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
+const ANY_EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x25, 0];
+const SERVER_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
+const CLIENT_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
 
 /// What a certificate is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Usage<'a> {
+pub(crate) enum CertificateRole<'a> {
     /// It authenticates a client.
     Client,
     /// It authenticates the server with this name or address.
@@ -36,31 +36,31 @@ pub(crate) enum Usage<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub(crate) struct InvalidCertificate {
-    pub(crate) problem: Problem,
+    pub(crate) kind: InvalidCertificateKind,
     /// The reason, in Go's words.
     pub(crate) why: String,
 }
 
 /// The kinds of problems for which TLS has different alerts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Problem {
+pub(crate) enum InvalidCertificateKind {
     /// The certificate or an authority has expired or is not yet valid.
     Expired,
     /// No trusted authority has signed the certificate.
-    UnknownAuthority,
+    UnknownCa,
     /// Any other problem.
     Other,
 }
 
 impl InvalidCertificate {
     pub(super) fn other(why: impl Into<String>) -> Self {
-        Self { problem: Problem::Other, why: why.into() }
+        Self { kind: InvalidCertificateKind::Other, why: why.into() }
     }
 }
 
 /// The trusted certificates. Most are authorities, but any certificate can be trusted.
 #[derive(Clone, Debug)]
-pub(crate) struct Authorities {
+pub(crate) struct TrustStore {
     trusted: Vec<Certificate>,
 }
 
@@ -73,7 +73,7 @@ enum ChainPosition {
 
 type Chain<'a> = Vec<&'a Certificate>;
 
-impl Authorities {
+impl TrustStore {
     pub(crate) fn new(trusted: Vec<Certificate>) -> Self {
         Self { trusted }
     }
@@ -82,32 +82,32 @@ impl Authorities {
         self.trusted.iter()
     }
 
-    /// Verifies a certificate, as Go's `Verify` does. `others` may be intermediate certificates.
+    /// Verifies a certificate, as Go's `Verify` does. `intermediates` may be intermediate certificates.
     pub(crate) fn verify(
         &self,
         certificate: &Certificate,
-        others: &[Certificate],
-        usage: Usage<'_>,
+        intermediates: &[Certificate],
+        usage: CertificateRole<'_>,
         now: UnixTime,
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<(), InvalidCertificate> {
         certificate.check_key()?;
         let is_too_large =
-            |one: &Certificate| one.key.rsa_bits().is_some_and(|bits| bits > *RSA_BITS.end());
+            |cert: &Certificate| cert.key.rsa_bits().is_some_and(|bits| bits > *RSA_BITS.end());
         // Go's handshakes refuse such a key in any certificate, even if no chain needs it, because
         // verifying signatures with large keys is slow.
-        if others.iter().any(is_too_large) {
+        if intermediates.iter().any(is_too_large) {
             let why = format!("tls: a certificate has an RSA key of over {} bits", RSA_BITS.end());
             return Err(InvalidCertificate::other(why));
         }
-        certificate.check_extensions()?;
-        certificate.check_time(now)?;
+        certificate.check_critical_extensions()?;
+        certificate.check_validity_period(now)?;
         let purpose = match usage {
-            Usage::Client => OF_CLIENTS,
-            Usage::AnyServer => OF_SERVERS,
-            Usage::Server(host) => {
+            CertificateRole::Client => CLIENT_AUTH,
+            CertificateRole::AnyServer => SERVER_AUTH,
+            CertificateRole::Server(host) => {
                 certificate.check_host(host)?;
-                OF_SERVERS
+                SERVER_AUTH
             }
         };
         // As in Go, a certificate that is itself trusted needs no authority.
@@ -116,8 +116,9 @@ impl Authorities {
             vec![vec![certificate]]
         } else {
             let trusted = &self.trusted;
-            let mut search = Search { trusted, others, now, algorithms, signatures: 0 };
-            search.complete(&[certificate])?
+            let mut builder =
+                ChainBuilder { trusted, intermediates, now, algorithms, signature_checks: 0 };
+            builder.build_chains(&[certificate])?
         };
         let mut reason = None;
         for chain in &chains {
@@ -137,50 +138,52 @@ fn check_chain(chain: &[&Certificate], purpose: &[u8]) -> Result<(), ChainViolat
     if !policies::are_valid(chain) {
         return Err(ChainViolation::Policies);
     }
-    let serves = |certificate: &&Certificate| {
-        let purposes = &certificate.extensions.purposes;
-        purposes.is_empty() || purposes.iter().any(|known| known == ANY_PURPOSE || known == purpose)
+    let allows_usage = |certificate: &&Certificate| {
+        let purposes = &certificate.extensions.extended_key_usages;
+        purposes.is_empty()
+            || purposes.iter().any(|known| known == ANY_EXTENDED_KEY_USAGE || known == purpose)
     };
-    if !chain.iter().all(serves) {
+    if !chain.iter().all(allows_usage) {
         return Err(ChainViolation::KeyUsage);
     }
     Ok(constraints::check(chain)?)
 }
 
 /// The search for chains.
-struct Search<'a> {
+struct ChainBuilder<'a> {
     trusted: &'a [Certificate],
-    others: &'a [Certificate],
+    intermediates: &'a [Certificate],
     now: UnixTime,
     algorithms: WebPkiSupportedAlgorithms,
     /// How many signatures were verified so far.
-    signatures: usize,
+    signature_checks: usize,
 }
 
-impl<'a> Search<'a> {
+impl<'a> ChainBuilder<'a> {
     /// Finds all chains that begin with this one and end with a trusted certificate, as Go's
     /// `buildChains` does.
-    fn complete(
+    fn build_chains(
         &mut self,
         chain: &[&'a Certificate],
     ) -> Result<Vec<Chain<'a>>, InvalidCertificate> {
         let last = chain[chain.len() - 1];
         let mut chains = Vec::new();
-        // `invalid` is the problem of the last candidate that has signed. `hint` is the problem of
+        // `error` is the problem of the last candidate that has signed. `hint` is the problem of
         // the first rejected candidate.
-        let (mut invalid, mut hint) = (None, None);
+        let (mut error, mut hint) = (None, None);
         let candidates = self.trusted.iter().map(|candidate| (ChainPosition::Trusted, candidate));
-        let others = self.others.iter().map(|other| (ChainPosition::Intermediate, other));
-        let candidates = candidates.chain(others);
-        for (place, candidate) in candidates {
+        let intermediates =
+            self.intermediates.iter().map(|other| (ChainPosition::Intermediate, other));
+        let candidates = candidates.chain(intermediates);
+        for (position, candidate) in candidates {
             if candidate.subject.der != last.issuer.der {
                 continue;
             }
-            self.signatures += 1;
-            if self.signatures > SIGNATURES_MAX {
+            self.signature_checks += 1;
+            if self.signature_checks > SIGNATURE_CHECKS_MAX {
                 let why = "x509: signature check attempts limit reached while verifying \
                            certificate chain";
-                invalid = Some(InvalidCertificate::other(why));
+                error = Some(InvalidCertificate::other(why));
                 break;
             }
             if !candidate.key.can_sign() || chain.iter().any(|known| candidate.is_same_as(known)) {
@@ -192,33 +195,33 @@ impl<'a> Search<'a> {
             }
             let mut next = chain.to_vec();
             next.push(candidate);
-            let more = match candidate.check_authority(place, chain.len() - 1, self.now) {
-                Ok(()) if place == ChainPosition::Trusted => Ok(vec![next]),
-                Ok(()) => self.complete(&next),
-                Err(invalid) => {
-                    hint = hint.or_else(|| Some((invalid.why.clone(), candidate)));
-                    Err(invalid)
+            let extended = match candidate.check_ca(position, chain.len() - 1, self.now) {
+                Ok(()) if position == ChainPosition::Trusted => Ok(vec![next]),
+                Ok(()) => self.build_chains(&next),
+                Err(error) => {
+                    hint = hint.or_else(|| Some((error.why.clone(), candidate)));
+                    Err(error)
                 }
             };
-            invalid = more.map(|more| chains.extend(more)).err();
+            error = extended.map(|extended| chains.extend(extended)).err();
         }
         if !chains.is_empty() {
             return Ok(chains);
         }
-        Err(invalid.unwrap_or_else(|| unknown_authority(hint)))
+        Err(error.unwrap_or_else(|| unknown_ca_error(hint)))
     }
 }
 
-fn unknown_authority(hint: Option<(String, &Certificate)>) -> InvalidCertificate {
+fn unknown_ca_error(hint: Option<(String, &Certificate)>) -> InvalidCertificate {
     let mut why = "x509: certificate signed by unknown authority".to_owned();
     if let Some((reason, candidate)) = hint {
         why = format!(
             "{why} (possibly because of {reason:?} while trying to verify candidate authority \
              certificate {:?})",
-            candidate.short_title()
+            candidate.short_name()
         );
     }
-    InvalidCertificate { problem: Problem::UnknownAuthority, why }
+    InvalidCertificate { kind: InvalidCertificateKind::UnknownCa, why }
 }
 
 impl Certificate {
@@ -230,34 +233,34 @@ impl Certificate {
     /// Go's `CheckSignatureFrom` does.
     fn check_signature(
         &self,
-        authority: &Self,
+        issuer: &Self,
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<(), SignatureError> {
-        let extensions = &authority.extensions;
+        let extensions = &issuer.extensions;
         // Certificates before version 3 have no extensions, so they cannot declare an authority.
-        let is_authority = extensions.is_authority.unwrap_or(authority.version < 3);
-        if !is_authority || extensions.signs_certificates == Some(false) {
+        let is_ca = extensions.is_ca.unwrap_or(issuer.version < 3);
+        if !is_ca || extensions.can_sign_certificates == Some(false) {
             return Err(SignatureError::IssuerIsNoCa);
         }
-        signature::check(self, &authority.key, algorithms)
+        signature::check(self, &issuer.key, algorithms)
     }
 
-    /// Checks the rules for an authority, as Go's `isValid` does. The chain has `below` other
+    /// Checks the rules for an authority, as Go's `isValid` does. The chain has `intermediates_below` other
     /// authorities before this one.
-    fn check_authority(
+    fn check_ca(
         &self,
-        place: ChainPosition,
-        below: usize,
+        position: ChainPosition,
+        intermediates_below: usize,
         now: UnixTime,
     ) -> Result<(), InvalidCertificate> {
-        self.check_extensions()?;
-        self.check_time(now)?;
-        if place == ChainPosition::Intermediate && self.extensions.is_authority != Some(true) {
+        self.check_critical_extensions()?;
+        self.check_validity_period(now)?;
+        if position == ChainPosition::Intermediate && self.extensions.is_ca != Some(true) {
             let why = "x509: certificate is not authorized to sign other certificates";
             return Err(InvalidCertificate::other(why));
         }
-        match self.extensions.authorities_below_max {
-            Some(max) if below as u64 > max => Err(InvalidCertificate::other(
+        match self.extensions.path_length_max {
+            Some(max) if intermediates_below as u64 > max => Err(InvalidCertificate::other(
                 "x509: too many intermediates for path length constraint",
             )),
             _ => Ok(()),
@@ -268,8 +271,8 @@ impl Certificate {
     fn check_key(&self) -> Result<(), InvalidCertificate> {
         match self.key.rsa_bits() {
             Some(bits) if !RSA_BITS.contains(&bits) => {
-                let (least, most) = (RSA_BITS.start(), RSA_BITS.end());
-                let why = format!("the RSA key has {bits} bits instead of {least} to {most}");
+                let (min, max) = (RSA_BITS.start(), RSA_BITS.end());
+                let why = format!("the RSA key has {bits} bits instead of {min} to {max}");
                 Err(InvalidCertificate::other(why))
             }
             None if !self.key.can_sign() => {
@@ -281,14 +284,14 @@ impl Certificate {
         }
     }
 
-    fn check_extensions(&self) -> Result<(), InvalidCertificate> {
+    fn check_critical_extensions(&self) -> Result<(), InvalidCertificate> {
         match self.extensions.has_unknown_critical {
             true => Err(InvalidCertificate::other("x509: unhandled critical extension")),
             false => Ok(()),
         }
     }
 
-    fn check_time(&self, now: UnixTime) -> Result<(), InvalidCertificate> {
+    fn check_validity_period(&self, now: UnixTime) -> Result<(), InvalidCertificate> {
         let (relation, limit) = if now < self.not_before {
             ("before", self.not_before)
         } else if now > self.not_after {
@@ -298,32 +301,32 @@ impl Certificate {
         };
         let why = format!(
             "x509: certificate has expired or is not yet valid: current time {} is {relation} {}",
-            shown(now),
-            shown(limit)
+            format_time(now),
+            format_time(limit)
         );
-        Err(InvalidCertificate { problem: Problem::Expired, why })
+        Err(InvalidCertificate { kind: InvalidCertificateKind::Expired, why })
     }
 
     /// Whether both certificates have the same subject, names and key. A chain must not contain
     /// both, as in Go's `alreadyInChain`.
     fn is_same_as(&self, other: &Self) -> bool {
         let names = |certificate: &Self| {
-            certificate.extensions.alternatives.as_ref().map(|names| names.der.clone())
+            certificate.extensions.sans.as_ref().map(|names| names.der.clone())
         };
         self.subject.der == other.subject.der
             && self.key == other.key
             && names(self) == names(other)
     }
 
-    fn short_title(&self) -> String {
+    fn short_name(&self) -> String {
         let names = [&self.subject.common_name, &self.subject.organization];
         let name = names.into_iter().find(|name| !name.is_empty());
-        name.cloned().unwrap_or_else(|| self.title())
+        name.cloned().unwrap_or_else(|| self.display_name())
     }
 }
 
 /// A time as Go writes it.
-fn shown(time: UnixTime) -> String {
+fn format_time(time: UnixTime) -> String {
     let since = std::time::Duration::from_secs(time.as_secs());
     DateTime::from_unix_duration(since)
         .map_or_else(|_| time.as_secs().to_string(), |time| time.to_string())

@@ -5,49 +5,51 @@ use std::net::IpAddr;
 use super::Certificate;
 use super::error::CertificateSyntaxError::{self, Invalid};
 use super::error::NameViolation;
-use super::names::{ADDRESS, Alternatives, HOST, MAILBOX, Position, URI, is_domain, uri_host};
-use super::reader::{Reader, SEQUENCE, constructed};
+use super::names::{
+    DNS_NAME, DomainContext, IP_ADDRESS, RFC822_NAME, SubjectAltNames, URI, is_domain, uri_host,
+};
+use super::reader::{DerReader, SEQUENCE, constructed};
 
 /// The names that an authority may certify, and those that it may not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Constraints {
-    permitted: Subtrees,
-    excluded: Subtrees,
+pub(super) struct NameConstraints {
+    permitted: NameSubtrees,
+    excluded: NameSubtrees,
 }
 
 /// Sets of names and of addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Subtrees {
+struct NameSubtrees {
     hosts: Vec<String>,
-    networks: Vec<Network>,
+    networks: Vec<IpNetwork>,
     /// Domains, or whole mailboxes with `@`.
-    mailboxes: Vec<String>,
+    emails: Vec<String>,
     uri_hosts: Vec<String>,
 }
 
 /// A network of addresses: those that are equal in the bits of a mask.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Network {
+struct IpNetwork {
     address: Vec<u8>,
     mask: Vec<u8>,
 }
 
-impl Constraints {
+impl NameConstraints {
     /// Reads the extension's value. Also returns whether all kinds of names in it are supported.
     pub(super) fn read(value: &[u8]) -> Result<(Self, bool), CertificateSyntaxError> {
         const BAD: CertificateSyntaxError = Invalid("NameConstraints extension");
-        let mut outer = Reader::new(value);
-        let mut fields = outer.inside(SEQUENCE).filter(|_| outer.is_empty()).ok_or(BAD)?;
-        let mut read = Self::default();
-        let mut is_known = true;
+        let mut outer = DerReader::new(value);
+        let mut fields = outer.read_nested(SEQUENCE).filter(|_| outer.is_empty()).ok_or(BAD)?;
+        let mut parsed = Self::default();
+        let mut is_supported = true;
         let mut is_empty = true;
         for (tag, subtrees) in
-            [(constructed(0), &mut read.permitted), (constructed(1), &mut read.excluded)]
+            [(constructed(0), &mut parsed.permitted), (constructed(1), &mut parsed.excluded)]
         {
-            if fields.has(tag) {
-                let list = fields.inside(tag).ok_or(BAD)?;
+            if fields.peek_tag(tag) {
+                let list = fields.read_nested(tag).ok_or(BAD)?;
                 is_empty &= list.is_empty();
-                is_known &= subtrees.read(list)?;
+                is_supported &= subtrees.read(list)?;
             }
         }
         if !fields.is_empty() {
@@ -56,12 +58,12 @@ impl Constraints {
         if is_empty {
             return Err(CertificateSyntaxError::EmptyConstraints);
         }
-        sort_and_prune(&mut read.permitted.networks);
-        Ok((read, is_known))
+        sort_and_prune(&mut parsed.permitted.networks);
+        Ok((parsed, is_supported))
     }
 
     /// Checks the names of a certificate below an authority with these constraints.
-    fn check(&self, names: &Alternatives) -> Result<(), NameViolation> {
+    fn check(&self, names: &SubjectAltNames) -> Result<(), NameViolation> {
         let Self { permitted, excluded } = self;
         for address in &names.addresses {
             let (name, bytes) = (address.to_string(), octets(*address));
@@ -73,38 +75,37 @@ impl Constraints {
             })?;
         }
         for host in &names.hosts {
-            if !is_domain(host, Position::InName) {
+            if !is_domain(host, DomainContext::InName) {
                 return Err(NameViolation::InvalidDnsName(host.clone()));
             }
             let domains = [&*permitted.hosts, &excluded.hosts];
             check_name("DNS name", host, domains, |domain, is_in| is_in(host, domain))?;
         }
         for uri in &names.uris {
-            let host = host_of(uri)?;
+            let host = uri_dns_name(uri)?;
             let domains = [&*permitted.uri_hosts, &excluded.uri_hosts];
             check_name("URI", uri, domains, |domain, is_in| is_in(&host, domain))?;
         }
-        for mailbox in &names.mailboxes {
+        for mailbox in &names.emails {
             let split = split_mailbox(mailbox);
             let (local, host) =
                 split.ok_or_else(|| NameViolation::InvalidMailbox(mailbox.clone()))?;
-            let mailboxes = [&*permitted.mailboxes, &excluded.mailboxes];
-            check_name(
-                "email address",
-                mailbox,
-                mailboxes,
-                |constraint, is_in| match split_mailbox(constraint) {
-                    Some((known, at)) => known == local && at.eq_ignore_ascii_case(host),
-                    None => is_in(host, constraint),
-                },
-            )?;
+            let emails = [&*permitted.emails, &excluded.emails];
+            check_name("email address", mailbox, emails, |constraint, is_in| match split_mailbox(
+                constraint,
+            ) {
+                Some((constraint_local, constraint_host)) => {
+                    constraint_local == local && constraint_host.eq_ignore_ascii_case(host)
+                }
+                None => is_in(host, constraint),
+            })?;
         }
         Ok(())
     }
 }
 
 /// Whether a host is in a domain.
-type IsIn = fn(&str, &str) -> bool;
+type DomainMatcher = fn(&str, &str) -> bool;
 
 /// Checks a name against the constraints of its kind. If there are permitted names, it must be
 /// among them. It must not be among the excluded names.
@@ -112,38 +113,40 @@ fn check_name<T>(
     kind: &'static str,
     name: &str,
     [permitted, excluded]: [&[T]; 2],
-    has: impl Fn(&T, IsIn) -> bool,
+    matches: impl Fn(&T, DomainMatcher) -> bool,
 ) -> Result<(), NameViolation> {
-    if !permitted.is_empty() && !permitted.iter().any(|constraint| has(constraint, is_in_domain)) {
+    if !permitted.is_empty()
+        && !permitted.iter().any(|constraint| matches(constraint, is_in_domain))
+    {
         return Err(NameViolation::NotPermitted { kind, name: name.to_owned() });
     }
-    if excluded.iter().any(|constraint| has(constraint, may_be_in_domain)) {
+    if excluded.iter().any(|constraint| matches(constraint, may_be_in_domain)) {
         return Err(NameViolation::Excluded { kind, name: name.to_owned() });
     }
     Ok(())
 }
 
-impl Subtrees {
+impl NameSubtrees {
     /// Reads a list of names. Returns whether all kinds of names in it are supported.
-    fn read(&mut self, mut list: Reader<'_>) -> Result<bool, CertificateSyntaxError> {
-        let mut is_known = true;
+    fn read(&mut self, mut list: DerReader<'_>) -> Result<bool, CertificateSyntaxError> {
+        let mut is_supported = true;
         while !list.is_empty() {
             // A subtree can also have a minimum and a maximum. RFC 5280 allows only their defaults.
-            let base = list.inside(SEQUENCE).and_then(|mut subtree| subtree.any());
+            let base = list.read_nested(SEQUENCE).and_then(|mut subtree| subtree.read_any());
             let base = base.ok_or(Invalid("NameConstraints extension"))?;
             let domain = |kind| {
                 let text = std::str::from_utf8(base.content).ok().filter(|text| text.is_ascii());
-                let is_valid = |text: &&str| match base.tag == MAILBOX && text.contains('@') {
+                let is_valid = |text: &&str| match base.tag == RFC822_NAME && text.contains('@') {
                     true => split_mailbox(text).is_some(),
-                    false => is_domain(text, Position::InConstraint),
+                    false => is_domain(text, DomainContext::InConstraint),
                 };
                 text.filter(is_valid)
                     .map(str::to_owned)
                     .ok_or(CertificateSyntaxError::Constraint(kind))
             };
             match base.tag {
-                MAILBOX => self.mailboxes.push(domain("rfc822Name")?),
-                HOST => self.hosts.push(domain("dnsName")?),
+                RFC822_NAME => self.emails.push(domain("rfc822Name")?),
+                DNS_NAME => self.hosts.push(domain("dnsName")?),
                 URI => {
                     let host = domain("URI")?;
                     if host.parse::<IpAddr>().is_ok() {
@@ -151,15 +154,15 @@ impl Subtrees {
                     }
                     self.uri_hosts.push(host);
                 }
-                ADDRESS => self.networks.push(Network::read(base.content)?),
-                _ => is_known = false,
+                IP_ADDRESS => self.networks.push(IpNetwork::read(base.content)?),
+                _ => is_supported = false,
             }
         }
-        Ok(is_known)
+        Ok(is_supported)
     }
 }
 
-impl Network {
+impl IpNetwork {
     fn read(bytes: &[u8]) -> Result<Self, CertificateSyntaxError> {
         if bytes.len() != 8 && bytes.len() != 32 {
             return Err(CertificateSyntaxError::IpConstraintLength(bytes.len()));
@@ -167,7 +170,9 @@ impl Network {
         let (address, mask) = bytes.split_at(bytes.len() / 2);
         // A mask has ones and then only zeros.
         let ones: u32 = mask.iter().map(|byte| byte.leading_ones()).sum();
-        if ones != mask.iter().map(|byte| byte.count_ones()).sum() || !is_descending(mask) {
+        if ones != mask.iter().map(|byte| byte.count_ones()).sum()
+            || !is_zero_after_partial_byte(mask)
+        {
             return Err(CertificateSyntaxError::IpConstraintMask);
         }
         Ok(Self { address: address.to_vec(), mask: mask.to_vec() })
@@ -176,13 +181,17 @@ impl Network {
     fn contains(&self, bytes: &[u8]) -> bool {
         let pairs = bytes.iter().zip(&self.address).zip(&self.mask);
         bytes.len() == self.address.len()
-            && pairs.into_iter().all(|((byte, known), mask)| byte & mask == known & mask)
+            && pairs
+                .into_iter()
+                .all(|((byte, network_byte), mask)| byte & mask == network_byte & mask)
     }
 
     /// Like `contains`, but an IPv4 address in the form of IPv6 needs a network of that form.
     fn permits(&self, bytes: &[u8]) -> bool {
-        const MAPPED: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff];
-        self.contains(bytes) && bytes.starts_with(&MAPPED) == self.address.starts_with(&MAPPED)
+        const IPV4_MAPPED_PREFIX: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff];
+        self.contains(bytes)
+            && bytes.starts_with(&IPV4_MAPPED_PREFIX)
+                == self.address.starts_with(&IPV4_MAPPED_PREFIX)
     }
 }
 
@@ -194,24 +203,24 @@ fn octets(address: IpAddr) -> Vec<u8> {
 }
 
 /// Sorts networks, and removes those within their predecessor, as Go's `sortAndPrune` does.
-fn sort_and_prune(networks: &mut Vec<Network>) {
+fn sort_and_prune(networks: &mut Vec<IpNetwork>) {
     networks.sort_by(|one, other| (one.address.len(), one).cmp(&(other.address.len(), other)));
-    networks.dedup_by(|next, kept| {
+    networks.dedup_by(|next, previous| {
         let last = next.address.iter().zip(&next.mask).map(|(byte, mask)| byte | !mask);
-        kept.permits(&next.address) && kept.permits(&last.collect::<Vec<_>>())
+        previous.permits(&next.address) && previous.permits(&last.collect::<Vec<_>>())
     });
 }
 
 /// Whether sorted networks permit an address. Like Go, this tries only the nearest one. That makes
 /// a difference if the address of a network has bits outside of its mask.
-fn is_permitted(networks: &[Network], bytes: &[u8]) -> bool {
+fn is_permitted(networks: &[IpNetwork], bytes: &[u8]) -> bool {
     let mut family = networks.iter().filter(|network| network.address.len() == bytes.len());
     let nearest = family.clone().rfind(|network| *network.address <= *bytes);
     nearest.or_else(|| family.next()).is_some_and(|network| network.permits(bytes))
 }
 
 /// Whether all bytes after the first incomplete byte of a mask are zero.
-fn is_descending(mask: &[u8]) -> bool {
+fn is_zero_after_partial_byte(mask: &[u8]) -> bool {
     mask.windows(2).all(|pair| pair[0] == 0xff || pair[1] == 0)
 }
 
@@ -219,9 +228,9 @@ fn is_descending(mask: &[u8]) -> bool {
 /// it.
 pub(super) fn check(chain: &[&Certificate]) -> Result<(), NameViolation> {
     for (position, certificate) in chain.iter().enumerate() {
-        let Some(names) = &certificate.extensions.alternatives else { continue };
-        for authority in &chain[position + 1..] {
-            if let Some(constraints) = &authority.extensions.constraints {
+        let Some(names) = &certificate.extensions.sans else { continue };
+        for ca in &chain[position + 1..] {
+            if let Some(constraints) = &ca.extensions.constraints {
                 constraints.check(names)?;
             }
         }
@@ -233,19 +242,20 @@ pub(super) fn check(chain: &[&Certificate]) -> Result<(), NameViolation> {
 /// below it count.
 fn is_in_domain(host: &str, domain: &str) -> bool {
     let Some(start) = host.len().checked_sub(domain.len()) else { return false };
-    let (before, end) = host.as_bytes().split_at(start);
-    end.eq_ignore_ascii_case(domain.as_bytes())
-        && (before.is_empty()
+    let (prefix, suffix) = host.as_bytes().split_at(start);
+    suffix.eq_ignore_ascii_case(domain.as_bytes())
+        && (prefix.is_empty()
             || domain.is_empty()
             || domain.starts_with('.')
-            || before.ends_with(b"."))
+            || prefix.ends_with(b"."))
 }
 
 /// Whether a host, or a host that matches it if it begins with `*`, is in a domain.
 fn may_be_in_domain(host: &str, domain: &str) -> bool {
     let parents = (after_first_label(host), after_first_label(domain));
-    let is_beside = matches!(parents, (Some(one), Some(other)) if one.eq_ignore_ascii_case(other));
-    is_in_domain(host, domain) || (host.starts_with('*') && is_beside)
+    let has_same_parent =
+        matches!(parents, (Some(one), Some(other)) if one.eq_ignore_ascii_case(other));
+    is_in_domain(host, domain) || (host.starts_with('*') && has_same_parent)
 }
 
 /// The rest of a name after its first label, with the dot.
@@ -254,7 +264,7 @@ fn after_first_label(name: &str) -> Option<&str> {
 }
 
 /// The host of a URI, which must be a name.
-fn host_of(uri: &str) -> Result<String, NameViolation> {
+fn uri_dns_name(uri: &str) -> Result<String, NameViolation> {
     let host = uri_host(uri).unwrap_or_default();
     let host = match host.rsplit_once(':') {
         Some((host, _)) if !host.ends_with(']') && !host.starts_with('[') => host,
@@ -266,7 +276,7 @@ fn host_of(uri: &str) -> Result<String, NameViolation> {
     if host.starts_with('[') || host.parse::<IpAddr>().is_ok() {
         return Err(NameViolation::UriWithAddress(uri.to_owned()));
     }
-    if host.contains([':', ']']) || !is_domain(host, Position::InName) {
+    if host.contains([':', ']']) || !is_domain(host, DomainContext::InName) {
         return Err(NameViolation::InvalidUriHost(host.to_owned()));
     }
     Ok(host.to_owned())
@@ -290,5 +300,5 @@ fn split_mailbox(mailbox: &str) -> Option<(String, &str)> {
         true => !local.contains(['\0', '\n', '\r']),
         false => !local.split('.').any(str::is_empty),
     };
-    (is_valid && is_domain(domain, Position::InName)).then_some((local, domain))
+    (is_valid && is_domain(domain, DomainContext::InName)).then_some((local, domain))
 }

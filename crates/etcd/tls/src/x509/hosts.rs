@@ -7,25 +7,30 @@ use super::Certificate;
 use super::chain::InvalidCertificate;
 
 /// An error lists the certificate's names only if there are fewer than this.
-const NAMES_SHOWN_MAX: usize = 100;
+const LISTED_NAMES_MAX: usize = 100;
 
 impl Certificate {
     /// Checks that the certificate is valid for a host, which is a name or an address, as Go's
     /// `VerifyHostname` does.
     pub(crate) fn check_host(&self, host: &str) -> Result<(), InvalidCertificate> {
-        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-        let is_named = match bare.parse::<IpAddr>() {
+        let unbracketed =
+            host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        let is_match = match unbracketed.parse::<IpAddr>() {
             Ok(address) => {
                 let address = address.to_canonical();
-                self.addresses().iter().any(|known| known.to_canonical() == address)
+                self.addresses().iter().any(|san| san.to_canonical() == address)
             }
-            Err(_) => self.hosts().iter().any(|pattern| matches(pattern, host)),
+            Err(_) => self.hosts().iter().any(|pattern| matches_pattern(pattern, host)),
         };
-        if is_named { Ok(()) } else { Err(InvalidCertificate::other(self.mismatch(bare))) }
+        if is_match {
+            Ok(())
+        } else {
+            Err(InvalidCertificate::other(self.mismatch_message(unbracketed)))
+        }
     }
 
-    fn mismatch(&self, host: &str) -> String {
-        if self.extensions.alternatives.is_none() && matches(self.common_name(), host) {
+    fn mismatch_message(&self, host: &str) -> String {
+        if self.extensions.sans.is_none() && matches_pattern(self.common_name(), host) {
             return "x509: certificate relies on legacy Common Name field, use SANs instead"
                 .to_owned();
         }
@@ -45,7 +50,7 @@ impl Certificate {
             0 => {
                 format!("x509: certificate is not valid for any names, but wanted to match {host}")
             }
-            1..NAMES_SHOWN_MAX => {
+            1..LISTED_NAMES_MAX => {
                 format!("x509: certificate is valid for {}, not {host}", names.join(", "))
             }
             count => {
@@ -57,9 +62,9 @@ impl Certificate {
 
 /// Whether a name in a certificate matches a host. The name may begin with `*`. A text that is not
 /// a valid host name must be equal.
-fn matches(pattern: &str, host: &str) -> bool {
+fn matches_pattern(pattern: &str, host: &str) -> bool {
     let host_labels = host.strip_suffix('.').unwrap_or(host);
-    if !is_host(host_labels) || !(is_host(pattern) || is_wildcard(pattern)) {
+    if !is_valid_hostname(host_labels) || !(is_valid_hostname(pattern) || is_wildcard(pattern)) {
         return !["", "."].contains(&pattern) && pattern.eq_ignore_ascii_case(host);
     }
     match pattern.strip_prefix("*.") {
@@ -73,10 +78,10 @@ fn matches(pattern: &str, host: &str) -> bool {
 
 /// Whether `*` is the first label of a pattern, and only the first.
 fn is_wildcard(pattern: &str) -> bool {
-    pattern.strip_prefix("*.").is_some_and(is_host)
+    pattern.strip_prefix("*.").is_some_and(is_valid_hostname)
 }
 
-fn is_host(text: &str) -> bool {
+fn is_valid_hostname(text: &str) -> bool {
     text.split('.').all(|label| {
         // As in Go, underscores are accepted, because names in private networks often contain them.
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);

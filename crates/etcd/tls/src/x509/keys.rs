@@ -7,7 +7,7 @@ use std::ptr;
 use aws_lc_sys as aws_lc;
 
 use super::error::CertificateSyntaxError::{self, Invalid};
-use super::reader::{NULL, Reader, SEQUENCE};
+use super::reader::{DerReader, NULL, SEQUENCE};
 
 /// The identifiers of the kinds of keys that Go parses in certificates.
 const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
@@ -26,15 +26,15 @@ const UNCOMPRESSED: u8 = 4;
 
 /// Checks a key with this algorithm. Keys of unknown kinds pass.
 pub(super) fn check(
-    id: &[u8],
+    oid: &[u8],
     parameters: &[u8],
     key: &[u8],
 ) -> Result<(), CertificateSyntaxError> {
-    match id {
+    match oid {
         RSA if parameters != NULL => Err(CertificateSyntaxError::RsaParameters),
-        RSA => exponent(key).map(drop).ok_or(Invalid("RSA public key")),
+        RSA => rsa_exponent(key).map(drop).ok_or(Invalid("RSA public key")),
         DSA => check_dsa(parameters, key).ok_or(Invalid("DSA public key")),
-        ECDSA => check_point(parameters, key),
+        ECDSA => check_ec_point(parameters, key),
         ED25519 if !parameters.is_empty() || key.len() != 32 => Err(Invalid("Ed25519 public key")),
         _ => Ok(()),
     }
@@ -42,29 +42,29 @@ pub(super) fn check(
 
 /// Whether Go verifies signatures with the exponent of this RSA key. AWS-LC allows two more bits.
 pub(super) fn has_usable_exponent(key: &[u8]) -> bool {
-    exponent(key).is_some_and(|exponent| exponent.len() <= size_of::<i32>())
+    rsa_exponent(key).is_some_and(|exponent| exponent.len() <= size_of::<i32>())
 }
 
 /// The exponent of a well-formed RSA key, in two's complement.
-fn exponent(key: &[u8]) -> Option<&[u8]> {
-    let mut fields = Reader::new(key).inside(SEQUENCE)?;
-    positive(&mut fields)?;
-    positive(&mut fields).filter(|exponent| exponent.len() <= size_of::<i64>())
+fn rsa_exponent(key: &[u8]) -> Option<&[u8]> {
+    let mut fields = DerReader::new(key).read_nested(SEQUENCE)?;
+    read_positive_integer(&mut fields)?;
+    read_positive_integer(&mut fields).filter(|exponent| exponent.len() <= size_of::<i64>())
 }
 
 fn check_dsa(parameters: &[u8], key: &[u8]) -> Option<()> {
-    positive(&mut Reader::new(key))?;
-    let mut numbers = Reader::new(parameters).inside(SEQUENCE)?;
-    (0..3).try_for_each(|_| positive(&mut numbers).map(drop))
+    read_positive_integer(&mut DerReader::new(key))?;
+    let mut numbers = DerReader::new(parameters).read_nested(SEQUENCE)?;
+    (0..3).try_for_each(|_| read_positive_integer(&mut numbers).map(drop))
 }
 
-fn positive<'a>(fields: &mut Reader<'a>) -> Option<&'a [u8]> {
-    fields.integer().filter(|number| number[0] < 0x80 && *number != [0])
+fn read_positive_integer<'a>(fields: &mut DerReader<'a>) -> Option<&'a [u8]> {
+    fields.read_integer().filter(|number| number[0] < 0x80 && *number != [0])
 }
 
 #[expect(unsafe_code, reason = "`aws-lc-rs` does not have the curve P-224")]
-fn check_point(parameters: &[u8], key: &[u8]) -> Result<(), CertificateSyntaxError> {
-    let group = match Reader::new(parameters).identifier() {
+fn check_ec_point(parameters: &[u8], key: &[u8]) -> Result<(), CertificateSyntaxError> {
+    let group = match DerReader::new(parameters).read_oid() {
         Some(P224) => aws_lc::EC_group_p224,
         Some(P256) => aws_lc::EC_group_p256,
         Some(P384) => aws_lc::EC_group_p384,
@@ -77,10 +77,10 @@ fn check_point(parameters: &[u8], key: &[u8]) -> Result<(), CertificateSyntaxErr
     let is_on_curve = unsafe {
         let point = aws_lc::EC_POINT_new(group());
         let (data, length) = (key.as_ptr(), key.len());
-        let is_read = !point.is_null()
+        let is_decoded = !point.is_null()
             && aws_lc::EC_POINT_oct2point(group(), point, data, length, ptr::null_mut()) == 1;
         aws_lc::EC_POINT_free(point);
-        is_read
+        is_decoded
     };
     if is_on_curve && key.starts_with(&[UNCOMPRESSED]) {
         Ok(())

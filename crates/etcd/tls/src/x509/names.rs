@@ -4,13 +4,13 @@
 use std::net::IpAddr;
 
 use super::error::CertificateSyntaxError::{self, Invalid};
-use super::reader::{Reader, SEQUENCE, SET, context};
+use super::reader::{DerReader, SEQUENCE, SET, context};
 
 /// The tags of alternative names, and of their constraints.
-pub(super) const MAILBOX: u8 = context(1);
-pub(super) const HOST: u8 = context(2);
+pub(super) const RFC822_NAME: u8 = context(1);
+pub(super) const DNS_NAME: u8 = context(2);
 pub(super) const URI: u8 = context(6);
-pub(super) const ADDRESS: u8 = context(7);
+pub(super) const IP_ADDRESS: u8 = context(7);
 
 /// The attribute of the common name: 2.5.4.3.
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
@@ -26,7 +26,7 @@ const BMP_STRING: u8 = 0x1e;
 
 /// The name of a subject or an issuer, as far as it is compared or displayed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Name {
+pub(super) struct X509Name {
     /// The whole name in DER. Two names are equal if their DER is equal.
     pub(super) der: Vec<u8>,
     /// The last common name, or an empty string.
@@ -35,18 +35,18 @@ pub(super) struct Name {
     pub(super) organization: String,
 }
 
-impl Name {
+impl X509Name {
     pub(super) fn read(der: &[u8]) -> Result<Self, CertificateSyntaxError> {
         let mut name = Self { der: der.to_vec(), ..Self::default() };
-        let mut relatives = Reader::new(der).inside(SEQUENCE).ok_or(Invalid("RDNSequence"))?;
-        while !relatives.is_empty() {
-            let mut attributes = relatives.inside(SET).ok_or(Invalid("RDNSequence"))?;
+        let mut rdns = DerReader::new(der).read_nested(SEQUENCE).ok_or(Invalid("RDNSequence"))?;
+        while !rdns.is_empty() {
+            let mut attributes = rdns.read_nested(SET).ok_or(Invalid("RDNSequence"))?;
             while !attributes.is_empty() {
                 let bad = CertificateSyntaxError::Attribute;
-                let mut attribute = attributes.inside(SEQUENCE).ok_or_else(|| bad(""))?;
-                let kind = attribute.identifier().ok_or_else(|| bad(" type"))?;
-                let value = attribute.any().ok_or_else(|| bad(" value"))?;
-                let value = text(value.tag, value.content);
+                let mut attribute = attributes.read_nested(SEQUENCE).ok_or_else(|| bad(""))?;
+                let kind = attribute.read_oid().ok_or_else(|| bad(" type"))?;
+                let value = attribute.read_any().ok_or_else(|| bad(" value"))?;
+                let value = decode_string(value.tag, value.content);
                 let value = value.map_err(CertificateSyntaxError::AttributeValue)?;
                 if kind == COMMON_NAME {
                     name.common_name = value;
@@ -60,18 +60,18 @@ impl Name {
 }
 
 /// Decodes a string of a name, as Go's `parseASN1String` does.
-fn text(tag: u8, bytes: &[u8]) -> Result<String, &'static str> {
-    let if_all = |is_allowed: fn(&u8) -> bool, otherwise| {
+fn decode_string(tag: u8, bytes: &[u8]) -> Result<String, &'static str> {
+    let decode_if_all = |is_allowed: fn(&u8) -> bool, error| {
         let text = bytes.iter().all(is_allowed).then(|| String::from_utf8_lossy(bytes));
-        text.map(String::from).ok_or(otherwise)
+        text.map(String::from).ok_or(error)
     };
     match tag {
         UTF8_STRING => String::from_utf8(bytes.to_vec()).map_err(|_| "invalid UTF-8 string"),
-        PRINTABLE_STRING => if_all(is_printable, "invalid PrintableString"),
+        PRINTABLE_STRING => decode_if_all(is_printable, "invalid PrintableString"),
         NUMERIC_STRING => {
-            if_all(|byte| byte.is_ascii_digit() || *byte == b' ', "invalid NumericString")
+            decode_if_all(|byte| byte.is_ascii_digit() || *byte == b' ', "invalid NumericString")
         }
-        IA5_STRING => if_all(u8::is_ascii, "invalid IA5String"),
+        IA5_STRING => decode_if_all(u8::is_ascii, "invalid IA5String"),
         // In practice, such strings are in Latin-1.
         T61_STRING => Ok(bytes.iter().map(|byte| char::from(*byte)).collect()),
         BMP_STRING => {
@@ -100,59 +100,61 @@ fn is_printable(byte: &u8) -> bool {
 
 /// The subject alternative names: everything that a certificate is valid for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Alternatives {
+pub(super) struct SubjectAltNames {
     /// The extension's value.
     pub(super) der: Vec<u8>,
     pub(super) hosts: Vec<String>,
     pub(super) addresses: Vec<IpAddr>,
-    pub(super) mailboxes: Vec<String>,
+    pub(super) emails: Vec<String>,
     pub(super) uris: Vec<String>,
 }
 
-impl Alternatives {
+impl SubjectAltNames {
     pub(super) fn read(der: &[u8]) -> Result<Self, CertificateSyntaxError> {
-        let mut read = Self { der: der.to_vec(), ..Self::default() };
-        let names = Reader::new(der).inside(SEQUENCE);
+        let mut sans = Self { der: der.to_vec(), ..Self::default() };
+        let names = DerReader::new(der).read_nested(SEQUENCE);
         let mut names = names.ok_or(Invalid("subject alternative names"))?;
         while !names.is_empty() {
-            let name = names.any().ok_or(Invalid("subject alternative name"))?;
-            let text = |kind| {
-                let text = std::str::from_utf8(name.content).ok().filter(|text| text.is_ascii());
-                let text = text.map(str::to_owned);
-                text.ok_or(CertificateSyntaxError::San(kind))
+            let name = names.read_any().ok_or(Invalid("subject alternative name"))?;
+            let ascii_text = |kind| {
+                let ascii_text = std::str::from_utf8(name.content)
+                    .ok()
+                    .filter(|ascii_text| ascii_text.is_ascii());
+                let ascii_text = ascii_text.map(str::to_owned);
+                ascii_text.ok_or(CertificateSyntaxError::San(kind))
             };
             match name.tag {
-                MAILBOX => read.mailboxes.push(text("rfc822Name")?),
-                HOST => read.hosts.push(text("dNSName")?),
+                RFC822_NAME => sans.emails.push(ascii_text("rfc822Name")?),
+                DNS_NAME => sans.hosts.push(ascii_text("dNSName")?),
                 URI => {
-                    let uri = text("uniformResourceIdentifier")?;
-                    if !uri_host(&uri).is_some_and(|host| is_domain(&host, Position::InName)) {
+                    let uri = ascii_text("uniformResourceIdentifier")?;
+                    if !uri_host(&uri).is_some_and(|host| is_domain(&host, DomainContext::InName)) {
                         return Err(CertificateSyntaxError::SanUri(uri));
                     }
-                    read.uris.push(uri);
+                    sans.uris.push(uri);
                 }
-                ADDRESS => read.addresses.push(
-                    address(name.content)
+                IP_ADDRESS => sans.addresses.push(
+                    parse_ip_address(name.content)
                         .ok_or(CertificateSyntaxError::SanAddressLength(name.content.len()))?,
                 ),
                 _ => {}
             }
         }
-        Ok(read)
+        Ok(sans)
     }
 
     /// Whether there is no name of a supported kind.
     pub(super) fn is_empty(&self) -> bool {
         self.hosts.is_empty()
             && self.addresses.is_empty()
-            && self.mailboxes.is_empty()
+            && self.emails.is_empty()
             && self.uris.is_empty()
     }
 }
 
-pub(super) fn address(bytes: &[u8]) -> Option<IpAddr> {
-    let four = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    four.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+pub(super) fn parse_ip_address(bytes: &[u8]) -> Option<IpAddr> {
+    let ipv4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    ipv4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 /// The host of a URI with its port, which may be empty. Returns `None` if the text is not a URI.
@@ -167,15 +169,15 @@ pub(super) fn uri_host(uri: &str) -> Option<String> {
 
 /// The place where a domain occurs. Only in a constraint may it begin with a dot.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Position {
+pub(super) enum DomainContext {
     InName,
     InConstraint,
 }
 
 /// Whether a text may be a domain, by the lax rules of Go's `domainNameValid`.
-pub(super) fn is_domain(text: &str, position: Position) -> bool {
+pub(super) fn is_domain(text: &str, context: DomainContext) -> bool {
     let labels = match text.strip_prefix('.') {
-        Some(labels) if position == Position::InConstraint => labels,
+        Some(labels) if context == DomainContext::InConstraint => labels,
         _ => text,
     };
     text.is_empty()

@@ -8,32 +8,32 @@ use std::collections::BTreeSet;
 
 use super::Certificate;
 use super::error::CertificateSyntaxError::{self, Invalid};
-use super::reader::{OBJECT_IDENTIFIER, Reader, SEQUENCE, context, small};
+use super::reader::{DerReader, OBJECT_IDENTIFIER, SEQUENCE, context, parse_small_integer};
 
 /// 2.5.29.32.0, which stands for every policy.
 const ANY_POLICY: &[u8] = &[0x55, 0x1d, 32, 0];
 
 /// The extensions of a certificate that concern policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Policies {
+pub(super) struct PolicyExtensions {
     ids: BTreeSet<Vec<u8>>,
     /// Pairs of equivalent policies: one of the issuer and one of the subject.
     mappings: Vec<(Vec<u8>, Vec<u8>)>,
     /// After how many further certificates a common policy is required.
-    required_after: Option<u64>,
+    require_explicit_policy: Option<u64>,
     /// After how many further certificates mappings are ignored.
-    unmapped_after: Option<u64>,
+    inhibit_policy_mapping: Option<u64>,
     /// After how many further certificates [`ANY_POLICY`] is ignored.
-    named_after: Option<u64>,
+    inhibit_any_policy: Option<u64>,
 }
 
-impl Policies {
+impl PolicyExtensions {
     pub(super) fn read_policies(&mut self, value: &[u8]) -> Result<(), CertificateSyntaxError> {
         const BAD: CertificateSyntaxError = Invalid("certificate policies");
-        let mut policies = Reader::new(value).inside(SEQUENCE).ok_or(BAD)?;
+        let mut policies = DerReader::new(value).read_nested(SEQUENCE).ok_or(BAD)?;
         while !policies.is_empty() {
-            let mut policy = policies.inside(SEQUENCE).ok_or(BAD)?;
-            let id = policy.long_identifier().ok_or(BAD)?;
+            let mut policy = policies.read_nested(SEQUENCE).ok_or(BAD)?;
+            let id = policy.read_large_oid().ok_or(BAD)?;
             if !self.ids.insert(id.to_vec()) {
                 return Err(BAD);
             }
@@ -43,10 +43,10 @@ impl Policies {
 
     pub(super) fn read_mappings(&mut self, value: &[u8]) -> Result<(), CertificateSyntaxError> {
         const BAD: CertificateSyntaxError = Invalid("policy mappings extension");
-        let mut mappings = Reader::new(value).inside(SEQUENCE).ok_or(BAD)?;
+        let mut mappings = DerReader::new(value).read_nested(SEQUENCE).ok_or(BAD)?;
         while !mappings.is_empty() {
-            let mut mapping = mappings.inside(SEQUENCE).ok_or(BAD)?;
-            let mut id = || mapping.content(OBJECT_IDENTIFIER).map(<[u8]>::to_vec);
+            let mut mapping = mappings.read_nested(SEQUENCE).ok_or(BAD)?;
+            let mut id = || mapping.read_content(OBJECT_IDENTIFIER).map(<[u8]>::to_vec);
             self.mappings.push((id().ok_or(BAD)?, id().ok_or(BAD)?));
         }
         Ok(())
@@ -54,98 +54,106 @@ impl Policies {
 
     pub(super) fn read_constraints(&mut self, value: &[u8]) -> Result<(), CertificateSyntaxError> {
         const BAD: CertificateSyntaxError = Invalid("policy constraints extension");
-        let mut fields = Reader::new(value).inside(SEQUENCE).ok_or(BAD)?;
-        for (tag, after) in
-            [(context(0), &mut self.required_after), (context(1), &mut self.unmapped_after)]
-        {
-            if fields.has(tag) {
-                *after = Some(fields.content(tag).and_then(small).ok_or(BAD)?);
+        let mut fields = DerReader::new(value).read_nested(SEQUENCE).ok_or(BAD)?;
+        for (tag, skip_certs) in [
+            (context(0), &mut self.require_explicit_policy),
+            (context(1), &mut self.inhibit_policy_mapping),
+        ] {
+            if fields.peek_tag(tag) {
+                *skip_certs =
+                    Some(fields.read_content(tag).and_then(parse_small_integer).ok_or(BAD)?);
             }
         }
         Ok(())
     }
 
-    pub(super) fn read_inhibition(&mut self, value: &[u8]) -> Result<(), CertificateSyntaxError> {
-        let after = Reader::new(value).small_integer();
-        self.named_after = Some(after.ok_or(Invalid("inhibit any policy extension"))?);
+    pub(super) fn read_inhibit_any_policy(
+        &mut self,
+        value: &[u8],
+    ) -> Result<(), CertificateSyntaxError> {
+        let skip_certs = DerReader::new(value).read_small_integer();
+        self.inhibit_any_policy = Some(skip_certs.ok_or(Invalid("inhibit any policy extension"))?);
         Ok(())
     }
 }
 
 /// The policies that the next certificate may have.
-struct Expected {
+struct ExpectedPolicies {
     ids: BTreeSet<Vec<u8>>,
     /// Whether the next certificate may have every policy.
-    any: bool,
+    allows_any: bool,
 }
 
 /// Whether the policies of a chain are valid. The chain ends with the trusted authority.
 pub(super) fn are_valid(chain: &[&Certificate]) -> bool {
-    let below = &chain[..chain.len() - 1];
-    let never = below.len() as u64 + 1;
-    let [mut required_after, mut unmapped_after, mut named_after] = [never; 3];
+    let non_root = &chain[..chain.len() - 1];
+    let unlimited = non_root.len() as u64 + 1;
+    let [mut require_explicit_policy, mut inhibit_policy_mapping, mut inhibit_any_policy] =
+        [unlimited; 3];
     // `None` from the first certificate without policies on.
-    let mut expected = Some(Expected { ids: BTreeSet::new(), any: true });
-    for (position, certificate) in below.iter().enumerate().rev() {
+    let mut expected = Some(ExpectedPolicies { ids: BTreeSet::new(), allows_any: true });
+    for (position, certificate) in non_root.iter().enumerate().rev() {
         let Certificate { issuer, subject, extensions, .. } = *certificate;
         let policies = &extensions.policies;
-        let is_last = position == 0;
+        let is_leaf = position == 0;
         let is_self_issued = issuer.der == subject.der;
-        let takes_any = named_after > 0 || (!is_last && is_self_issued);
+        let honors_any_policy = inhibit_any_policy > 0 || (!is_leaf && is_self_issued);
         expected = expected.filter(|_| !policies.ids.is_empty());
         if let Some(expected) = &mut expected {
-            expected.narrow(policies, takes_any);
-            if !is_last && !expected.map(policies, unmapped_after > 0) {
+            expected.intersect(policies, honors_any_policy);
+            if !is_leaf && !expected.apply_mappings(policies, inhibit_policy_mapping > 0) {
                 return false;
             }
         }
-        if is_last {
+        if is_leaf {
             break;
         }
-        for (after, said) in [
-            (&mut required_after, policies.required_after),
-            (&mut unmapped_after, policies.unmapped_after),
-            (&mut named_after, policies.named_after),
+        for (counter, declared) in [
+            (&mut require_explicit_policy, policies.require_explicit_policy),
+            (&mut inhibit_policy_mapping, policies.inhibit_policy_mapping),
+            (&mut inhibit_any_policy, policies.inhibit_any_policy),
         ] {
             // RFC 5280 does not count self-issued certificates, with which an authority replaces
             // its own key.
-            *after = after.saturating_sub(u64::from(!is_self_issued));
-            *after = said.map_or(*after, |said| said.min(*after));
+            *counter = counter.saturating_sub(u64::from(!is_self_issued));
+            *counter = declared.map_or(*counter, |declared| declared.min(*counter));
         }
     }
-    let last = below.first().and_then(|last| last.extensions.policies.required_after);
+    let leaf = non_root.first().and_then(|leaf| leaf.extensions.policies.require_explicit_policy);
     // The last certificate counts too, and it may itself require a policy (RFC 5280, 6.1.5).
-    let is_required = required_after <= 1 || last == Some(0);
-    let is_agreed = expected.is_some_and(|expected| expected.any || !expected.ids.is_empty());
-    !is_required || is_agreed || below.is_empty()
+    let is_required = require_explicit_policy <= 1 || leaf == Some(0);
+    let has_common_policy =
+        expected.is_some_and(|expected| expected.allows_any || !expected.ids.is_empty());
+    !is_required || has_common_policy || non_root.is_empty()
 }
 
-impl Expected {
+impl ExpectedPolicies {
     /// Keeps only the policies that the certificate has too.
-    fn narrow(&mut self, policies: &Policies, takes_any: bool) {
-        let takes_any = takes_any && policies.ids.contains(ANY_POLICY);
+    fn intersect(&mut self, policies: &PolicyExtensions, honors_any_policy: bool) {
+        let honors_any_policy = honors_any_policy && policies.ids.contains(ANY_POLICY);
         let mut ids = policies.ids.clone();
         ids.remove(ANY_POLICY);
-        ids.retain(|id| self.any || self.ids.contains(id));
-        if takes_any {
+        ids.retain(|id| self.allows_any || self.ids.contains(id));
+        if honors_any_policy {
             ids.append(&mut self.ids);
         }
         self.ids = ids;
-        self.any &= takes_any;
+        self.allows_any &= honors_any_policy;
     }
 
     /// Replaces policies of the issuer by the equivalent ones of the subject. Returns `false` if
     /// the mappings are invalid.
-    fn map(&mut self, policies: &Policies, is_mapped: bool) -> bool {
+    fn apply_mappings(&mut self, policies: &PolicyExtensions, is_mapping_allowed: bool) -> bool {
         let mappings = &policies.mappings;
         let is_any =
             |(issuer, subject): &(Vec<u8>, Vec<u8>)| issuer == ANY_POLICY || subject == ANY_POLICY;
         // RFC 5280, 6.1.4 (a), forbids mappings of the policy that stands for all others.
-        if is_mapped && mappings.iter().any(is_any) {
+        if is_mapping_allowed && mappings.iter().any(is_any) {
             return false;
         }
-        let counts = |issuer: &[u8]| is_mapped && (self.any || self.ids.contains(issuer));
-        let next = mappings.iter().filter(|(issuer, _)| counts(issuer));
+        let is_applicable =
+            |issuer: &[u8]| is_mapping_allowed && (self.allows_any || self.ids.contains(issuer));
+        let next = mappings.iter().filter(|(issuer, _)| is_applicable(issuer));
         let next: Vec<_> = next.map(|(_, subject)| subject.clone()).collect();
         self.ids.retain(|id| !mappings.iter().any(|(issuer, _)| issuer == id));
         self.ids.extend(next);

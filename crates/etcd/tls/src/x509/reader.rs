@@ -27,18 +27,18 @@ pub(super) const fn constructed(number: u8) -> u8 {
 
 /// An element of DER.
 #[derive(Clone, Copy)]
-pub(super) struct Element<'a> {
+pub(super) struct DerElement<'a> {
     pub(super) tag: u8,
     pub(super) content: &'a [u8],
     /// The element with its tag and length.
-    pub(super) whole: &'a [u8],
+    pub(super) encoded: &'a [u8],
 }
 
 /// Reads consecutive elements.
 #[derive(Clone, Copy)]
-pub(crate) struct Reader<'a>(&'a [u8]);
+pub(crate) struct DerReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> DerReader<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
@@ -47,42 +47,42 @@ impl<'a> Reader<'a> {
         self.0.is_empty()
     }
 
-    pub(crate) fn has(self, tag: u8) -> bool {
+    pub(crate) fn peek_tag(self, tag: u8) -> bool {
         self.0.first() == Some(&tag)
     }
 
     /// The next element, or `None` if it is missing or malformed.
-    pub(super) fn any(&mut self) -> Option<Element<'a>> {
-        let whole = SliceReader::new(self.0).ok()?.tlv_bytes().ok()?;
-        let element = AnyRef::from_der(whole).ok()?;
-        self.0 = &self.0[whole.len()..];
-        Some(Element { tag: element.tag().octet(), content: element.value(), whole })
+    pub(super) fn read_any(&mut self) -> Option<DerElement<'a>> {
+        let encoded = SliceReader::new(self.0).ok()?.tlv_bytes().ok()?;
+        let element = AnyRef::from_der(encoded).ok()?;
+        self.0 = &self.0[encoded.len()..];
+        Some(DerElement { tag: element.tag().octet(), content: element.value(), encoded })
     }
 
     /// The next element, if it has this tag.
-    pub(super) fn element(&mut self, tag: u8) -> Option<Element<'a>> {
-        if self.has(tag) { self.any() } else { None }
+    pub(super) fn read_element(&mut self, tag: u8) -> Option<DerElement<'a>> {
+        if self.peek_tag(tag) { self.read_any() } else { None }
     }
 
     /// The content of the next element, if it has this tag.
-    pub(super) fn content(&mut self, tag: u8) -> Option<&'a [u8]> {
-        self.element(tag).map(|element| element.content)
+    pub(super) fn read_content(&mut self, tag: u8) -> Option<&'a [u8]> {
+        self.read_element(tag).map(|element| element.content)
     }
 
     /// The elements in the next element, if it has this tag.
-    pub(crate) fn inside(&mut self, tag: u8) -> Option<Self> {
-        self.content(tag).map(Self)
+    pub(crate) fn read_nested(&mut self, tag: u8) -> Option<Self> {
+        self.read_content(tag).map(Self)
     }
 
     /// Whether each element, at any depth, ends within the one around it.
     pub(crate) fn has_valid_lengths(self) -> bool {
-        const CONTAINS_OTHERS: u8 = 0x20;
-        let mut open = vec![self];
-        while let Some(mut reader) = open.pop() {
+        const CONSTRUCTED_BIT: u8 = 0x20;
+        let mut stack = vec![self];
+        while let Some(mut reader) = stack.pop() {
             if !reader.is_empty() {
-                let Some(element) = reader.any() else { return false };
-                open.push(reader);
-                open.extend((element.tag & CONTAINS_OTHERS != 0).then_some(Self(element.content)));
+                let Some(element) = reader.read_any() else { return false };
+                stack.push(reader);
+                stack.extend((element.tag & CONSTRUCTED_BIT != 0).then_some(Self(element.content)));
             }
         }
         true
@@ -90,42 +90,44 @@ impl<'a> Reader<'a> {
 
     /// Skips the next element if it has this tag. Returns `None` if it is then malformed.
     pub(super) fn skip_optional(&mut self, tag: u8) -> Option<()> {
-        if self.has(tag) { self.any().map(drop) } else { Some(()) }
+        if self.peek_tag(tag) { self.read_any().map(drop) } else { Some(()) }
     }
 
     /// The content of the next element as an object identifier. As in Go, its numbers must have at
     /// most 31 bits.
-    pub(super) fn identifier(&mut self) -> Option<&'a [u8]> {
-        let fits = |number: &[u8]| number.len() < 5 || (number.len() == 5 && number[0] < 0x88);
-        self.long_identifier().filter(|id| numbers(id).all(fits))
+    pub(super) fn read_oid(&mut self) -> Option<&'a [u8]> {
+        let fits = |arc: &[u8]| arc.len() < 5 || (arc.len() == 5 && arc[0] < 0x88);
+        self.read_large_oid().filter(|oid| oid_arcs(oid).all(fits))
     }
 
     /// The content of the next element as an object identifier with numbers of any size.
-    pub(super) fn long_identifier(&mut self) -> Option<&'a [u8]> {
-        let id = self.content(OBJECT_IDENTIFIER)?;
-        (*id.last()? < 0x80 && numbers(id).all(|number| number[0] != 0x80)).then_some(id)
+    pub(super) fn read_large_oid(&mut self) -> Option<&'a [u8]> {
+        let oid = self.read_content(OBJECT_IDENTIFIER)?;
+        (*oid.last()? < 0x80 && oid_arcs(oid).all(|arc| arc[0] != 0x80)).then_some(oid)
     }
 
     /// The next elements as an algorithm: its identifier, and its parameters if it has any.
-    pub(super) fn algorithm(&mut self) -> Result<(&'a [u8], &'a [u8]), CertificateSyntaxError> {
-        let id = self.identifier().ok_or(Malformed("OID"))?;
+    pub(super) fn read_algorithm(
+        &mut self,
+    ) -> Result<(&'a [u8], &'a [u8]), CertificateSyntaxError> {
+        let oid = self.read_oid().ok_or(Malformed("OID"))?;
         if self.is_empty() {
-            return Ok((id, &[]));
+            return Ok((oid, &[]));
         }
-        Ok((id, self.any().ok_or(Malformed("parameters"))?.whole))
+        Ok((oid, self.read_any().ok_or(Malformed("parameters"))?.encoded))
     }
 
     /// The next element as a bit string, with its unused bits moved from the end to the beginning.
     /// Go reads keys and signatures in this way.
-    pub(super) fn aligned_bits(&mut self) -> Option<Vec<u8>> {
-        let (bytes, unused) = self.bits()?;
+    pub(super) fn read_aligned_bits(&mut self) -> Option<Vec<u8>> {
+        let (bytes, unused) = self.read_bit_string()?;
         let pairs = [0].iter().chain(bytes).zip(bytes);
         Some(pairs.map(|(high, low)| (u16::from_be_bytes([*high, *low]) >> unused) as u8).collect())
     }
 
     /// The next element as a Boolean.
-    pub(super) fn boolean(&mut self) -> Option<bool> {
-        match self.content(BOOLEAN)? {
+    pub(super) fn read_boolean(&mut self) -> Option<bool> {
+        match self.read_content(BOOLEAN)? {
             [0x00] => Some(false),
             [0xff] => Some(true),
             _ => None,
@@ -134,27 +136,27 @@ impl<'a> Reader<'a> {
 
     /// The bytes of the next element as an integer in two's complement. The encoding must have at
     /// least one byte and no redundant ones.
-    pub(super) fn integer(&mut self) -> Option<&'a [u8]> {
-        self.content(INTEGER).filter(|bytes| is_minimal(bytes))
+    pub(super) fn read_integer(&mut self) -> Option<&'a [u8]> {
+        self.read_content(INTEGER).filter(|bytes| is_minimal(bytes))
     }
 
     /// The next element as an integer, unless it is negative or has more than 56 bits.
-    pub(super) fn small_integer(&mut self) -> Option<u64> {
-        small(self.integer()?)
+    pub(super) fn read_small_integer(&mut self) -> Option<u64> {
+        parse_small_integer(self.read_integer()?)
     }
 
     /// The next element as a bit string: the bytes, and the number of unused bits in the last one.
-    pub(super) fn bits(&mut self) -> Option<(&'a [u8], u8)> {
-        let (unused, bytes) = self.content(BIT_STRING)?.split_first()?;
+    pub(super) fn read_bit_string(&mut self) -> Option<(&'a [u8], u8)> {
+        let (unused, bytes) = self.read_content(BIT_STRING)?.split_first()?;
         // `min` prevents an overflow of the shift. The next expression rejects numbers above 7.
-        let rest = bytes.last().map_or(0, |last| last & ((1_u16 << unused.min(&7)) - 1) as u8);
-        (*unused <= 7 && rest == 0 && (*unused == 0 || !bytes.is_empty()))
+        let padding = bytes.last().map_or(0, |last| last & ((1_u16 << unused.min(&7)) - 1) as u8);
+        (*unused <= 7 && padding == 0 && (*unused == 0 || !bytes.is_empty()))
             .then_some((bytes, *unused))
     }
 }
 
 /// The value of an INTEGER from its content, or `None` if it is negative or has more than 56 bits.
-pub(super) fn small(bytes: &[u8]) -> Option<u64> {
+pub(super) fn parse_small_integer(bytes: &[u8]) -> Option<u64> {
     if !is_minimal(bytes) || bytes[0] >= 0x80 {
         return None;
     }
@@ -163,8 +165,8 @@ pub(super) fn small(bytes: &[u8]) -> Option<u64> {
 }
 
 /// The numbers of an object identifier. Each byte has seven bits, and a flag if another follows.
-fn numbers(id: &[u8]) -> impl Iterator<Item = &[u8]> {
-    id.split_inclusive(|byte| *byte < 0x80)
+fn oid_arcs(oid: &[u8]) -> impl Iterator<Item = &[u8]> {
+    oid.split_inclusive(|byte| *byte < 0x80)
 }
 
 fn is_minimal(bytes: &[u8]) -> bool {

@@ -17,32 +17,32 @@ use rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
 use x509_cert::der::{AnyRef, Encode, Tag};
 
-use super::reader::{OCTET_STRING, Reader, SEQUENCE};
+use super::reader::{DerReader, OCTET_STRING, SEQUENCE};
 
 /// The smallest size, in bits.
 const BITS_MIN: usize = 1024;
 /// The sizes that `aws-lc-rs` supports.
-const USUAL_BITS: RangeInclusive<usize> = 2048..=8192;
+const AWS_LC_RS_BITS: RangeInclusive<usize> = 2048..=8192;
 /// The length of the longest hash, in bytes.
 const DIGEST_BYTES_MAX: usize = 64;
 /// The value with which the library makes the salt of PSS as long as the hash.
-const SALT_OF_DIGEST: i32 = -1;
+const PSS_SALT_LENGTH_DIGEST: i32 = -1;
 
 /// Whether this module verifies signatures with keys of this size.
-pub(super) fn is_unusual(bits: usize) -> bool {
-    bits >= BITS_MIN && !USUAL_BITS.contains(&bits)
+pub(super) fn is_unusual_size(bits: usize) -> bool {
+    bits >= BITS_MIN && !AWS_LC_RS_BITS.contains(&bits)
 }
 
 /// Whether this module signs with keys of this size.
-fn is_small(bits: usize) -> bool {
-    (BITS_MIN..*USUAL_BITS.start()).contains(&bits)
+fn is_small_size(bits: usize) -> bool {
+    (BITS_MIN..*AWS_LC_RS_BITS.start()).contains(&bits)
 }
 
 /// A signature scheme of RSA.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Scheme {
+pub(super) struct RsaScheme {
     padding: Padding,
-    hash: Hash,
+    hash: HashAlgorithm,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ enum Padding {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Hash {
+enum HashAlgorithm {
     Sha256,
     Sha384,
     Sha512,
@@ -60,36 +60,36 @@ enum Hash {
 
 /// The schemes with their names in TLS, the preferred one first. PSS with SHA-512 is missing,
 /// because it does not fit into 1024 bits.
-const SCHEMES: [(SignatureScheme, Scheme); 5] = {
-    use Hash::{Sha256, Sha384, Sha512};
+const SCHEMES: [(SignatureScheme, RsaScheme); 5] = {
+    use HashAlgorithm::{Sha256, Sha384, Sha512};
     use Padding::{Pkcs1, Pss};
     [
-        (SignatureScheme::RSA_PSS_SHA256, Scheme { padding: Pss, hash: Sha256 }),
-        (SignatureScheme::RSA_PSS_SHA384, Scheme { padding: Pss, hash: Sha384 }),
-        (SignatureScheme::RSA_PKCS1_SHA256, Scheme { padding: Pkcs1, hash: Sha256 }),
-        (SignatureScheme::RSA_PKCS1_SHA384, Scheme { padding: Pkcs1, hash: Sha384 }),
-        (SignatureScheme::RSA_PKCS1_SHA512, Scheme { padding: Pkcs1, hash: Sha512 }),
+        (SignatureScheme::RSA_PSS_SHA256, RsaScheme { padding: Pss, hash: Sha256 }),
+        (SignatureScheme::RSA_PSS_SHA384, RsaScheme { padding: Pss, hash: Sha384 }),
+        (SignatureScheme::RSA_PKCS1_SHA256, RsaScheme { padding: Pkcs1, hash: Sha256 }),
+        (SignatureScheme::RSA_PKCS1_SHA384, RsaScheme { padding: Pkcs1, hash: Sha384 }),
+        (SignatureScheme::RSA_PKCS1_SHA512, RsaScheme { padding: Pkcs1, hash: Sha512 }),
     ]
 };
 
-impl Scheme {
+impl RsaScheme {
     /// The scheme of a signature algorithm, or `None` if the algorithm is not RSA.
-    pub(super) fn of(algorithm: &AlgorithmIdentifier) -> Option<Self> {
+    pub(super) fn from_algorithm(algorithm: &AlgorithmIdentifier) -> Option<Self> {
         let (padding, hash) = match *algorithm {
-            alg_id::RSA_PKCS1_SHA256 => (Padding::Pkcs1, Hash::Sha256),
-            alg_id::RSA_PKCS1_SHA384 => (Padding::Pkcs1, Hash::Sha384),
-            alg_id::RSA_PKCS1_SHA512 => (Padding::Pkcs1, Hash::Sha512),
-            alg_id::RSA_PSS_SHA256 => (Padding::Pss, Hash::Sha256),
-            alg_id::RSA_PSS_SHA384 => (Padding::Pss, Hash::Sha384),
-            alg_id::RSA_PSS_SHA512 => (Padding::Pss, Hash::Sha512),
+            alg_id::RSA_PKCS1_SHA256 => (Padding::Pkcs1, HashAlgorithm::Sha256),
+            alg_id::RSA_PKCS1_SHA384 => (Padding::Pkcs1, HashAlgorithm::Sha384),
+            alg_id::RSA_PKCS1_SHA512 => (Padding::Pkcs1, HashAlgorithm::Sha512),
+            alg_id::RSA_PSS_SHA256 => (Padding::Pss, HashAlgorithm::Sha256),
+            alg_id::RSA_PSS_SHA384 => (Padding::Pss, HashAlgorithm::Sha384),
+            alg_id::RSA_PSS_SHA512 => (Padding::Pss, HashAlgorithm::Sha512),
             _ => return None,
         };
         Some(Self { padding, hash })
     }
 }
 
-impl Hash {
-    fn of(self, message: &[u8]) -> ([u8; DIGEST_BYTES_MAX], usize) {
+impl HashAlgorithm {
+    fn digest(self, message: &[u8]) -> ([u8; DIGEST_BYTES_MAX], usize) {
         let mut digest = [0; DIGEST_BYTES_MAX];
         let (data, length, out) = (message.as_ptr(), message.len(), digest.as_mut_ptr());
         // SAFETY: `data` has `length` bytes, and each function writes at most `DIGEST_BYTES_MAX`
@@ -101,10 +101,10 @@ impl Hash {
                 Self::Sha512 => aws_lc::SHA512(data, length, out),
             }
         };
-        (digest, self.bytes())
+        (digest, self.digest_len())
     }
 
-    fn bytes(self) -> usize {
+    fn digest_len(self) -> usize {
         match self {
             Self::Sha256 => 32,
             Self::Sha384 => 48,
@@ -113,7 +113,7 @@ impl Hash {
     }
 
     /// The library's identifier for this hash in PKCS #1.
-    fn number(self) -> i32 {
+    fn nid(self) -> i32 {
         match self {
             Self::Sha256 => aws_lc::NID_sha256,
             Self::Sha384 => aws_lc::NID_sha384,
@@ -122,7 +122,7 @@ impl Hash {
     }
 
     /// The library's object for this hash in PSS.
-    fn method(self) -> *const aws_lc::EVP_MD {
+    fn evp_md(self) -> *const aws_lc::EVP_MD {
         // SAFETY: the functions have no conditions, and return pointers to static data.
         unsafe {
             match self {
@@ -135,18 +135,18 @@ impl Hash {
 }
 
 /// A key of the library. Dropping this value frees it.
-struct Key(NonNull<aws_lc::RSA>);
+struct RsaKey(NonNull<aws_lc::RSA>);
 
-impl Key {
+impl RsaKey {
     /// Parses an `RSAPublicKey` (PKCS #1).
-    fn public(der: &[u8]) -> Option<Self> {
+    fn parse_public(der: &[u8]) -> Option<Self> {
         // SAFETY: the slice is as long as it says. The result is null, or belongs to the caller.
         let key = unsafe { aws_lc::RSA_public_key_from_bytes(der.as_ptr(), der.len()) };
         NonNull::new(key).map(Self)
     }
 
     /// Parses an `RSAPrivateKey` (PKCS #1). The library checks that its numbers are consistent.
-    fn private(der: &[u8]) -> Option<Self> {
+    fn parse_private(der: &[u8]) -> Option<Self> {
         // SAFETY: the slice is as long as it says. The result is null, or belongs to the caller.
         let key = unsafe { aws_lc::RSA_private_key_from_bytes(der.as_ptr(), der.len()) };
         NonNull::new(key).map(Self)
@@ -159,7 +159,7 @@ impl Key {
     }
 }
 
-impl Drop for Key {
+impl Drop for RsaKey {
     fn drop(&mut self) {
         // SAFETY: the key belongs to `self`, and is not used afterwards.
         unsafe { aws_lc::RSA_free(self.0.as_ptr()) }
@@ -167,22 +167,31 @@ impl Drop for Key {
 }
 
 /// Verifies a signature with an `RSAPublicKey`.
-pub(super) fn verify(key: &[u8], scheme: Scheme, message: &[u8], signature: &[u8]) -> bool {
-    let Some(key) = Key::public(key) else { return false };
-    let (digest, length) = scheme.hash.of(message);
+pub(super) fn verify(key: &[u8], scheme: RsaScheme, message: &[u8], signature: &[u8]) -> bool {
+    let Some(key) = RsaKey::parse_public(key) else { return false };
+    let (digest, length) = scheme.hash.digest(message);
     let (digest, rsa) = (digest.as_ptr(), key.0.as_ptr());
-    let (data, bytes) = (signature.as_ptr(), signature.len());
+    let (data, signature_len) = (signature.as_ptr(), signature.len());
     // SAFETY: the key is valid until the end of this function, `digest` has `length` bytes and
-    // `data` has `bytes` bytes. Neither function writes to them.
+    // `data` has `signature_len` bytes. Neither function writes to them.
     let verified = unsafe {
         match scheme.padding {
             Padding::Pkcs1 => {
-                aws_lc::RSA_verify(scheme.hash.number(), digest, length, data, bytes, rsa)
+                aws_lc::RSA_verify(scheme.hash.nid(), digest, length, data, signature_len, rsa)
             }
             Padding::Pss => {
-                let hash = scheme.hash.method();
-                let salt = SALT_OF_DIGEST;
-                aws_lc::RSA_verify_pss_mgf1(rsa, digest, length, hash, hash, salt, data, bytes)
+                let hash = scheme.hash.evp_md();
+                let salt = PSS_SALT_LENGTH_DIGEST;
+                aws_lc::RSA_verify_pss_mgf1(
+                    rsa,
+                    digest,
+                    length,
+                    hash,
+                    hash,
+                    salt,
+                    data,
+                    signature_len,
+                )
             }
         }
     };
@@ -190,26 +199,28 @@ pub(super) fn verify(key: &[u8], scheme: Scheme, message: &[u8], signature: &[u8
 }
 
 /// Signs a message with an `RSAPrivateKey`.
-fn sign(key: &[u8], scheme: Scheme, message: &[u8]) -> Option<Vec<u8>> {
-    let key = Key::private(key)?;
-    let (digest, length) = scheme.hash.of(message);
+fn sign(key: &[u8], scheme: RsaScheme, message: &[u8]) -> Option<Vec<u8>> {
+    let key = RsaKey::parse_private(key)?;
+    let (digest, length) = scheme.hash.digest(message);
     let (digest, rsa) = (digest.as_ptr(), key.0.as_ptr());
     let mut signature = vec![0; key.bits().div_ceil(8)];
-    let (out, room) = (signature.as_mut_ptr(), signature.len());
+    let (out, capacity) = (signature.as_mut_ptr(), signature.len());
     // SAFETY: the key is valid until the end of this function, and `digest` has `length` bytes.
-    // `out` has `room` bytes, as many as the modulus, which is what both functions write.
+    // `out` has `capacity` bytes, as many as the modulus, which is what both functions write.
     let signed = unsafe {
         match scheme.padding {
             Padding::Pkcs1 => {
                 let mut written = 0;
-                let hash = scheme.hash.number();
+                let hash = scheme.hash.nid();
                 aws_lc::RSA_sign(hash, digest, length, out, &raw mut written, rsa)
             }
             Padding::Pss => {
                 let mut written = 0;
-                let hash = scheme.hash.method();
-                let (written, salt) = (&raw mut written, SALT_OF_DIGEST);
-                aws_lc::RSA_sign_pss_mgf1(rsa, written, out, room, digest, length, hash, hash, salt)
+                let hash = scheme.hash.evp_md();
+                let (written, salt) = (&raw mut written, PSS_SALT_LENGTH_DIGEST);
+                aws_lc::RSA_sign_pss_mgf1(
+                    rsa, written, out, capacity, digest, length, hash, hash, salt,
+                )
             }
         }
     };
@@ -218,11 +229,11 @@ fn sign(key: &[u8], scheme: Scheme, message: &[u8]) -> Option<Vec<u8>> {
 
 /// Loads private keys: small RSA keys itself, and all others with the default provider.
 #[derive(Debug)]
-pub(crate) struct SmallKeys;
+pub(crate) struct SmallRsaKeyProvider;
 
-impl KeyProvider for SmallKeys {
+impl KeyProvider for SmallRsaKeyProvider {
     fn load_private_key(&self, der: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
-        match SmallKey::read(&der) {
+        match SmallRsaKey::parse(&der) {
             Some(key) => Ok(Arc::new(key)),
             None => aws_lc_rs::default_provider().key_provider.load_private_key(der),
         }
@@ -231,50 +242,50 @@ impl KeyProvider for SmallKeys {
 
 /// A private RSA key of a size that `aws-lc-rs` does not support.
 #[derive(Clone)]
-struct SmallKey {
+struct SmallRsaKey {
     der: Arc<[u8]>,
     public: SubjectPublicKeyInfoDer<'static>,
 }
 
-impl SmallKey {
+impl SmallRsaKey {
     /// Reads a key. Returns `None` if it is not an RSA key of such a size.
-    fn read(der: &PrivateKeyDer<'_>) -> Option<Self> {
+    fn parse(der: &PrivateKeyDer<'_>) -> Option<Self> {
         let der = match der {
             PrivateKeyDer::Pkcs1(key) => key.secret_pkcs1_der(),
             PrivateKeyDer::Pkcs8(key) => {
-                let mut fields = Reader::new(key.secret_pkcs8_der()).inside(SEQUENCE)?;
-                fields.integer()?;
-                let algorithm = fields.content(SEQUENCE)?;
+                let mut fields = DerReader::new(key.secret_pkcs8_der()).read_nested(SEQUENCE)?;
+                fields.read_integer()?;
+                let algorithm = fields.read_content(SEQUENCE)?;
                 if algorithm != alg_id::RSA_ENCRYPTION.as_ref() {
                     return None;
                 }
-                fields.content(OCTET_STRING)?
+                fields.read_content(OCTET_STRING)?
             }
             _ => return None,
         };
-        if !is_small(Key::private(der)?.bits()) {
+        if !is_small_size(RsaKey::parse_private(der)?.bits()) {
             return None;
         }
         // The fields are the version, the modulus and the public exponent.
-        let mut fields = Reader::new(der).inside(SEQUENCE)?;
-        fields.any()?;
-        let public = [fields.any()?.whole, fields.any()?.whole].concat();
+        let mut fields = DerReader::new(der).read_nested(SEQUENCE)?;
+        fields.read_any()?;
+        let public = [fields.read_any()?.encoded, fields.read_any()?.encoded].concat();
         let public = AnyRef::new(Tag::Sequence, &public).and_then(|key| key.to_der()).ok()?;
         let public = public_key_to_spki(&alg_id::RSA_ENCRYPTION, public);
         Some(Self { der: der.into(), public })
     }
 }
 
-impl std::fmt::Debug for SmallKey {
+impl std::fmt::Debug for SmallRsaKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("SmallKey").finish_non_exhaustive()
     }
 }
 
-impl SigningKey for SmallKey {
+impl SigningKey for SmallRsaKey {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
         let (name, scheme) = SCHEMES.iter().find(|(name, _)| offered.contains(name))?;
-        Some(Box::new(SmallSigner { key: self.clone(), name: *name, scheme: *scheme }))
+        Some(Box::new(SmallRsaSigner { key: self.clone(), name: *name, scheme: *scheme }))
     }
 
     fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
@@ -287,13 +298,13 @@ impl SigningKey for SmallKey {
 }
 
 #[derive(Debug)]
-struct SmallSigner {
-    key: SmallKey,
+struct SmallRsaSigner {
+    key: SmallRsaKey,
     name: SignatureScheme,
-    scheme: Scheme,
+    scheme: RsaScheme,
 }
 
-impl Signer for SmallSigner {
+impl Signer for SmallRsaSigner {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
         let signature = sign(&self.key.der, self.scheme, message);
         signature.ok_or_else(|| Error::General("the RSA key cannot sign".to_owned()))

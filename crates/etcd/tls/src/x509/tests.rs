@@ -7,7 +7,7 @@ use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::{Authorities, Certificate, Problem, Usage};
+use super::{Certificate, CertificateRole, InvalidCertificateKind, TrustStore};
 
 /// The output of `tests/verdicts.go` with Go 1.26.
 const VERDICTS: &str = include_str!("tests/verdicts.txt");
@@ -18,15 +18,15 @@ const NOW: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(1_893_456_0
 /// A verdict in the file, with its certificates.
 struct Case<'a> {
     title: &'a str,
-    usage: Usage<'a>,
+    usage: CertificateRole<'a>,
     certificate: &'a [u8],
-    others: Vec<&'a [u8]>,
+    intermediates: Vec<&'a [u8]>,
     trusted: Vec<&'a [u8]>,
     verdict: &'a str,
-    words: &'a str,
+    message: &'a str,
 }
 
-fn with_cases(text: &str, mut check: impl FnMut(&Case<'_>)) {
+fn for_each_case(text: &str, mut check: impl FnMut(&Case<'_>)) {
     let mut certificates = BTreeMap::new();
     for line in text.lines() {
         let (kind, rest) = line.split_once(' ').expect("a kind and fields");
@@ -36,21 +36,26 @@ fn with_cases(text: &str, mut check: impl FnMut(&Case<'_>)) {
             continue;
         }
         let fields: Vec<&str> = rest.splitn(7, ' ').collect();
-        let [title, host, certificate, others, trusted, verdict, words] = fields[..] else {
+        let [title, host, certificate, intermediates, trusted, verdict, message] = fields[..]
+        else {
             panic!("a verdict has seven fields: {line}");
         };
-        let named = |names: &str| {
+        let look_up = |names: &str| {
             let names = names.split(',').filter(|name| *name != "-");
             names.map(|name| certificates[name].as_slice()).collect()
         };
         check(&Case {
             title,
-            usage: if host == "-" { Usage::Client } else { Usage::Server(host) },
+            usage: if host == "-" {
+                CertificateRole::Client
+            } else {
+                CertificateRole::Server(host)
+            },
             certificate: &certificates[certificate],
-            others: named(others),
-            trusted: named(trusted),
+            intermediates: look_up(intermediates),
+            trusted: look_up(trusted),
             verdict,
-            words,
+            message,
         });
     }
 }
@@ -61,26 +66,30 @@ fn decode(base64: &str) -> Vec<u8> {
 }
 
 /// Verifies a certificate. Returns the verdict's name, as in the file, and the reason.
-fn judge(case: &Case<'_>, certificate: &[u8]) -> (&'static str, String) {
+fn verify_case(case: &Case<'_>, certificate: &[u8]) -> (&'static str, String) {
     let read_all = |all: &[&[u8]]| -> Result<Vec<_>, String> {
-        all.iter().map(|der| Certificate::read(der).map_err(|error| error.to_string())).collect()
+        all.iter().map(|der| Certificate::parse(der).map_err(|error| error.to_string())).collect()
     };
     let read = || {
-        let (others, trusted) = (read_all(&case.others)?, read_all(&case.trusted)?);
-        Ok::<_, String>((read_all(&[certificate])?.remove(0), others, Authorities::new(trusted)))
+        let (intermediates, trusted) = (read_all(&case.intermediates)?, read_all(&case.trusted)?);
+        Ok::<_, String>((
+            read_all(&[certificate])?.remove(0),
+            intermediates,
+            TrustStore::new(trusted),
+        ))
     };
-    let (certificate, others, authorities) = match read() {
+    let (certificate, intermediates, trust_store) = match read() {
         Ok(read) => read,
         Err(why) => return ("malformed", why),
     };
     let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
-    match authorities.verify(&certificate, &others, case.usage, NOW, algorithms) {
+    match trust_store.verify(&certificate, &intermediates, case.usage, NOW, algorithms) {
         Ok(()) => ("valid", "-".to_owned()),
         Err(invalid) => {
-            let kind = match invalid.problem {
-                Problem::Expired => "expired",
-                Problem::UnknownAuthority => "unknown",
-                Problem::Other => "other",
+            let kind = match invalid.kind {
+                InvalidCertificateKind::Expired => "expired",
+                InvalidCertificateKind::UnknownCa => "unknown",
+                InvalidCertificateKind::Other => "other",
             };
             (kind, invalid.why)
         }
@@ -88,15 +97,15 @@ fn judge(case: &Case<'_>, certificate: &[u8]) -> (&'static str, String) {
 }
 
 #[test]
-fn verdicts_are_those_of_go() {
+fn verification_results_match_go() {
     let mut differences = Vec::new();
     let mut count = 0;
-    with_cases(VERDICTS, |case| {
+    for_each_case(VERDICTS, |case| {
         count += 1;
-        let (verdict, words) = judge(case, case.certificate);
+        let (verdict, message) = verify_case(case, case.certificate);
         if verdict != case.verdict {
-            let Case { title, verdict: expected, words: why, .. } = case;
-            differences.push(format!("{title}: {verdict} ({words}), and Go: {expected} ({why})"));
+            let Case { title, verdict: expected, message: why, .. } = case;
+            differences.push(format!("{title}: {verdict} ({message}), and Go: {expected} ({why})"));
         }
     });
     assert!(differences.is_empty(), "of {count}:\n{}", differences.join("\n"));
@@ -106,32 +115,32 @@ fn verdicts_are_those_of_go() {
 /// Operators search their logs for etcd's texts. Only two reasons differ: those about excluded
 /// names and about policies.
 #[test]
-fn reasons_are_in_the_words_of_go() {
-    with_cases(VERDICTS, |case| {
+fn error_messages_match_go() {
+    for_each_case(VERDICTS, |case| {
         if !["excluded", "policy"].iter().any(|word| case.title.contains(word)) {
-            assert_eq!(judge(case, case.certificate).1, case.words, "{}", case.title);
+            assert_eq!(verify_case(case, case.certificate).1, case.message, "{}", case.title);
         }
     });
 }
 
 #[test]
-fn a_damaged_certificate_is_never_valid() {
+fn a_corrupted_certificate_is_never_valid() {
     let mut random = fastrand::Rng::with_seed(7);
-    with_cases(VERDICTS, |case| {
+    for_each_case(VERDICTS, |case| {
         // A certificate that is itself trusted is compared with all of its bytes.
         if case.verdict != "valid" || case.trusted.contains(&case.certificate) {
             return;
         }
         for _ in 0..40 {
-            let mut damaged = case.certificate.to_vec();
-            let position = random.usize(..damaged.len());
+            let mut corrupted = case.certificate.to_vec();
+            let position = random.usize(..corrupted.len());
             match random.u8(..3) {
-                0 => damaged.truncate(position),
-                1 => damaged[position] ^= 1 << random.u8(..8),
-                _ => damaged.insert(position, damaged[position]),
+                0 => corrupted.truncate(position),
+                1 => corrupted[position] ^= 1 << random.u8(..8),
+                _ => corrupted.insert(position, corrupted[position]),
             }
-            let (verdict, _) = judge(case, &damaged);
-            assert_ne!(verdict, "valid", "{}: {damaged:02x?}", case.title);
+            let (verdict, _) = verify_case(case, &corrupted);
+            assert_ne!(verdict, "valid", "{}: {corrupted:02x?}", case.title);
         }
     });
 }

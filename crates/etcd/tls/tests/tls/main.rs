@@ -1,4 +1,4 @@
 //! Tests of handshakes over pipes in memory.
 
+mod fixture;
 mod handshakes;
-mod pair;

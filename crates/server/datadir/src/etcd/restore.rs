@@ -59,7 +59,7 @@ pub struct Restore {
 #[must_use]
 pub fn bootstrap_members(cluster: &BTreeMap<String, Urls>, token: &str) -> Vec<Member> {
     let member = |(name, urls): (&String, &Urls)| Member {
-        id: ids::founding_member(urls, token).0,
+        id: ids::bootstrap_member(urls, token).0,
         peer_urls: urls.to_strings(),
         is_learner: false,
         name: name.clone(),
@@ -208,7 +208,7 @@ impl Restore {
         let bootstrap_members = bootstrap_members(&cluster, &self.token).into_iter();
         let current: BTreeMap<_, _> =
             bootstrap_members.map(|member| (NodeId(member.id), member)).collect();
-        let node = ids::founding_member(own, &self.token);
+        let node = ids::bootstrap_member(own, &self.token);
         let identity = Identity { node, cluster: ids::cluster(current.keys().copied()) };
         Ok((identity, Members { current, removed: BTreeSet::new() }))
     }

@@ -204,5 +204,5 @@ fn foreign_fault(site: &LogSite<'_>, what: &str) -> Fault {
 }
 
 fn io_fault(doing: &str, path: &Path, error: &io::Error) -> Fault {
-    Fault::Io { doing: format!("{doing} {}", path.display()), error: go::system_words(error) }
+    Fault::Io { doing: format!("{doing} {}", path.display()), error: go::os_error_message(error) }
 }

@@ -128,7 +128,7 @@ mod wal {
         fn is_there(&self, site: &LogSite<'_>) -> Result<bool, Fault> {
             has_segments(site.directory).map_err(|error| Fault::Io {
                 doing: format!("reading {}", site.directory.display()),
-                error: go::system_words(&error),
+                error: go::os_error_message(&error),
             })
         }
 

@@ -19,7 +19,7 @@ pub(crate) fn ready(socket: Option<&str>) {
     match socket.filter(|socket| !socket.is_empty()).map_or(Ok(()), send_ready) {
         Ok(()) => info!("successfully notified init daemon"),
         Err(why) => {
-            error!("error" = go::system_words(&why), "failed to notify systemd for readiness");
+            error!("error" = go::os_error_message(&why), "failed to notify systemd for readiness");
         }
     }
 }

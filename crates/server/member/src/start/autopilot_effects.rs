@@ -77,11 +77,11 @@ fn generate_ids(config: &Config, mut members: Vec<Member>) -> Result<InitialClus
     let token = pki::new_secret();
     for member in &mut members {
         let urls = Urls::parse(&member.peer_urls)?;
-        member.id = ids::founding_member(&urls, &token).0;
+        member.id = ids::bootstrap_member(&urls, &token).0;
     }
     members.sort_by_key(|member| member.id);
     members.dedup_by_key(|member| member.id);
-    let node = ids::founding_member(&config.advertise_peer_urls, &token);
+    let node = ids::bootstrap_member(&config.advertise_peer_urls, &token);
     let cluster = ids::cluster(members.iter().map(|member| NodeId(member.id)));
     Ok(InitialCluster { identity: Identity { node, cluster }, members })
 }

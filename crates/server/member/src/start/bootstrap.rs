@@ -96,7 +96,7 @@ async fn match_all(
     let token = &config.initial_cluster_token;
     let mut listed: Vec<(&String, &Urls)> = config.initial_cluster.iter().collect();
     // In etcd's order, because the error names the last mismatch.
-    listed.sort_by_key(|(_, urls)| ids::founding_member(urls, token));
+    listed.sort_by_key(|(_, urls)| ids::bootstrap_member(urls, token));
     let mut own = None;
     for member in members {
         let mut last_mismatch = String::new();

@@ -27,7 +27,7 @@ use tokio::task::{unconstrained, yield_now};
 use tokio::time;
 use tonic::codegen::Service;
 use transport::Lane;
-use urls::Target;
+use urls::EndpointTarget;
 
 use super::{PATH, PONG, timed_out, upgrade_headers};
 use crate::link::{GrpcLink, PING_INTERVAL, PING_TIMEOUT, connector_for, lane_request};
@@ -44,7 +44,8 @@ const IO_SLICES_MAX: usize = 16;
 /// Opens a connection for the lane, and upgrades it.
 pub(crate) async fn connect(link: &GrpcLink, lane: Lane) -> Result<TokioIo<Upgraded>, BoxError> {
     let url = link.url().ok_or("the peer has no URL")?;
-    let Target { uri, socket } = Target::parse(url, false).map_err(|error| error.to_string())?;
+    let EndpointTarget { uri, socket } =
+        EndpointTarget::parse(url, false).map_err(|error| error.to_string())?;
     let uri: Uri = uri.parse()?;
     let host = uri.authority().ok_or("the peer's URL has no host")?.as_str();
     let mut request = Request::get(PATH).header(header::HOST, host).body(Body::empty())?;

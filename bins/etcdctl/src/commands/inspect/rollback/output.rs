@@ -4,69 +4,78 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use tools::inspect::rollback::{Batch, KeyOutcome, Plan, Step, StepAction};
-use tools::inspect::{Cell, describe, escape};
+use tools::inspect::rollback::{KeyOutcome, PlanStep, RollbackBatch, RollbackPlan, StepAction};
+use tools::inspect::{Cell, describe_object, escape};
 
-use crate::call::Call;
-use crate::commands::report::Report;
-use crate::failure::{Exit, Failure};
-use crate::print::Format;
+use crate::call::CommandCall;
+use crate::commands::report::RowPrinter;
+use crate::failure::{CliFailure, ExitKind};
+use crate::print::OutputFormat;
 
 /// The keys that are listed for each action before the question. Each action has its own limit, so
 /// that many restored keys cannot hide a deletion.
 const LISTED_MAX: u64 = 50;
 
 /// The time between progress lines.
-const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) struct Output {
-    report: Report<4>,
+pub(super) struct RollbackPrinter {
+    report: RowPrinter<4>,
     listed_max: u64,
     send_bytes_max: u64,
-    progress_shown: Option<Instant>,
+    last_progress: Option<Instant>,
 }
 
 /// The keys that a run has handled.
 #[derive(Default)]
-pub(super) struct Tally {
+pub(super) struct RollbackCounts {
     planned: u64,
     written: u64,
     already_done: u64,
-    pub(super) left_alone: u64,
+    pub(super) not_rolled_back: u64,
     /// Leased keys that the user has not asked for. They are left alone, too, but are no failure.
     leased: u64,
     /// The revision of the last write.
     pub(super) revision: Option<i64>,
 }
 
-impl Output {
-    pub(super) fn new(call: &Call) -> Result<Self, Failure> {
-        let is_for_people = matches!(call.settings()?.format, Format::Simple | Format::Table);
+impl RollbackPrinter {
+    pub(super) fn new(call: &CommandCall) -> Result<Self, CliFailure> {
+        let is_human_readable =
+            matches!(call.settings()?.format, OutputFormat::Simple | OutputFormat::Table);
         let listed_max =
-            if is_for_people && !call.flags.bool("dry-run") { LISTED_MAX } else { u64::MAX };
-        let report = Report::new(call, ["action", "key", "object", "reason"])?;
+            if is_human_readable && !call.flags.bool("dry-run") { LISTED_MAX } else { u64::MAX };
+        let report = RowPrinter::new(call, ["action", "key", "object", "reason"])?;
         Ok(Self {
             report,
             listed_max,
             send_bytes_max: call.settings()?.send_bytes_max as u64,
-            progress_shown: None,
+            last_progress: None,
         })
     }
 
     /// Lists a key that an earlier run has handled, and that lacks its earlier state.
-    pub(super) fn stale(&mut self, step: &Step, tally: &mut Tally) -> Result<(), Failure> {
+    pub(super) fn print_conflict(
+        &mut self,
+        step: &PlanStep,
+        tally: &mut RollbackCounts,
+    ) -> Result<(), CliFailure> {
         tally.planned += 1;
-        tally.left_alone += 1;
+        tally.not_rolled_back += 1;
         self.row("conflict", step, Some("changed since; after an --undo, undo that instead"))
     }
 
     /// Returns the number of keys that the plan skips.
-    pub(super) fn plan(&mut self, plan: &mut Plan, tally: &mut Tally) -> Result<u64, Failure> {
+    pub(super) fn print_plan(
+        &mut self,
+        plan: &mut RollbackPlan,
+        tally: &mut RollbackCounts,
+    ) -> Result<u64, CliFailure> {
         let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
         plan.for_each(|step| {
             if step.is_write() && step.request_bytes() > self.send_bytes_max {
                 let (key, bytes) = (go::quote(&step.key), step.request_bytes());
-                return Err(Failure::arguments(format!(
+                return Err(CliFailure::bad_arguments(format!(
                     "no key was changed: {key} needs a --max-request-bytes of at least {bytes}"
                 )));
             }
@@ -82,7 +91,7 @@ impl Output {
                 tally.leased += 1;
             } else if !step.is_write() {
                 tally.planned += 1;
-                tally.left_alone += 1;
+                tally.not_rolled_back += 1;
             }
             let count = counts.entry(action).or_default();
             *count += 1;
@@ -99,7 +108,11 @@ impl Output {
         Ok(counts.remove("skip").unwrap_or(0))
     }
 
-    pub(super) fn batch(&mut self, batch: Batch, tally: &mut Tally) -> Result<(), Failure> {
+    pub(super) fn print_batch(
+        &mut self,
+        batch: RollbackBatch,
+        tally: &mut RollbackCounts,
+    ) -> Result<(), CliFailure> {
         tally.revision = batch.revision.or(tally.revision);
         for (step, outcome) in batch.outcomes {
             let count = match outcome {
@@ -107,29 +120,35 @@ impl Output {
                 KeyOutcome::AlreadyDone => &mut tally.already_done,
                 KeyOutcome::Refused(error) => {
                     self.row("refused", &step, Some(&error.to_string()))?;
-                    &mut tally.left_alone
+                    &mut tally.not_rolled_back
                 }
                 _ => {
                     self.row("conflict", &step, Some("changed after the plan"))?;
-                    &mut tally.left_alone
+                    &mut tally.not_rolled_back
                 }
             };
             *count += 1;
         }
-        let handled = tally.written + tally.already_done + tally.left_alone;
+        let handled = tally.written + tally.already_done + tally.not_rolled_back;
         if handled < tally.planned
-            && self.progress_shown.is_none_or(|at| at.elapsed() >= PROGRESS_EVERY)
+            && self.last_progress.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL)
         {
             eprintln!("{handled} of {} keys ({}%)", tally.planned, handled * 100 / tally.planned);
-            self.progress_shown = Some(Instant::now());
+            self.last_progress = Some(Instant::now());
         }
         self.report.finish()
     }
 
-    fn row(&mut self, action: &str, step: &Step, reason: Option<&str>) -> Result<(), Failure> {
-        let object = step.target.iter().chain(&step.current).find_map(|it| describe(&it.value));
+    fn row(
+        &mut self,
+        action: &str,
+        step: &PlanStep,
+        reason: Option<&str>,
+    ) -> Result<(), CliFailure> {
+        let object =
+            step.target.iter().chain(&step.current).find_map(|it| describe_object(&it.value));
         let notes = [object.as_deref(), reason];
-        let mut simple = format!("{action:8} {}", self.report.key(&step.key));
+        let mut simple = format!("{action:8} {}", self.report.format_key(&step.key));
         simple
             .extend(notes.iter().flatten().map(|note| format!("  ({})", escape(note.as_bytes()))));
         let [object, reason] = notes.map(|note| note.map_or(Cell::Absent, Cell::Text));
@@ -137,26 +156,27 @@ impl Output {
     }
 }
 
-impl Tally {
+impl RollbackCounts {
     pub(super) fn new(planned: u64) -> Self {
         Self { planned, ..Self::default() }
     }
 
-    pub(super) fn require_complete(&self) -> Result<(), Failure> {
-        match self.left_alone {
+    pub(super) fn require_complete(&self) -> Result<(), CliFailure> {
+        match self.not_rolled_back {
             0 => Ok(()),
-            keys => {
-                Err(Failure::new(Exit::Error, format!("keys that were not rolled back: {keys}")))
-            }
+            keys => Err(CliFailure::new(
+                ExitKind::Error,
+                format!("keys that were not rolled back: {keys}"),
+            )),
         }
     }
 }
 
-impl fmt::Display for Tally {
+impl fmt::Display for RollbackCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { written, already_done, .. } = self;
-        let left_alone = self.left_alone + self.leased;
-        write!(f, "{written} written, {already_done} already done, {left_alone} left alone")?;
+        let not_rolled_back = self.not_rolled_back + self.leased;
+        write!(f, "{written} written, {already_done} already done, {not_rolled_back} left alone")?;
         self.revision.map_or(Ok(()), |revision| write!(f, ", at revision {revision}"))
     }
 }

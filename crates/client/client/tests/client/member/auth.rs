@@ -15,7 +15,7 @@ use proto::etcdserverpb::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{Service, scripted};
+use super::{MockService, scripted};
 
 scripted! {
     impl Auth {
@@ -23,7 +23,7 @@ scripted! {
             &self,
             request: Request<AuthenticateRequest>,
         ) -> Result<Response<AuthenticateResponse>, Status> {
-            let response = self.play("authenticate", &request).await?;
+            let response = self.record_and_reply("authenticate", &request).await?;
             let calls = self.script.calls.lock();
             let number = calls.iter().filter(|call| call.method == "authenticate").count();
             let token = format!("token-{number}");

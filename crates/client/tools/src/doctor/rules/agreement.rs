@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use go::{format_duration, parse_bool, parse_duration};
 
-use super::words::{reconfigure, shell_word};
+use super::format::{reconfigure_command, shell_quote};
+use crate::doctor::cluster_sample::{Implementation, SampledMember};
 use crate::doctor::evidence::Evidence;
-use crate::doctor::member_states::{Implementation, Member};
-use crate::doctor::report::{Check, Finding, Report, Severity};
+use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 use crate::inspect::escape;
 
 /// The flags that should be equal on all members.
-const SHARED: [&str; 15] = [
+const SHARED_FLAGS: [&str; 15] = [
     "audit-log-outputs",
     "auto-compaction-mode",
     "auto-compaction-retention",
@@ -34,48 +34,51 @@ const UNSET: &str = "no value";
 
 /// Members, by a value that they have in common.
 #[derive(Default)]
-struct Groups<'a>(BTreeMap<String, Vec<&'a Member>>);
+struct MembersByValue<'a>(BTreeMap<String, Vec<&'a SampledMember>>);
 
-pub(super) fn check(evidence: &Evidence, report: &mut Report) {
-    report.facts.extend(releases(evidence));
-    report.findings.extend(versions(evidence));
-    report.findings.extend(SHARED.into_iter().filter_map(|name| setting(evidence, name)));
-    let runs_etcd = |member: &Member| member.program == Some(Implementation::Etcd);
-    if evidence.now.members.len() > 1 && evidence.now.members.iter().any(runs_etcd) {
+pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
+    report.facts.extend(release_facts(evidence));
+    report.findings.extend(check_versions(evidence));
+    report
+        .findings
+        .extend(SHARED_FLAGS.into_iter().filter_map(|name| check_setting(evidence, name)));
+    let runs_etcd = |member: &SampledMember| member.program == Some(Implementation::Etcd);
+    if evidence.latest.members.len() > 1 && evidence.latest.members.iter().any(runs_etcd) {
         let why = "etcd shows only its quota and its command line";
         report.skip("settings from files and variables", why);
     }
-    hashes(evidence, report);
+    check_hashes(evidence, report);
 }
 
 /// A sentence for each release of etcdd that members run.
-fn releases(evidence: &Evidence) -> impl Iterator<Item = String> {
-    let mut groups = Groups::default();
-    for member in &evidence.now.members {
+fn release_facts(evidence: &Evidence) -> impl Iterator<Item = String> {
+    let mut groups = MembersByValue::default();
+    for member in &evidence.latest.members {
         if member.program == Some(Implementation::Etcdd) {
             let release = member.release.as_deref().unwrap_or("0.1.2 or earlier");
             groups.add(release.to_owned(), member);
         }
     }
     groups.0.into_iter().map(|(release, members)| {
-        let labels: Vec<String> = members.into_iter().map(Member::label).collect();
+        let labels: Vec<String> = members.into_iter().map(SampledMember::label).collect();
         format!("etcdd {release} runs on {}", labels.join(", "))
     })
 }
 
-fn versions(evidence: &Evidence) -> Option<Finding> {
+fn check_versions(evidence: &Evidence) -> Option<Finding> {
     // Several releases of etcdd can report one version of etcd. They are compared only if no
     // member's metrics are missing, because that member would seem to differ.
-    let has_releases = evidence.now.up().all(|(member, _)| member.program.is_some());
-    let mut groups = Groups::default();
-    for (member, status) in evidence.now.up() {
+    let has_releases =
+        evidence.latest.running_members().all(|(member, _)| member.program.is_some());
+    let mut groups = MembersByValue::default();
+    for (member, status) in evidence.latest.running_members() {
         let version = match member.release.as_ref().filter(|_| has_releases) {
             Some(release) => format!("{} (etcdd {release})", status.version),
             None => status.version.clone(),
         };
         groups.add(version, member);
     }
-    let (advice, command) = match evidence.open_for {
+    let (advice, command) = match evidence.open_for_etcd {
         Ok(Some(_)) => ("continue the move, one member at a time", "etcdctl migrate status"),
         _ => (
             "finish the upgrade or the downgrade, one member at a time",
@@ -83,40 +86,46 @@ fn versions(evidence: &Evidence) -> Option<Finding> {
         ),
     };
     let finding = groups.finding(Check::VersionsDiffer, "the members run different versions")?;
-    Some(finding.mend(advice, command))
+    Some(finding.with_advice(advice, command))
 }
 
-fn setting(evidence: &Evidence, name: &str) -> Option<Finding> {
-    let mut groups = Groups::default();
-    for member in &evidence.now.members {
+fn check_setting(evidence: &Evidence, name: &str) -> Option<Finding> {
+    let mut groups = MembersByValue::default();
+    for member in &evidence.latest.members {
         // Release 0.1.3 shows these only on its command line, where they have another form.
-        let shown = |name: &str| member.metrics.as_ref()?.setting(name);
+        let published = |name: &str| member.metrics.as_ref()?.setting(name);
         let value = match name {
-            "audit-log-outputs" | "backup-target" | "tls-san" => shown(name).map(str::to_owned),
-            _ if name.starts_with("backup-") => {
-                shown(name).filter(|_| shown("backup-target") != Some("")).map(str::to_owned)
-            }
+            "audit-log-outputs" | "backup-target" | "tls-san" => published(name).map(str::to_owned),
+            _ if name.starts_with("backup-") => published(name)
+                .filter(|_| published("backup-target") != Some(""))
+                .map(str::to_owned),
             _ => evidence.setting(member, name),
         };
         if let Some(value) = value {
-            groups.add(normalized(evidence, member, name, value), member);
+            groups.add(normalize_value(evidence, member, name, value), member);
         }
     }
     let finding = groups.finding(Check::SettingsDiffer, &format!("--{name} differs"))?;
-    let usual = groups.majority().filter(|value| *value != UNSET && !value.starts_with("sha256:"));
+    let majority =
+        groups.majority().filter(|value| *value != UNSET && !value.starts_with("sha256:"));
     // Members report only whether they have an audit log, because its path is their own choice.
-    let usual = usual.filter(|_| name != "audit-log-outputs");
-    let value = shell_word(&escape(usual.unwrap_or("VALUE").as_bytes()));
-    let command = reconfigure(&evidence.now, &format!("--{name}={value}"));
+    let majority = majority.filter(|_| name != "audit-log-outputs");
+    let value = shell_quote(&escape(majority.unwrap_or("VALUE").as_bytes()));
+    let command = reconfigure_command(&evidence.latest, &format!("--{name}={value}"));
     let advice = match command.starts_with("etcdctl") {
         true => "set one value for all members; `etcdctl config get` shows theirs",
         false => "restart the members with the same value, one at a time",
     };
-    Some(finding.mend(advice, command))
+    Some(finding.with_advice(advice, command))
 }
 
 /// One spelling for values that mean the same.
-fn normalized(evidence: &Evidence, member: &Member, name: &str, value: String) -> String {
+fn normalize_value(
+    evidence: &Evidence,
+    member: &SampledMember,
+    name: &str,
+    value: String,
+) -> String {
     let is_periodic =
         || evidence.setting(member, "auto-compaction-mode").is_none_or(|mode| mode != "revision");
     match name {
@@ -131,41 +140,41 @@ fn normalized(evidence: &Evidence, member: &Member, name: &str, value: String) -
     }
 }
 
-fn hashes(evidence: &Evidence, report: &mut Report) {
+fn check_hashes(evidence: &Evidence, report: &mut DoctorReport) {
     // Only hashes of the same part of the history can be compared.
-    let mut spans = BTreeMap::<(i64, i64), Groups<'_>>::new();
-    for (id, hashed) in &evidence.hashes {
-        let Some(member) = evidence.now.member(*id) else { continue };
-        match hashed {
-            Ok(hashed) => {
-                let groups = spans.entry((hashed.compacted, hashed.revision)).or_default();
-                groups.add(format!("hash {}", hashed.hash), member);
+    let mut by_range = BTreeMap::<(i64, i64), MembersByValue<'_>>::new();
+    for (id, hash) in &evidence.hashes {
+        let Some(member) = evidence.latest.member(*id) else { continue };
+        match hash {
+            Ok(hash) => {
+                let groups = by_range.entry((hash.compacted, hash.revision)).or_default();
+                groups.add(format!("hash {}", hash.hash), member);
             }
             Err(why) => report.skip(format!("the hash of {}", member.label()), why),
         }
     }
-    if spans.len() > 1 {
+    if by_range.len() > 1 {
         report.skip("some hashes", "the members have compacted different revisions");
     }
-    for ((_, revision), groups) in spans {
+    for ((_, revision), groups) in by_range {
         let summary = format!("the keys of the members differ at revision {revision}");
         let Some(finding) = groups.finding(Check::HashesDiffer, &summary) else { continue };
         let finding = Finding { severity: Severity::Critical, ..finding };
         // Beside etcd, all members that run one program can be wrong in the same way.
-        let is_closed = matches!(evidence.open_for, Ok(None))
+        let is_etcdd_only = matches!(evidence.open_for_etcd, Ok(None))
             && groups.0.values().flatten().all(|one| one.program != Some(Implementation::Etcd));
-        let wrong = groups.majority().and_then(|_| groups.deviating().first().copied());
-        report.findings.push(match wrong.filter(|_| is_closed) {
-            _ if evidence.now.has_journal => finding.mend(
+        let outlier = groups.majority().and_then(|_| groups.outliers().first().copied());
+        report.findings.push(match outlier.filter(|_| is_etcdd_only) {
+            _ if evidence.latest.has_journal => finding.with_advice(
                 "save a snapshot of each member; then stop the members with wrong data, and start \
                  them again with empty directories",
                 "etcdctl --endpoints=URL snapshot save FILE",
             ),
-            Some(wrong) => finding.mend(
+            Some(outlier) => finding.with_advice(
                 "replace the data of each member that differs from the majority",
-                format!("etcdctl member repair {}", wrong.id),
+                format!("etcdctl member repair {}", outlier.id),
             ),
-            None => finding.mend(
+            None => finding.with_advice(
                 "save a snapshot of each member; then remove the members with wrong data, and add \
                  them again with empty directories",
                 "etcdctl --endpoints=URL snapshot save FILE",
@@ -174,22 +183,23 @@ fn hashes(evidence: &Evidence, report: &mut Report) {
     }
 }
 
-impl<'a> Groups<'a> {
-    fn add(&mut self, value: String, member: &'a Member) {
+impl<'a> MembersByValue<'a> {
+    fn add(&mut self, value: String, member: &'a SampledMember) {
         self.0.entry(value).or_default().push(member);
     }
 
     /// The value that more than half of the members have. Replicas do not count, because many of
     /// them can have copied the data of one leader.
     fn majority(&self) -> Option<&str> {
-        let count = |members: &[&Member]| members.iter().filter(|one| !one.is_replica).count();
+        let count =
+            |members: &[&SampledMember]| members.iter().filter(|one| !one.is_replica).count();
         let all: usize = self.0.values().map(Vec::as_slice).map(count).sum();
         let group = self.0.iter().find(|(_, members)| count(members.as_slice()) * 2 > all);
         group.map(|(value, _)| value.as_str())
     }
 
     /// The members outside of the majority; all if there is none.
-    fn deviating(&self) -> Vec<&'a Member> {
+    fn outliers(&self) -> Vec<&'a SampledMember> {
         let majority = self.majority();
         let others = self.0.iter().filter(|(value, _)| Some(value.as_str()) != majority);
         others.flat_map(|(_, members)| members).copied().collect()
@@ -202,6 +212,6 @@ impl<'a> Groups<'a> {
             format!("{}: {value}", labels.join(", "))
         });
         let finding = Finding::new(id, Severity::Warning, summary);
-        (self.0.len() > 1).then(|| finding.of(self.deviating()).because(lines))
+        (self.0.len() > 1).then(|| finding.with_members(self.outliers()).with_evidence(lines))
     }
 }

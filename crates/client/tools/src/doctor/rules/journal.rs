@@ -2,126 +2,133 @@
 
 use std::collections::BTreeMap;
 
-use super::words::{counted, status_at};
+use super::format::{pluralize, status_command};
+use crate::doctor::cluster_sample::{ClusterSample, SampledMember};
 use crate::doctor::evidence::Evidence;
-use crate::doctor::member_states::{Member, Survey};
-use crate::doctor::metrics::Metrics;
-use crate::doctor::report::{Check, Finding, Report, Severity};
+use crate::doctor::metrics::ScrapedMetrics;
+use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 
 /// The evidence of a fault whose words are unknown.
-const SHOWN_IN_METRICS: &str = "its metric etcdd_journal_healthy is 0";
+const GENERIC_FAULT_EVIDENCE: &str = "its metric etcdd_journal_healthy is 0";
 
 /// After this many transactions, a search for the journal's head reads about 70 pages instead of 3.
-const HELD_TRANSACTIONS_MAX: f64 = 5_000.0;
+const SNAPSHOT_AGE_MAX: f64 = 5_000.0;
 
 /// Half of the default election timeout, in seconds. An idle leader writes that often.
 const SLOW_APPEND_S: f64 = 0.5;
 
-pub(super) fn check(evidence: &Evidence, report: &mut Report) {
-    let now = &evidence.now;
-    let faults = faults(now);
-    let available = counted(now.quorum.available as u64, "available member");
-    match (now.quorum.exists, &evidence.read) {
+pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
+    let latest = &evidence.latest;
+    let faults = fault_findings(latest);
+    let available = pluralize(latest.quorum.available as u64, "available member");
+    match (latest.quorum.exists, &evidence.linearizable_read) {
         (false, Err(why)) if faults.is_empty() => {
-            let urls = now.members.iter().flat_map(|member| &member.client_urls);
+            let urls = latest.members.iter().flat_map(|member| &member.client_urls);
             let line = format!("the cluster has {available}, and a linearizable read fails: {why}");
-            report.findings.push(no_leader(urls).because([line]));
+            report.findings.push(no_leader_finding(urls).with_evidence([line]));
         }
         (_, Err(why)) => report.skip("a linearizable read", why),
         (_, Ok(())) => {
-            let leader = now.members.iter().find(|member| member.is_leader);
-            let leads = leader.map(|one| format!("{} leads; ", one.label())).unwrap_or_default();
-            report.facts.push(format!("{leads}a journal orders the entries of {available}"));
+            let leader = latest.members.iter().find(|member| member.is_leader);
+            let leader_text =
+                leader.map(|one| format!("{} leads; ", one.label())).unwrap_or_default();
+            report.facts.push(format!("{leader_text}a journal orders the entries of {available}"));
         }
     }
     report.findings.extend(faults);
-    report.findings.extend(slowness(evidence));
+    report.findings.extend(check_latency(evidence));
 }
 
-fn slowness(evidence: &Evidence) -> Option<Finding> {
-    let (leader, metrics) = evidence.now.measured().find(|(member, _)| member.is_leader)?;
-    let finding =
-        |summary| Finding::new(Check::JournalSlow, Severity::Warning, summary).of([leader]);
-    let held = metrics.value("etcdd_journal_held_transactions").unwrap_or_default();
-    if held >= HELD_TRANSACTIONS_MAX {
-        let line = format!("its snapshot is {held} transactions old, so the tables cannot shrink");
+fn check_latency(evidence: &Evidence) -> Option<Finding> {
+    let (leader, metrics) =
+        evidence.latest.member_metrics().find(|(member, _)| member.is_leader)?;
+    let finding = |summary| {
+        Finding::new(Check::JournalSlow, Severity::Warning, summary).with_members([leader])
+    };
+    let snapshot_age = metrics.value("etcdd_journal_held_transactions").unwrap_or_default();
+    if snapshot_age >= SNAPSHOT_AGE_MAX {
+        let line =
+            format!("its snapshot is {snapshot_age} transactions old, so the tables cannot shrink");
         let advice = "let it end, and run pg_dump on a standby";
         let command = "psql JOURNAL_URL -c 'SELECT pid, usename, application_name, \
                        age(backend_xmin) FROM pg_stat_activity'";
         let finding = finding("a long transaction is open in the journal's database");
-        return Some(finding.because([line]).mend(advice, command));
+        return Some(finding.with_evidence([line]).with_advice(advice, command));
     }
-    let earlier = evidence.before.member(leader.id)?.metrics.as_ref()?.appends()?;
-    let appends = metrics.appends()?;
+    let earlier = evidence.before.member(leader.id)?.metrics.as_ref()?.journal_appends()?;
+    let appends = metrics.journal_appends()?;
     let count = appends.count.checked_sub(earlier.count).filter(|count| *count > 0)?;
     let mean_s = (appends.sum - earlier.sum) / count as f64;
     (mean_s > SLOW_APPEND_S).then(|| {
-        let line = format!("{} took {mean_s:.1}s on average", counted(count, "write"));
+        let line = format!("{} took {mean_s:.1}s on average", pluralize(count, "write"));
         let advice = "check the database's disk, its standbys and the network to it";
-        finding("the journal's database is slow").because([line]).mend(advice, "psql JOURNAL_URL")
+        finding("the journal's database is slow")
+            .with_evidence([line])
+            .with_advice(advice, "psql JOURNAL_URL")
     })
 }
 
 /// The faults that the pages of these endpoints show, if the members cannot be listed.
-pub(super) fn faults_at(pages: &[(String, Metrics)]) -> Vec<Finding> {
+pub(super) fn faults_from_metrics(scrapes: &[(String, ScrapedMetrics)]) -> Vec<Finding> {
     let mut kinds = BTreeMap::<&str, Vec<&String>>::new();
-    for (endpoint, metrics) in pages {
+    for (endpoint, metrics) in scrapes {
         if let Some(kind) = metrics.journal_fault() {
             kinds.entry(kind).or_default().push(endpoint);
         }
     }
     let findings = kinds.into_iter().map(|(kind, endpoints)| {
-        let lines = endpoints.iter().map(|endpoint| format!("{endpoint}: {SHOWN_IN_METRICS}"));
-        fault(kind, Severity::Critical).because(lines)
+        let lines =
+            endpoints.iter().map(|endpoint| format!("{endpoint}: {GENERIC_FAULT_EVIDENCE}"));
+        finding_for_fault(kind, Severity::Critical).with_evidence(lines)
     });
     findings.collect()
 }
 
-pub(super) fn no_leader<'a>(urls: impl IntoIterator<Item = &'a String>) -> Finding {
+pub(super) fn no_leader_finding<'a>(urls: impl IntoIterator<Item = &'a String>) -> Finding {
     let advice = "start a member if none runs; otherwise read the logs, because a member leads \
                   only after it has caught up with the journal";
     Finding::new(Check::NoLeader, Severity::Critical, "the cluster has no leader")
-        .mend(advice, status_at(urls))
+        .with_advice(advice, status_command(urls))
 }
 
 /// No other member needs this one, so its loss is not critical.
-pub(super) fn down(member: &Member, why: &str) -> Finding {
+pub(super) fn member_down_finding(member: &SampledMember, why: &str) -> Finding {
     let summary = format!("{} does not answer", member.label());
     let advice = "if it runs, add its address to --endpoints; otherwise start another member, and \
                   the leader removes this one by itself";
     Finding::new(Check::MemberDown, Severity::Warning, summary)
-        .of([member])
-        .because([format!("{}: {why}", member.client_urls.join(","))])
-        .mend(advice, status_at(&member.client_urls))
+        .with_members([member])
+        .with_evidence([format!("{}: {why}", member.client_urls.join(","))])
+        .with_advice(advice, status_command(&member.client_urls))
 }
 
 /// A finding for each kind of fault that members report.
-fn faults(now: &Survey) -> Vec<Finding> {
-    let mut kinds = BTreeMap::<&str, Vec<&Member>>::new();
-    for (member, metrics) in now.measured() {
+fn fault_findings(latest: &ClusterSample) -> Vec<Finding> {
+    let mut kinds = BTreeMap::<&str, Vec<&SampledMember>>::new();
+    for (member, metrics) in latest.member_metrics() {
         if let Some(kind) = metrics.journal_fault() {
             kinds.entry(kind).or_default().push(member);
         }
     }
     let findings = kinds.into_iter().map(|(kind, members)| {
         // A follower gets its entries from the leader.
-        let writes_fail = !now.quorum.exists || members.iter().any(|member| member.is_leader);
+        let writes_fail = !latest.quorum.exists || members.iter().any(|member| member.is_leader);
         let severity = if writes_fail { Severity::Critical } else { Severity::Warning };
-        let lines = members.iter().copied().map(reported);
-        fault(kind, severity).because(lines).of(members)
+        let lines = members.iter().copied().map(reported_error);
+        finding_for_fault(kind, severity).with_evidence(lines).with_members(members)
     });
     findings.collect()
 }
 
 /// The database's own words, from the member's status.
-fn reported(member: &Member) -> String {
+fn reported_error(member: &SampledMember) -> String {
     let mut errors = member.status.iter().flat_map(|status| &status.errors);
-    let words = errors.find(|error| error.contains("journal"));
-    format!("{}: {}", member.label(), words.map_or(SHOWN_IN_METRICS, String::as_str))
+    let message = errors.find(|error| error.contains("journal"));
+    format!("{}: {}", member.label(), message.map_or(GENERIC_FAULT_EVIDENCE, String::as_str))
 }
 
 /// The finding for a value of the label `kind`.
-fn fault(kind: &str, severity: Severity) -> Finding {
+fn finding_for_fault(kind: &str, severity: Severity) -> Finding {
     let (summary, advice, command) = match kind {
         "unreachable" => (
             "the journal's database cannot be reached",
@@ -152,5 +159,5 @@ fn fault(kind: &str, severity: Severity) -> Finding {
         ),
         _ => ("the journal has a fault", "read the logs of these members", "psql JOURNAL_URL"),
     };
-    Finding::new(Check::JournalFault, severity, summary).mend(advice, command)
+    Finding::new(Check::JournalFault, severity, summary).with_advice(advice, command)
 }

@@ -1,45 +1,48 @@
 //! The quorum, and the state of each member.
 
+use super::format::{format_seconds, restart_command, status_command};
 use super::journal;
-use super::words::{restart, span, status_at};
-use crate::doctor::access::STARTING;
+use crate::doctor::access::STARTING_PREFIX;
+use crate::doctor::cluster_sample::{ClusterSample, MemberState, QuorumStatus, SampledMember};
 use crate::doctor::evidence::Evidence;
-use crate::doctor::member_states::{Member, MemberState, Quorum, Survey};
 use crate::doctor::options::Thresholds;
-use crate::doctor::report::{Check, Finding, Report, Severity};
+use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 use crate::member_queries::{ONE_WAY_REMEDY, cannot_dial};
 
-const ADD: &str = "etcdctl member add NAME --learner --peer-urls=URL";
-const AUTOPILOT: &str = "etcdctl autopilot status";
-const HEALTH: &str = "etcdctl endpoint health --cluster";
+const ADD_COMMAND: &str = "etcdctl member add NAME --learner --peer-urls=URL";
+const AUTOPILOT_COMMAND: &str = "etcdctl autopilot status";
+const HEALTH_COMMAND: &str = "etcdctl endpoint health --cluster";
 
 /// The autopilot would remove a voter that an operator adds beyond the wanted number.
-const RESIZE: &str = "add machines until the autopilot has its wanted voters; if it wants one or \
+const RESIZE_ADVICE: &str = "add machines until the autopilot has its wanted voters; if it wants one or \
                       an even number, run `etcdctl autopilot set --voters=NUMBER`";
 
-pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut Report) {
-    let has_journal = evidence.now.has_journal;
+pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut DoctorReport) {
+    let has_journal = evidence.latest.has_journal;
     if has_journal {
         journal::check(evidence, report);
     } else {
-        quorum(evidence, report);
-        report.findings.extend(even_voters(&evidence.now));
-        report.findings.extend(force_flag(evidence));
+        check_quorum(evidence, report);
+        report.findings.extend(check_even_voters(&evidence.latest));
+        report.findings.extend(check_force_flag(evidence));
     }
-    for member in &evidence.now.members {
+    for member in &evidence.latest.members {
         let (label, why) = (member.label(), member.problem.clone().unwrap_or_default());
         match member.state {
-            MemberState::Down if has_journal => report.findings.push(journal::down(member, &why)),
+            MemberState::Down if has_journal => {
+                report.findings.push(journal::member_down_finding(member, &why))
+            }
             MemberState::Unstarted if has_journal => {
                 report.skip(format!("the state of {label}"), "it is still starting");
             }
-            MemberState::Down => down(evidence, member, &why, report),
+            MemberState::Down => report_down(evidence, member, &why, report),
             MemberState::Unknown => report.skip(format!("the state of {label}"), why),
-            MemberState::Unstarted => report.findings.push(unstarted(evidence, member)),
+            MemberState::Unstarted => report.findings.push(unstarted_finding(evidence, member)),
             MemberState::Up => {
-                let found = out_of_service(member).or_else(|| isolated(evidence, member));
-                report.findings.extend(found.or_else(|| behind(evidence, member, thresholds)));
-                report.findings.extend(one_way_links(evidence, member));
+                let problem =
+                    check_out_of_service(member).or_else(|| check_isolated(evidence, member));
+                report.findings.extend(problem.or_else(|| check_lag(evidence, member, thresholds)));
+                report.findings.extend(check_one_way_links(evidence, member));
             }
         }
         if let Some(why) = &member.counters_problem {
@@ -47,8 +50,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
             report.skip(format!("{topics} of {label}"), why);
         }
         // With the autopilot, a learner that does not answer is a replica, too.
-        if member.is_learner && !member.is_replica && !evidence.now.has_autopilot() {
-            learner(evidence, member, thresholds, report);
+        if member.is_learner && !member.is_replica && !evidence.latest.has_autopilot() {
+            check_learner_age(evidence, member, thresholds, report);
         }
     }
     if report.findings.iter().any(|it| it.id == Check::QuorumLost) {
@@ -59,36 +62,39 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
     }
     match &evidence.drained {
         Ok(ids) => {
-            let members = evidence.now.up().filter(|(member, _)| ids.contains(&member.id.0));
-            report.findings.extend(members.map(|(member, _)| drained(member)));
+            let members =
+                evidence.latest.running_members().filter(|(member, _)| ids.contains(&member.id.0));
+            report.findings.extend(members.map(|(member, _)| drained_finding(member)));
         }
         Err(why) => report.skip("drained members", why),
     }
 }
 
-pub(super) fn quorum_lost<'a>(urls: impl IntoIterator<Item = &'a String>) -> Finding {
+pub(super) fn quorum_lost_finding<'a>(urls: impl IntoIterator<Item = &'a String>) -> Finding {
     let advice = "start the voters that are down, and check their network; only if a majority is \
                   lost for good, stop all members and start the one with the highest term and \
                   index as `etcdd ... --force-new-cluster`, which loses the writes that it has not \
                   received";
     Finding::new(Check::QuorumLost, Severity::Critical, "the cluster has no quorum")
-        .mend(advice, status_at(urls))
+        .with_advice(advice, status_command(urls))
 }
 
-fn quorum(evidence: &Evidence, report: &mut Report) {
-    let now = &evidence.now;
-    let Quorum { voters, needed, available, may_fail, exists } = now.quorum;
+fn check_quorum(evidence: &Evidence, report: &mut DoctorReport) {
+    let latest = &evidence.latest;
+    let QuorumStatus { voters, needed, available, may_fail, exists } = latest.quorum;
     let count =
         format!("{available} of {voters} voters are available, and a quorum needs {needed}");
-    let is_absent = |member: &&Member| {
+    let is_absent = |member: &&SampledMember| {
         !member.is_learner && matches!(member.state, MemberState::Down | MemberState::Unstarted)
     };
-    let absent = now.members.iter().filter(is_absent);
-    match (exists, &evidence.read) {
+    let absent = latest.members.iter().filter(is_absent);
+    match (exists, &evidence.linearizable_read) {
         (false, Err(why)) => {
             let lines = [count, format!("a linearizable read fails: {why}")];
-            let urls = now.members.iter().flat_map(|member| &member.client_urls);
-            return report.findings.push(quorum_lost(urls).of(absent).because(lines));
+            let urls = latest.members.iter().flat_map(|member| &member.client_urls);
+            return report
+                .findings
+                .push(quorum_lost_finding(urls).with_members(absent).with_evidence(lines));
         }
         (false, Ok(())) => {
             let why = "a linearizable read succeeds, but too few voters answer or have a leader";
@@ -101,49 +107,52 @@ fn quorum(evidence: &Evidence, report: &mut Report) {
     if !evidence.timelines.is_empty() {
         return report.skip("how many voters may fail", "members are on different timelines");
     }
-    let leader = now.members.iter().find(|member| member.is_leader);
-    let leads = leader.map(|leader| format!("{} leads; ", leader.label())).unwrap_or_default();
-    report.facts.push(format!("{leads}{count}: {may_fail} more may fail"));
+    let leader = latest.members.iter().find(|member| member.is_leader);
+    let leader_text =
+        leader.map(|leader| format!("{} leads; ", leader.label())).unwrap_or_default();
+    report.facts.push(format!("{leader_text}{count}: {may_fail} more may fail"));
     if may_fail == 0 {
         let summary = "the cluster stops if one more voter fails";
         // A single voter is a choice, and no failure.
         let severity = if voters == 1 { Severity::Info } else { Severity::Warning };
         let finding = Finding::new(Check::NoFaultTolerance, severity, summary);
-        let finding = finding.of(absent).because([count]);
+        let finding = finding.with_members(absent).with_evidence([count]);
         report.findings.push(if available < voters {
             let advice = "stop no voter until the others are back or replaced";
-            finding.mend(advice, HEALTH)
-        } else if now.has_autopilot() {
-            finding.mend(RESIZE, AUTOPILOT)
+            finding.with_advice(advice, HEALTH_COMMAND)
+        } else if latest.has_autopilot() {
+            finding.with_advice(RESIZE_ADVICE, AUTOPILOT_COMMAND)
         } else {
-            finding.mend("add and promote members until there are three voters", ADD)
+            finding.with_advice("add and promote members until there are three voters", ADD_COMMAND)
         });
     }
 }
 
-fn even_voters(now: &Survey) -> Option<Finding> {
-    let Quorum { voters, needed, .. } = now.quorum;
+fn check_even_voters(latest: &ClusterSample) -> Option<Finding> {
+    let QuorumStatus { voters, needed, .. } = latest.quorum;
     let odd = voters.checked_sub(1).filter(|odd| odd % 2 == 1)?;
     let evidence = format!(
         "{voters} voters need {needed} for a quorum, and tolerate no more failures than {odd}"
     );
     let finding =
         Finding::new(Check::EvenVoters, Severity::Warning, "the number of voters is even");
-    let finding = finding.because([evidence]);
-    Some(match now.members.iter().find(|member| is_promotable(member)) {
-        _ if now.has_autopilot() => finding.mend(RESIZE, AUTOPILOT),
-        Some(learner) => finding.mend("promote a learner, or remove a voter", promote(learner)),
-        None => finding.mend("add and promote a member, or remove a voter", ADD),
+    let finding = finding.with_evidence([evidence]);
+    Some(match latest.members.iter().find(|member| is_promotable(member)) {
+        _ if latest.has_autopilot() => finding.with_advice(RESIZE_ADVICE, AUTOPILOT_COMMAND),
+        Some(learner) => {
+            finding.with_advice("promote a learner, or remove a voter", promote_command(learner))
+        }
+        None => finding.with_advice("add and promote a member, or remove a voter", ADD_COMMAND),
     })
 }
 
 /// etcdd shows the flag as `once` where a repetition has no effect.
-fn force_flag(evidence: &Evidence) -> Option<Finding> {
-    let is_set = |member: &&Member| {
+fn check_force_flag(evidence: &Evidence) -> Option<Finding> {
+    let is_set = |member: &&SampledMember| {
         let value = evidence.setting(member, "force-new-cluster");
         value.is_some_and(|value| go::parse_bool(&value) == Ok(true))
     };
-    let members = Vec::from_iter(evidence.now.members.iter().filter(is_set));
+    let members = Vec::from_iter(evidence.latest.members.iter().filter(is_set));
     let lines = members.iter().map(|member| {
         format!(
             "if {} has other voters and starts while they are down, it removes them, with any \
@@ -155,39 +164,49 @@ fn force_flag(evidence: &Evidence) -> Option<Finding> {
                   member has restarted without it";
     let finding =
         Finding::new(Check::ForceFlagSet, Severity::Warning, "--force-new-cluster is still set");
-    let finding = finding.of(members.iter().copied()).because(lines);
-    (!members.is_empty())
-        .then(|| finding.mend(advice, restart(&evidence.now, "--force-new-cluster=false")))
+    let finding = finding.with_members(members.iter().copied()).with_evidence(lines);
+    (!members.is_empty()).then(|| {
+        finding.with_advice(advice, restart_command(&evidence.latest, "--force-new-cluster=false"))
+    })
 }
 
-fn down(evidence: &Evidence, member: &Member, why: &str, report: &mut Report) {
+fn report_down(evidence: &Evidence, member: &SampledMember, why: &str, report: &mut DoctorReport) {
     let severity = if member.is_learner { Severity::Warning } else { Severity::Critical };
-    let (now, id) = (&evidence.now, member.id.to_string());
-    let connected = now.measured().find(|(_, metrics)| {
-        metrics.labeled("etcd_network_active_peers", "Remote", &id).is_some_and(|is| is > 0.0)
+    let (latest, id) = (&evidence.latest, member.id.to_string());
+    let connected = latest.member_metrics().find(|(_, metrics)| {
+        metrics
+            .value_with_label("etcd_network_active_peers", "Remote", &id)
+            .is_some_and(|count| count > 0.0)
     });
     // Behind a load balancer, a quorum answers the read although few members can be reached.
-    if connected.is_some() && evidence.read.is_ok() && !now.quorum.exists {
+    if connected.is_some() && evidence.linearizable_read.is_ok() && !latest.quorum.exists {
         let why = format!("its peers reach it, but this machine does not: {why}");
         return report.skip(format!("the state of {}", member.label()), why);
     }
     let summary = format!("{} does not answer", member.label());
     let finding = Finding::new(Check::MemberDown, severity, summary)
-        .of([member])
-        .because([format!("{}: {why}", member.client_urls.join(","))]);
-    if why.contains(STARTING) {
+        .with_members([member])
+        .with_evidence([format!("{}: {why}", member.client_urls.join(","))]);
+    if why.contains(STARTING_PREFIX) {
         let advice = "check its log for a cause, such as too little disk space; it serves when \
             that wait ends, and needs no restart";
-        return report.findings.push(finding.mend(advice, status_at(&member.client_urls)));
+        return report
+            .findings
+            .push(finding.with_advice(advice, status_command(&member.client_urls)));
     }
     let mut advice = "restart it, or add its address to --endpoints".to_owned();
     // A removal needs a quorum, and a member that its peers reach may be part of that quorum.
-    if now.quorum.exists && connected.is_none() {
+    if latest.quorum.exists && connected.is_none() {
         // A removal by an operator would keep the machine from returning.
-        advice += &match now.has_autopilot() {
-            true => format!("; if it is lost for good, `{AUTOPILOT}` shows how it is replaced"),
+        advice += &match latest.has_autopilot() {
+            true => {
+                format!("; if it is lost for good, `{AUTOPILOT_COMMAND}` shows how it is replaced")
+            }
             false => {
-                format!("; only if it is lost for good, run `{}` and add another", remove(member))
+                format!(
+                    "; only if it is lost for good, run `{}` and add another",
+                    remove_command(member)
+                )
             }
         };
     }
@@ -197,72 +216,85 @@ fn down(evidence: &Evidence, member: &Member, why: &str, report: &mut Report) {
             peer.label()
         )
     });
-    report.findings.push(finding.because(connected).mend(advice, status_at(&member.client_urls)));
+    report.findings.push(
+        finding.with_evidence(connected).with_advice(advice, status_command(&member.client_urls)),
+    );
 }
 
 /// A learner needs time to join. If its age is known, `learner-for-long` says when that is over.
-fn unstarted(evidence: &Evidence, member: &Member) -> Finding {
+fn unstarted_finding(evidence: &Evidence, member: &SampledMember) -> Finding {
     let may_wait = member.is_learner && learner_age_s(evidence, member).is_some();
     let severity = if may_wait { Severity::Info } else { Severity::Warning };
     let summary = format!("{} was added, but has never started", member.label());
     let vote = if member.is_learner { "it is a learner" } else { "it counts as a voter" };
-    let advice = format!("start it; only if it is not wanted, run `{}`", remove(member));
-    let command = match evidence.now.has_autopilot() {
-        true => AUTOPILOT.to_owned(),
-        false => restart(&evidence.now, "--initial-cluster-state=existing"),
+    let advice = format!("start it; only if it is not wanted, run `{}`", remove_command(member));
+    let command = match evidence.latest.has_autopilot() {
+        true => AUTOPILOT_COMMAND.to_owned(),
+        false => restart_command(&evidence.latest, "--initial-cluster-state=existing"),
     };
     Finding::new(Check::MemberUnstarted, severity, summary)
-        .of([member])
-        .because([format!("its peer URLs are {}, and {vote}", member.peer_urls.join(","))])
-        .mend(advice, command)
+        .with_members([member])
+        .with_evidence([format!("its peer URLs are {}, and {vote}", member.peer_urls.join(","))])
+        .with_advice(advice, command)
 }
 
-fn drained(member: &Member) -> Finding {
+fn drained_finding(member: &SampledMember) -> Finding {
     let advice = "restart it as planned, or let it serve again";
     Finding::new(Check::MemberDrained, Severity::Info, format!("{} is drained", member.label()))
-        .of([member])
-        .because(["it reports not ready, asks clients to reconnect, and does not lead".to_owned()])
-        .mend(advice, format!("etcdctl member drain --undo {}", member.id))
+        .with_members([member])
+        .with_evidence([
+            "it reports not ready, asks clients to reconnect, and does not lead".to_owned()
+        ])
+        .with_advice(advice, format!("etcdctl member drain --undo {}", member.id))
 }
 
-fn out_of_service(member: &Member) -> Option<Finding> {
+fn check_out_of_service(member: &SampledMember) -> Option<Finding> {
     let summary = format!("{} is out of service", member.label());
-    let finding = Finding::new(Check::MemberOutOfService, Severity::Critical, summary).of([member]);
+    let finding =
+        Finding::new(Check::MemberOutOfService, Severity::Critical, summary).with_members([member]);
     let advice = "keep it running, because it votes; when all other voters are up, replace it as \
                   its status says";
-    Some(finding.because([member.out_of_service()?.clone()]).mend(advice, "etcdctl migrate status"))
+    Some(
+        finding
+            .with_evidence([member.out_of_service_reason()?.clone()])
+            .with_advice(advice, "etcdctl migrate status"),
+    )
 }
 
 /// Both surveys must agree, because one direction of a link connects before the other.
-fn one_way_links(evidence: &Evidence, member: &Member) -> Option<Finding> {
+fn check_one_way_links(evidence: &Evidence, member: &SampledMember) -> Option<Finding> {
     let id = member.id.to_string();
-    let fails = |peer: &Member| {
-        let metric = |name: &str, label: &str| peer.metrics.as_ref()?.labeled(name, label, &id);
+    let has_dial_failure = |peer: &SampledMember| {
+        let metric =
+            |name: &str, label: &str| peer.metrics.as_ref()?.value_with_label(name, label, &id);
         cannot_dial(metric)
     };
-    let peers = evidence.now.members.iter();
-    let peers =
-        peers.filter(|peer| fails(peer) && evidence.before.member(peer.id).is_some_and(fails));
+    let peers = evidence.latest.members.iter();
+    let peers = peers.filter(|peer| {
+        has_dial_failure(peer) && evidence.before.member(peer.id).is_some_and(has_dial_failure)
+    });
     let urls = member.peer_urls.join(",");
     let lines: Vec<_> = peers.map(|peer| format!("{} cannot dial {urls}", peer.label())).collect();
     let summary = format!("{} has a one-way peer link", member.label());
-    let finding = Finding::new(Check::OneWayLink, Severity::Warning, summary).of([member]);
+    let finding =
+        Finding::new(Check::OneWayLink, Severity::Warning, summary).with_members([member]);
     let advice = format!(
         "{ONE_WAY_REMEDY}; only if its peer URLs are not {urls}, run `etcdctl member update {id} \
          --peer-urls=URL`"
     );
-    (!lines.is_empty()).then(|| finding.because(lines).mend(advice, "etcdctl member list -w table"))
+    (!lines.is_empty())
+        .then(|| finding.with_evidence(lines).with_advice(advice, "etcdctl member list -w table"))
 }
 
 /// Both surveys must agree, because a member has no leader during each election.
-fn isolated(evidence: &Evidence, member: &Member) -> Option<Finding> {
-    let is_isolated = |survey: &Survey| {
-        let status = survey.member(member.id).and_then(|member| member.status.as_ref());
-        survey.quorum.exists && status.is_some_and(|status| status.leader.is_none())
+fn check_isolated(evidence: &Evidence, member: &SampledMember) -> Option<Finding> {
+    let is_isolated = |sample: &ClusterSample| {
+        let status = sample.member(member.id).and_then(|member| member.status.as_ref());
+        sample.quorum.exists && status.is_some_and(|status| status.leader.is_none())
     };
-    (is_isolated(&evidence.before) && is_isolated(&evidence.now)).then(|| {
+    (is_isolated(&evidence.before) && is_isolated(&evidence.latest)).then(|| {
         let summary = format!("{} is cut off from the leader", member.label());
-        let has_journal = evidence.now.has_journal;
+        let has_journal = evidence.latest.has_journal;
         let correction = match has_journal {
             true => "etcdd ... --initial-advertise-peer-urls=URL".to_owned(),
             false => format!("etcdctl member update {} --peer-urls=URL", member.id),
@@ -274,70 +306,88 @@ fn isolated(evidence: &Evidence, member: &Member) -> Option<Finding> {
         );
         let is_needed = !member.is_learner && !has_journal;
         let severity = if is_needed { Severity::Critical } else { Severity::Warning };
-        let command = status_at(&member.client_urls);
+        let command = status_command(&member.client_urls);
         Finding::new(Check::MemberIsolated, severity, summary)
-            .of([member])
-            .because(["it has no leader in both samples, and other members have one".to_owned()])
-            .mend(advice, command)
+            .with_members([member])
+            .with_evidence([
+                "it has no leader in both samples, and other members have one".to_owned()
+            ])
+            .with_advice(advice, command)
     })
 }
 
 /// Under load, statuses of the same moment differ by many entries. So the member's later status is
 /// compared with what was committed at the earlier one.
-fn behind(evidence: &Evidence, member: &Member, thresholds: &Thresholds) -> Option<Finding> {
-    let committed = evidence.before.up().map(|(_, status)| status.index).max()?;
+fn check_lag(
+    evidence: &Evidence,
+    member: &SampledMember,
+    thresholds: &Thresholds,
+) -> Option<Finding> {
+    let committed = evidence.before.running_members().map(|(_, status)| status.index).max()?;
     let applied = member.status.as_ref()?.applied;
     let lag = committed.checked_sub(applied).filter(|lag| *lag >= thresholds.lag_entries.max(1))?;
     let summary = format!("{} is at least {lag} entries behind", member.label());
-    let elapsed = span(evidence.elapsed_s());
+    let elapsed = format_seconds(evidence.elapsed_s());
     let line =
         format!("it has applied index {applied}; {committed} was committed {elapsed} earlier");
     let advice = "wait if it catches up; otherwise check its disk and its network, or replace it";
     // A learner without clients exists to catch up.
-    let severity = if member.serves() { Severity::Warning } else { Severity::Info };
-    let finding = Finding::new(Check::MemberBehind, severity, summary).of([member]);
-    Some(finding.because([line]).mend(advice, "etcdctl endpoint status --cluster -w table"))
+    let severity = if member.can_serve() { Severity::Warning } else { Severity::Info };
+    let finding = Finding::new(Check::MemberBehind, severity, summary).with_members([member]);
+    Some(
+        finding
+            .with_evidence([line])
+            .with_advice(advice, "etcdctl endpoint status --cluster -w table"),
+    )
 }
 
-fn learner_age_s(evidence: &Evidence, member: &Member) -> Option<f64> {
+fn learner_age_s(evidence: &Evidence, member: &SampledMember) -> Option<f64> {
     let id = member.id.to_string();
-    let ages = evidence.now.measured();
-    let ages =
-        ages.filter_map(|(_, metrics)| metrics.labeled("etcdd_learner_seconds", "member", &id));
+    let ages = evidence.latest.member_metrics();
+    let ages = ages.filter_map(|(_, metrics)| {
+        metrics.value_with_label("etcdd_learner_seconds", "member", &id)
+    });
     // A voter never becomes a learner, so a learner has been one since its start.
     ages.chain(evidence.uptime_s(member)).reduce(f64::max)
 }
 
-fn learner(evidence: &Evidence, member: &Member, thresholds: &Thresholds, report: &mut Report) {
+fn check_learner_age(
+    evidence: &Evidence,
+    member: &SampledMember,
+    thresholds: &Thresholds,
+    report: &mut DoctorReport,
+) {
     let label = member.label();
     let Some(age_s) = learner_age_s(evidence, member) else {
         return report.skip(format!("the age of the learner {label}"), "no member shows it");
     };
     if age_s >= thresholds.learner_age.as_secs_f64() {
-        let summary = format!("{label} has been a learner for at least {}", span(age_s));
+        let summary = format!("{label} has been a learner for at least {}", format_seconds(age_s));
         let lag = member.lag.map_or("it does not answer".to_owned(), |lag| {
             format!("its applied index is {lag} behind the committed one")
         });
-        let command = if is_promotable(member) { promote(member) } else { HEALTH.to_owned() };
-        let finding = Finding::new(Check::LearnerForLong, Severity::Warning, summary).of([member]);
+        let command =
+            if is_promotable(member) { promote_command(member) } else { HEALTH_COMMAND.to_owned() };
+        let finding =
+            Finding::new(Check::LearnerForLong, Severity::Warning, summary).with_members([member]);
         let advice = format!(
             "promote it when it runs, because a learner does not count for the quorum; if it is \
              not wanted, run `{}`",
-            remove(member)
+            remove_command(member)
         );
-        report.findings.push(finding.because([lag]).mend(advice, command));
+        report.findings.push(finding.with_evidence([lag]).with_advice(advice, command));
     }
 }
 
-fn is_promotable(member: &Member) -> bool {
+fn is_promotable(member: &SampledMember) -> bool {
     let is_candidate = member.is_learner && !member.is_replica;
-    is_candidate && member.status.is_some() && member.out_of_service().is_none()
+    is_candidate && member.status.is_some() && member.out_of_service_reason().is_none()
 }
 
-fn promote(member: &Member) -> String {
+fn promote_command(member: &SampledMember) -> String {
     format!("etcdctl member promote {}", member.id)
 }
 
-fn remove(member: &Member) -> String {
+fn remove_command(member: &SampledMember) -> String {
     format!("etcdctl member remove {}", member.id)
 }

@@ -1,15 +1,15 @@
 //! Limits that refuse the requests of clients in a cluster that is otherwise healthy.
 
-use super::words::restart;
+use super::format::restart_command;
 use crate::doctor::evidence::Evidence;
-use crate::doctor::metrics::Metrics;
-use crate::doctor::report::{Check, Finding, Report, Severity};
+use crate::doctor::metrics::ScrapedMetrics;
+use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 
 /// A prefix that uses this part of its quota probably still refuses writes.
-const FULL_SHARE: f64 = 0.9;
+const FULL_RATIO: f64 = 0.9;
 
-pub(super) fn check(evidence: &Evidence, report: &mut Report) {
-    let memory = restart(&evidence.now, "--memory-limit=SIZE");
+pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
+    let memory = restart_command(&evidence.latest, "--memory-limit=SIZE");
     let limits = [
         (
             "quota",
@@ -29,36 +29,42 @@ pub(super) fn check(evidence: &Evidence, report: &mut Report) {
     ];
     for (kind, label, limit, advice, command) in limits {
         let name = format!("etcdd_{kind}_refusals_total");
-        let (mut members, mut lines, mut lasts) = (Vec::new(), Vec::new(), false);
-        for (member, metrics) in evidence.now.measured() {
+        let (mut members, mut lines, mut is_ongoing) = (Vec::new(), Vec::new(), false);
+        for (member, metrics) in evidence.latest.member_metrics() {
             let earlier = evidence.before.member(member.id).and_then(|one| one.metrics.as_ref());
-            lasts |= earlier.is_some_and(|earlier| earlier.value(&name) < metrics.value(&name));
+            is_ongoing |=
+                earlier.is_some_and(|earlier| earlier.value(&name) < metrics.value(&name));
             let refused: Vec<_> =
                 metrics.series(&name).iter().filter(|one| one.value > 0.0).collect();
             members.extend(refused.first().map(|_| member));
             for series in refused {
-                let (who, count, value) = (member.label(), series.value, series.label(label));
-                lasts |= label == "prefix" && is_full(metrics, value);
-                let whose = match value {
+                let (member_label, count, value) =
+                    (member.label(), series.value, series.label(label));
+                is_ongoing |= label == "prefix" && is_quota_full(metrics, value);
+                let suffix = match value {
                     "" => String::new(),
                     value => format!(", for the {label} {value}"),
                 };
-                lines.push(format!("{who} has refused {count} since its start{whose}"));
+                lines.push(format!("{member_label} has refused {count} since its start{suffix}"));
             }
         }
         if !lines.is_empty() {
-            let severity = if lasts { Severity::Warning } else { Severity::Info };
+            let severity = if is_ongoing { Severity::Warning } else { Severity::Info };
             let summary = format!("{limit} has refused requests");
-            let finding = Finding::new(Check::RequestsRefused, severity, summary).of(members);
-            report.findings.push(finding.because(lines).mend(advice, command));
+            let finding =
+                Finding::new(Check::RequestsRefused, severity, summary).with_members(members);
+            report.findings.push(finding.with_evidence(lines).with_advice(advice, command));
         }
     }
 }
 
-fn is_full(metrics: &Metrics, prefix: &str) -> bool {
+fn is_quota_full(metrics: &ScrapedMetrics, prefix: &str) -> bool {
     ["bytes", "keys"].into_iter().any(|unit| {
-        let of =
-            |what: &str| metrics.labeled(&format!("etcdd_quota_{what}_{unit}"), "prefix", prefix);
-        of("used").zip(of("limit")).is_some_and(|(used, limit)| used >= limit * FULL_SHARE)
+        let quota_metric = |kind: &str| {
+            metrics.value_with_label(&format!("etcdd_quota_{kind}_{unit}"), "prefix", prefix)
+        };
+        quota_metric("used")
+            .zip(quota_metric("limit"))
+            .is_some_and(|(used, limit)| used >= limit * FULL_RATIO)
     })
 }

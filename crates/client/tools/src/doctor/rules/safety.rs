@@ -7,121 +7,134 @@ use std::time::Duration;
 use go::{parse_bool, parse_duration};
 use hyper::Uri;
 
-use super::words::{restart, shell_word, span};
-use crate::doctor::evidence::{Certificates, Evidence};
-use crate::doctor::member_states::{Member, Survey};
+use super::format::{format_seconds, restart_command, shell_quote};
+use crate::doctor::cluster_sample::{ClusterSample, SampledMember};
+use crate::doctor::evidence::{CertificateSource, Evidence};
 use crate::doctor::options::{DoctorOptions, Thresholds};
-use crate::doctor::report::{Check, Finding, Report, Severity};
+use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 use crate::inspect::escape;
 
-pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut Report) {
-    let now = &evidence.now;
-    for certificates in &evidence.certificates {
-        expiry(now, certificates, &options.thresholds, report);
+pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut DoctorReport) {
+    let latest = &evidence.latest;
+    for source in &evidence.certificates {
+        check_expiry(latest, source, &options.thresholds, report);
     }
     // A member's certificate that the handshake has shown needs no second finding.
-    let has_seen = report
+    let has_member_finding = report
         .findings
         .iter()
         .any(|it| it.id == Check::CertificateExpiry && !it.members.is_empty());
-    let kinds = ["ca", "member", "user"].into_iter().filter(|kind| *kind != "member" || !has_seen);
-    report.findings.extend(kinds.filter_map(|kind| expiring(now, kind)));
+    let kinds = ["ca", "member", "user"]
+        .into_iter()
+        .filter(|kind| *kind != "member" || !has_member_finding);
+    report.findings.extend(kinds.filter_map(|kind| check_reported_expiry(latest, kind)));
     match &evidence.has_auth {
         Ok(true) => {}
-        Ok(false) => report.findings.push(auth_disabled(evidence)),
+        Ok(false) => report.findings.push(auth_disabled_finding(evidence)),
         Err(why) => report.skip("authentication", why),
     }
-    report.findings.extend(peers_without_tls(now));
-    report.findings.extend(dropped_audit_records(now));
+    report.findings.extend(check_peer_tls(latest));
+    report.findings.extend(check_audit_log(latest));
     super::backups::check(evidence, options, report);
-    match &evidence.open_for {
+    match &evidence.open_for_etcd {
         Ok(None) => {}
         Ok(Some(version)) => {
             let summary = "the move from etcd is not finished";
             let advice = "replace the members that run etcd, and run `etcdctl migrate finish`";
             let line = format!("the cluster is open for etcd {version}, which limits its features");
             let finding = Finding::new(Check::MigrationUnfinished, Severity::Warning, summary);
-            report.findings.push(finding.because([line]).mend(advice, "etcdctl migrate status"));
+            report
+                .findings
+                .push(finding.with_evidence([line]).with_advice(advice, "etcdctl migrate status"));
         }
         Err(why) => report.skip("an unfinished migration", why),
     }
-    match &evidence.waiting {
-        Ok(waiting) if waiting.is_empty() => {}
-        Ok(waiting) => {
+    match &evidence.pending_features {
+        Ok(features) if features.is_empty() => {}
+        Ok(features) => {
             let summary = "the upgrade is not finished";
             let advice = "when no member is to go back to its former release, run `etcdctl upgrade \
                           finish`";
             let finding = Finding::new(Check::UpgradeUnfinished, Severity::Info, summary);
-            let finding = finding.because(waiting.iter().map(|one| format!("waiting: {one}")));
-            report.findings.push(finding.mend(advice, "etcdctl upgrade status"));
+            let finding =
+                finding.with_evidence(features.iter().map(|feature| format!("waiting: {feature}")));
+            report.findings.push(finding.with_advice(advice, "etcdctl upgrade status"));
         }
         Err(why) => report.skip("an unfinished upgrade", why),
     }
 }
 
-fn expiry(now: &Survey, certificates: &Certificates, thresholds: &Thresholds, report: &mut Report) {
-    let Certificates { place, member, is_trusted, expiries } = certificates;
+fn check_expiry(
+    latest: &ClusterSample,
+    source: &CertificateSource,
+    thresholds: &Thresholds,
+    report: &mut DoctorReport,
+) {
+    let CertificateSource { location, member, is_ca_file, expiries } = source;
     let expiries = match expiries {
         Ok(expiries) => expiries,
-        Err(why) => return report.skip(format!("the certificate of {place}"), why),
+        Err(why) => return report.skip(format!("the certificate of {location}"), why),
     };
-    let Some((name, end_ms)) = expiries.iter().min_by_key(|(_, end_ms)| *end_ms) else { return };
-    let left_s = (end_ms - now.time_ms) as f64 / 1e3;
-    let life = issued_life(now, certificates).filter(|_| !is_trusted);
-    let is_of_machine =
-        member.is_some() || name == "root" && Path::new(place).ends_with("root.pem");
+    let Some((name, expiry_ms)) = expiries.iter().min_by_key(|(_, expiry_ms)| *expiry_ms) else {
+        return;
+    };
+    let left_s = (expiry_ms - latest.time_ms) as f64 / 1e3;
+    let lifetime = issued_lifetime(latest, source).filter(|_| !is_ca_file);
+    let is_machine_certificate =
+        member.is_some() || name == "root" && Path::new(location).ends_with("root.pem");
     // A machine renews its certificates when half of their life is left.
-    let overdue = life.filter(|_| is_of_machine).map_or(Duration::MAX, |life| life / 3);
+    let overdue =
+        lifetime.filter(|_| is_machine_certificate).map_or(Duration::MAX, |lifetime| lifetime / 3);
     if left_s >= thresholds.certificate_life.min(overdue).as_secs_f64() {
         return;
     }
     let (severity, when) = if left_s < 0.0 {
-        (Severity::Critical, format!("expired {} ago", span(-left_s)))
+        (Severity::Critical, format!("expired {} ago", format_seconds(-left_s)))
     } else {
-        (Severity::Warning, format!("expires in {}", span(left_s)))
+        (Severity::Warning, format!("expires in {}", format_seconds(left_s)))
     };
-    let date = jiff::Timestamp::from_millisecond(*end_ms).unwrap_or(jiff::Timestamp::MAX);
+    let date = jiff::Timestamp::from_millisecond(*expiry_ms).unwrap_or(jiff::Timestamp::MAX);
     let finding = Finding::new(
         Check::CertificateExpiry,
         severity,
-        format!("a certificate of {place} {when}"),
+        format!("a certificate of {location} {when}"),
     )
-    .of(member.and_then(|id| now.member(id)))
-    .because([format!("the certificate of {name:?} is valid until {date}")]);
+    .with_members(member.and_then(|id| latest.member(id)))
+    .with_evidence([format!("the certificate of {name:?} is valid until {date}")]);
     let advice = "have a new one issued, and replace the files; new connections use it at once";
     let command = "openssl x509 -req -in REQUEST -CA CA -CAkey CA_KEY -copy_extensions copy \
                    -days 365 -out CERTIFICATE";
-    let is_ca = *is_trusted || expiries[0].1 != *end_ms;
-    report.findings.push(match life {
-        _ if is_ca && issued_life(now, certificates).is_some() => {
-            finding.mend("rotate the CAs", "etcdctl ca start --help")
+    let is_ca = *is_ca_file || expiries[0].1 != *expiry_ms;
+    report.findings.push(match lifetime {
+        _ if is_ca && issued_lifetime(latest, source).is_some() => {
+            finding.with_advice("rotate the CAs", "etcdctl ca start --help")
         }
-        Some(_) if is_of_machine => finding.mend(
+        Some(_) if is_machine_certificate => finding.with_advice(
             "its member should have renewed it; check that the member runs, and read its log",
             "etcdctl autopilot status",
         ),
         Some(_) => {
-            let user = shell_word(&escape(name.as_bytes()));
-            finding.mend(advice, format!("etcdctl cert issue --dir=DIRECTORY {user}"))
+            let user = shell_quote(&escape(name.as_bytes()));
+            finding.with_advice(advice, format!("etcdctl cert issue --dir=DIRECTORY {user}"))
         }
-        None => finding.mend(advice, command),
+        None => finding.with_advice(advice, command),
     });
 }
 
 /// The certificates that members report. Most of them are not visible in a handshake.
-fn expiring(now: &Survey, kind: &str) -> Option<Finding> {
+fn check_reported_expiry(latest: &ClusterSample, kind: &str) -> Option<Finding> {
     let (mut members, mut lines, mut severity) = (Vec::new(), Vec::new(), Severity::Warning);
-    for (member, page) in now.measured() {
-        let value = |name: &str| page.labeled(name, "kind", kind);
+    for (member, metrics) in latest.member_metrics() {
+        let value = |name: &str| metrics.value_with_label(name, "kind", kind);
         let Some(count) = value("etcdd_certificates_expiring").filter(|it| *it > 0.0) else {
             continue;
         };
         let left_s =
-            value("etcdd_certificate_expiry_timestamp_seconds")? - now.time_ms as f64 / 1e3;
+            value("etcdd_certificate_expiry_timestamp_seconds")? - latest.time_ms as f64 / 1e3;
         let when = if left_s < 0.0 {
-            format!("expired {} ago", span(-left_s))
+            format!("expired {} ago", format_seconds(-left_s))
         } else {
-            format!("expires in {}", span(left_s))
+            format!("expires in {}", format_seconds(left_s))
         };
         if left_s < 0.0 && kind == "member" {
             severity = Severity::Critical;
@@ -147,44 +160,48 @@ fn expiring(now: &Survey, kind: &str) -> Option<Finding> {
     let summary = format!("{} certificates are expiring", kind.replace("ca", "CA"));
     Some(
         Finding::new(Check::CertificateExpiry, severity, summary)
-            .of(members)
-            .because(lines)
-            .mend(advice, command),
+            .with_members(members)
+            .with_evidence(lines)
+            .with_advice(advice, command),
     )
 }
 
 /// The life of the certificates of machines, if the cluster issues them itself.
-fn issued_life(now: &Survey, certificates: &Certificates) -> Option<Duration> {
-    let pages = now.measured().filter(|(it, _)| certificates.member.is_none_or(|id| id == it.id));
-    pages.filter_map(|(_, page)| parse_duration(page.setting("certificate-life")?).ok()).min()
+fn issued_lifetime(latest: &ClusterSample, source: &CertificateSource) -> Option<Duration> {
+    let all_metrics =
+        latest.member_metrics().filter(|(it, _)| source.member.is_none_or(|id| id == it.id));
+    all_metrics
+        .filter_map(|(_, metrics)| parse_duration(metrics.setting("certificate-life")?).ok())
+        .min()
 }
 
 /// Kubernetes protects etcd with client certificates alone.
-fn auth_disabled(evidence: &Evidence) -> Finding {
-    let needs_certificate = |member: &Member| {
+fn auth_disabled_finding(evidence: &Evidence) -> Finding {
+    let needs_certificate = |member: &SampledMember| {
         let flag = evidence.setting(member, "client-cert-auth");
         flag.is_some_and(|flag| parse_bool(&flag).is_ok_and(|is_on| is_on))
             && member.client_urls.iter().all(|url| !url.starts_with("http://"))
     };
-    let (severity, clients) = if evidence.now.up().all(|(member, _)| needs_certificate(member)) {
-        (Severity::Info, "each client with a trusted certificate")
-    } else {
-        (Severity::Warning, "each client that can connect")
-    };
+    let (severity, clients) =
+        if evidence.latest.running_members().all(|(member, _)| needs_certificate(member)) {
+            (Severity::Info, "each client with a trusted certificate")
+        } else {
+            (Severity::Warning, "each client that can connect")
+        };
     let advice = "add root, and a user with a role for each client; only then run `etcdctl auth \
                   enable`, because it locks out all other clients";
     Finding::new(Check::AuthDisabled, severity, "authentication is disabled")
-        .because([format!("{clients} may read and change all keys, users and members")])
-        .mend(advice, "etcdctl user add root && etcdctl user grant-role root root")
+        .with_evidence([format!("{clients} may read and change all keys, users and members")])
+        .with_advice(advice, "etcdctl user add root && etcdctl user grant-role root root")
 }
 
-fn dropped_audit_records(now: &Survey) -> Option<Finding> {
-    let counts = now.measured().filter_map(|(member, page)| {
-        Some((member, page.value("etcdd_audit_records_dropped_total").filter(|it| *it > 0.0)?))
+fn check_audit_log(latest: &ClusterSample) -> Option<Finding> {
+    let counts = latest.member_metrics().filter_map(|(member, metrics)| {
+        Some((member, metrics.value("etcdd_audit_records_dropped_total").filter(|it| *it > 0.0)?))
     });
-    let (members, counts): (Vec<&Member>, Vec<f64>) = counts.unzip();
+    let (members, counts): (Vec<&SampledMember>, Vec<f64>) = counts.unzip();
     members.first()?;
-    let line = |(member, count): (&&Member, f64)| {
+    let line = |(member, count): (&&SampledMember, f64)| {
         format!("{} has dropped {count} records since its start", member.label())
     };
     let evidence = Vec::from_iter(members.iter().zip(counts).map(line));
@@ -192,12 +209,12 @@ fn dropped_audit_records(now: &Survey) -> Option<Finding> {
                   see the member's log";
     let finding = Finding::new(Check::AuditDropped, Severity::Warning, "the audit log has gaps");
     let command = "journalctl -u etcdd --grep 'dropped audit records'";
-    Some(finding.because(evidence).of(members).mend(advice, command))
+    Some(finding.with_evidence(evidence).with_members(members).with_advice(advice, command))
 }
 
-fn peers_without_tls(now: &Survey) -> Option<Finding> {
+fn check_peer_tls(latest: &ClusterSample) -> Option<Finding> {
     let (mut members, mut lines) = (Vec::new(), Vec::new());
-    for member in &now.members {
+    for member in &latest.members {
         if let Some(url) = member.peer_urls.iter().find(|url| url.starts_with("http://")) {
             lines.push(format!("{} has the peer URL {url}", member.label()));
             members.push(member);
@@ -205,25 +222,26 @@ fn peers_without_tls(now: &Survey) -> Option<Finding> {
     }
     let flags = "--peer-cert-file=FILE --peer-key-file=FILE --peer-trusted-ca-file=FILE \
                  --peer-client-cert-auth";
-    let (member, first) = (*members.first()?, restart(now, flags));
+    let (member, first) = (*members.first()?, restart_command(latest, flags));
     let url = member.peer_urls.iter().find_map(|url| url.strip_prefix("http://"))?;
-    let url = shell_word(&escape(format!("https://{url}").as_bytes()));
+    let url = shell_quote(&escape(format!("https://{url}").as_bytes()));
     let listen = "--listen-peer-urls=https://ADDRESS:PORT";
-    let moved = restart(now, &format!("{flags} {listen} --initial-advertise-peer-urls={url}"));
+    let restart_with_https =
+        restart_command(latest, &format!("{flags} {listen} --initial-advertise-peer-urls={url}"));
     // A journal's member registers its URLs at each start.
-    let update = match now.has_journal {
+    let update = match latest.has_journal {
         true => String::new(),
         false => format!("run `etcdctl member update {} --peer-urls={url}`, and ", member.id),
     };
     let advice = format!(
         "first restart each member with the command below, one at a time; then {update}restart \
-         that member as `{moved}`; run doctor again for the next member"
+         that member as `{restart_with_https}`; run doctor again for the next member"
     );
     let summary = "members connect to each other without TLS";
     let is_local = members.iter().flat_map(|member| &member.peer_urls).all(|url| is_loopback(url));
     let severity = if is_local { Severity::Info } else { Severity::Warning };
-    let finding = Finding::new(Check::PeersWithoutTls, severity, summary).of(members);
-    Some(finding.because(lines).mend(advice, first))
+    let finding = Finding::new(Check::PeersWithoutTls, severity, summary).with_members(members);
+    Some(finding.with_evidence(lines).with_advice(advice, first))
 }
 
 fn is_loopback(url: &str) -> bool {

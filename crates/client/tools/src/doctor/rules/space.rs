@@ -4,11 +4,15 @@ use std::collections::BTreeSet;
 
 use go::format_size;
 
-use super::words::{counted, endpoints, label, reconfigure, shell_word, span};
+use super::format::{
+    endpoints_flag, format_seconds, member_label, pluralize, reconfigure_command, shell_quote,
+};
+use crate::doctor::cluster_sample::{
+    Alarm, ClusterSample, Implementation, MemberStatus, SampledMember,
+};
 use crate::doctor::evidence::{Evidence, PrefixSize};
-use crate::doctor::member_states::{Alarm, Implementation, Member, MemberStatus, Survey};
 use crate::doctor::options::Thresholds;
-use crate::doctor::report::{Check, Finding, Report, Severity};
+use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 
 /// The prefixes that a report names. They fit on one line.
 const PREFIXES_MAX: usize = 3;
@@ -18,19 +22,19 @@ const PREFIXES_MAX: usize = 3;
 const FORECAST_MIN_S: f64 = 600.0;
 
 /// The recent revisions that an advised compaction leaves for watchers and paginated reads.
-const SPARED_REVISIONS_MAX: u64 = 10_000;
+const RETAINED_REVISIONS_MAX: u64 = 10_000;
 
 /// Below this share of the quota, a cleared alarm does not return at once.
-const ROOM_PERCENT: u64 = 60;
+const DISARM_PERCENT_MAX: u64 = 60;
 
 /// The default of `--max-request-bytes`. One request can raise the alarm on an empty store.
 const REQUEST_BYTES_MAX: u64 = 1536 << 10;
 
-const DISARM: &str = "etcdctl alarm disarm";
+const DISARM_COMMAND: &str = "etcdctl alarm disarm";
 
 /// The space that is left on a member, and how fast it is used.
-struct Reserve<'a> {
-    member: &'a Member,
+struct Headroom<'a> {
+    member: &'a SampledMember,
     free_bytes: u64,
     bytes_per_s: f64,
     /// A sentence about the present state.
@@ -38,21 +42,30 @@ struct Reserve<'a> {
     is_low: bool,
 }
 
-pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut Report) {
-    let now = &evidence.now;
-    let alarms: BTreeSet<&Alarm> = now.up().flat_map(|(_, status)| &status.alarms).collect();
-    report.findings.extend(alarms.into_iter().filter_map(|one| alarm(evidence, one)));
-    let quotas = now.up().filter_map(|(member, _)| quota(evidence, member, thresholds));
+pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut DoctorReport) {
+    let latest = &evidence.latest;
+    let alarms: BTreeSet<&Alarm> =
+        latest.running_members().flat_map(|(_, status)| &status.alarms).collect();
+    report.findings.extend(alarms.into_iter().filter_map(|one| alarm_finding(evidence, one)));
+    let quotas = latest
+        .running_members()
+        .filter_map(|(member, _)| quota_headroom(evidence, member, thresholds));
     let finding = Finding::new(Check::QuotaFilling, Severity::Warning, "the quota is running out");
-    let compaction = compact(now, sparing_revision(now));
+    let compaction = compact_command(latest, suggested_compaction_revision(latest));
     let advice = format!(
         "raise the quota, one member at a time; or delete keys; or free the space of old history \
          for good with `{compaction}`, which pauses each member of etcd"
     );
-    filling(evidence, quotas.collect(), finding.mend(advice, raise_quota(now)), thresholds, report);
+    report_headroom(
+        evidence,
+        quotas.collect(),
+        finding.with_advice(advice, raise_quota_command(latest)),
+        thresholds,
+        report,
+    );
     let (mut disks, mut unknown) = (Vec::new(), Vec::new());
-    for (member, _) in now.measured() {
-        match disk(evidence, member, thresholds) {
+    for (member, _) in latest.member_metrics() {
+        match disk_headroom(evidence, member, thresholds) {
             Some(disk) => disks.push(disk),
             None => unknown.push(member.label()),
         }
@@ -61,7 +74,7 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
         let check = format!("the free disk space of {}", unknown.join(", "));
         report.skip(check, "it is not among the metrics");
     }
-    let finding = if disks.iter().any(|disk| refuses_writes(disk.member)) {
+    let finding = if disks.iter().any(|disk| is_refusing_writes(disk.member)) {
         let summary = "a member refuses writes because its disk is nearly full";
         Finding::new(Check::DiskFilling, Severity::Critical, summary)
     } else {
@@ -71,61 +84,73 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
         "enlarge the disk, or remove other files from it; unless it is completely full, you can \
          also free the space of old history for good with `{compaction}`"
     );
-    filling(evidence, disks, finding.mend(advice, "df -h DATA_DIRECTORY"), thresholds, report);
-    history(evidence, thresholds, report);
+    report_headroom(
+        evidence,
+        disks,
+        finding.with_advice(advice, "df -h DATA_DIRECTORY"),
+        thresholds,
+        report,
+    );
+    check_history(evidence, thresholds, report);
     match &evidence.prefixes {
-        Ok(sizes) => prefixes(sizes, thresholds, report),
+        Ok(sizes) => check_prefixes(sizes, thresholds, report),
         Err(why) => report.skip("the largest prefixes", why),
     }
-    match &evidence.clients {
-        Ok(rates) => report.findings.extend(dominant_client(rates, thresholds)),
+    match &evidence.client_rates {
+        Ok(rates) => report.findings.extend(check_dominant_client(rates, thresholds)),
         Err(why) => report.skip("the busiest clients", why),
     }
 }
 
 /// The advice and the command for the NOSPACE alarm.
 fn no_space_remedy(evidence: &Evidence) -> (String, String) {
-    let now = &evidence.now;
-    let has_room = |(member, status): (&Member, &MemberStatus)| {
-        let used = counted_bytes(member, status).saturating_add(REQUEST_BYTES_MAX);
-        status.quota_bytes.is_some_and(|quota| used < quota / 100 * ROOM_PERCENT)
+    let latest = &evidence.latest;
+    let has_space = |(member, status): (&SampledMember, &MemberStatus)| {
+        let used = quota_usage_bytes(member, status).saturating_add(REQUEST_BYTES_MAX);
+        status.quota_bytes.is_some_and(|quota| used < quota / 100 * DISARM_PERCENT_MAX)
     };
-    if now.up().all(has_room) {
-        return ("the quota has room again, so clear the alarm".to_owned(), DISARM.to_owned());
+    if latest.running_members().all(has_space) {
+        return (
+            "the quota has room again, so clear the alarm".to_owned(),
+            DISARM_COMMAND.to_owned(),
+        );
     }
-    let compaction = format!("{} && {DISARM}", compact(now, newest_revision(now)));
-    let is_filled_by_history = now.up().any(|(member, status)| {
+    let compaction =
+        format!("{} && {DISARM_COMMAND}", compact_command(latest, newest_revision(latest)));
+    let is_filled_by_history = latest.running_members().any(|(member, status)| {
         let half = status.quota_bytes.unwrap_or_default() / 2;
-        evidence.live_bytes.is_some_and(|live| live < half && half < counted_bytes(member, status))
+        evidence
+            .live_bytes
+            .is_some_and(|live| live < half && half < quota_usage_bytes(member, status))
     });
     if is_filled_by_history {
         let advice = format!(
             "history fills the quota, so discard it for good; to keep it, change one member at a \
-             time with `{}`, and run `{DISARM}`",
-            raise_quota(now)
+             time with `{}`, and run `{DISARM_COMMAND}`",
+            raise_quota_command(latest)
         );
         return (advice, compaction);
     }
     let advice = format!(
-        "raise the quota, one member at a time, or enlarge a full disk, and run `{DISARM}`; or \
+        "raise the quota, one member at a time, or enlarge a full disk, and run `{DISARM_COMMAND}`; or \
          delete unused keys, which `etcdctl du` finds, and run doctor again; or free the space of \
          all history for good with `{compaction}`"
     );
-    (advice, raise_quota(now))
+    (advice, raise_quota_command(latest))
 }
 
-fn alarm(evidence: &Evidence, alarm: &Alarm) -> Option<Finding> {
-    let now = &evidence.now;
-    let (id, member) = (alarm.member, now.member(alarm.member));
-    let (no_space, make_space) = no_space_remedy(evidence);
+fn alarm_finding(evidence: &Evidence, alarm: &Alarm) -> Option<Finding> {
+    let latest = &evidence.latest;
+    let (id, member) = (alarm.member, latest.member(alarm.member));
+    let (no_space_advice, no_space_command) = no_space_remedy(evidence);
     let (check, effect, advice, command) = match alarm.kind.as_str() {
         "NOSPACE" => (
             Check::AlarmNospace,
             "the cluster accepts only reads and deletions",
-            no_space.as_str(),
-            make_space,
+            no_space_advice.as_str(),
+            no_space_command,
         ),
-        "CORRUPT" if now.has_journal => (
+        "CORRUPT" if latest.has_journal => (
             Check::AlarmCorrupt,
             "the data of a member differs",
             "start each member with a different hash again with an empty directory, and clear the \
@@ -148,78 +173,84 @@ fn alarm(evidence: &Evidence, alarm: &Alarm) -> Option<Finding> {
         _ => return None,
     };
     let summary = format!("the alarm {} is active: {effect}", alarm.kind);
-    let whose = if id.0 == 0 { "the whole cluster".to_owned() } else { label(now, id) };
-    let finding = Finding::new(check, Severity::Critical, summary).of(member);
-    Some(finding.because([format!("it was raised for {whose}")]).mend(advice, command))
+    let subject = if id.0 == 0 { "the whole cluster".to_owned() } else { member_label(latest, id) };
+    let finding = Finding::new(check, Severity::Critical, summary).with_members(member);
+    Some(
+        finding
+            .with_evidence([format!("it was raised for {subject}")])
+            .with_advice(advice, command),
+    )
 }
 
-fn quota<'a>(
+fn quota_headroom<'a>(
     evidence: &Evidence,
-    member: &'a Member,
+    member: &'a SampledMember,
     thresholds: &Thresholds,
-) -> Option<Reserve<'a>> {
+) -> Option<Headroom<'a>> {
     let status = member.status.as_ref()?;
-    let (quota, used) = (status.quota_bytes?, counted_bytes(member, status));
+    let (quota, used) = (status.quota_bytes?, quota_usage_bytes(member, status));
     let percent = used.saturating_mul(100) / quota;
     let (used_text, quota_text) = (format_size(used), format_size(quota));
-    Some(Reserve {
+    Some(Headroom {
         member,
         free_bytes: quota.saturating_sub(used),
-        bytes_per_s: growth(evidence, member),
+        bytes_per_s: growth_bytes_per_s(evidence, member),
         state: format!("uses {used_text} of its quota of {quota_text} ({percent}%)"),
         is_low: percent >= thresholds.quota_percent,
     })
 }
 
 /// The growth is that of the database, because other files on the disk come and go.
-fn disk<'a>(
+fn disk_headroom<'a>(
     evidence: &Evidence,
-    member: &'a Member,
+    member: &'a SampledMember,
     thresholds: &Thresholds,
-) -> Option<Reserve<'a>> {
+) -> Option<Headroom<'a>> {
     let disks = member.metrics.as_ref()?.series("etcdd_disk_free_bytes");
     let free_bytes = disks.iter().map(|series| series.value as u64).min()?;
-    let effect = if refuses_writes(member) { ", and refuses writes" } else { "" };
-    Some(Reserve {
+    let effect = if is_refusing_writes(member) { ", and refuses writes" } else { "" };
+    Some(Headroom {
         member,
         free_bytes,
-        bytes_per_s: growth(evidence, member),
+        bytes_per_s: growth_bytes_per_s(evidence, member),
         state: format!("has {} free on its disk{effect}", format_size(free_bytes)),
-        is_low: free_bytes < thresholds.disk_free_bytes || refuses_writes(member),
+        is_low: free_bytes < thresholds.disk_free_bytes || is_refusing_writes(member),
     })
 }
 
-fn refuses_writes(member: &Member) -> bool {
+fn is_refusing_writes(member: &SampledMember) -> bool {
     member.metrics.as_ref().and_then(|it| it.value("etcdd_disk_space_low")) == Some(1.0)
 }
 
 /// States the smallest reserve, and adds the finding if a reserve is low or ends soon.
-fn filling(
+fn report_headroom(
     evidence: &Evidence,
-    mut all: Vec<Reserve<'_>>,
+    mut all: Vec<Headroom<'_>>,
     mut finding: Finding,
     thresholds: &Thresholds,
-    report: &mut Report,
+    report: &mut DoctorReport,
 ) {
-    all.sort_by_key(|reserve| reserve.free_bytes);
-    report.facts.extend(all.first().map(Reserve::describe));
+    all.sort_by_key(|headroom| headroom.free_bytes);
+    report.facts.extend(all.first().map(Headroom::describe));
     let is_soon = |seconds: f64| seconds < thresholds.horizon.as_secs_f64();
-    all.retain(|reserve| reserve.is_low || reserve.lasts_s().is_some_and(is_soon));
+    all.retain(|headroom| headroom.is_low || headroom.time_to_full_s().is_some_and(is_soon));
     if all.is_empty() {
         return;
     }
-    finding.evidence.extend(all.iter().map(Reserve::describe));
-    if evidence.elapsed_s() < FORECAST_MIN_S && !all.iter().any(|reserve| reserve.is_low) {
+    finding.evidence.extend(all.iter().map(Headroom::describe));
+    if evidence.elapsed_s() < FORECAST_MIN_S && !all.iter().any(|headroom| headroom.is_low) {
         finding.severity = Severity::Info;
         finding.summary.push_str(", if the present growth lasts");
-        let advice = format!("{} can be a burst; measure for longer", span(evidence.elapsed_s()));
-        finding = finding.mend(advice, format!("etcdctl doctor --interval={FORECAST_MIN_S}s"));
+        let advice =
+            format!("{} can be a burst; measure for longer", format_seconds(evidence.elapsed_s()));
+        finding =
+            finding.with_advice(advice, format!("etcdctl doctor --interval={FORECAST_MIN_S}s"));
     }
-    report.findings.push(finding.of(all.iter().map(|reserve| reserve.member)));
+    report.findings.push(finding.with_members(all.iter().map(|headroom| headroom.member)));
 }
 
 /// The size that counts toward the quota. etcd also counts the free pages of its file.
-fn counted_bytes(member: &Member, status: &MemberStatus) -> u64 {
+fn quota_usage_bytes(member: &SampledMember, status: &MemberStatus) -> u64 {
     match member.program {
         Some(Implementation::Etcdd) => status.used_bytes,
         _ => status.size_bytes,
@@ -227,52 +258,57 @@ fn counted_bytes(member: &Member, status: &MemberStatus) -> u64 {
 }
 
 /// The bytes a second by which a database has grown between the surveys.
-fn growth(evidence: &Evidence, member: &Member) -> f64 {
-    let size = |of: &Member| of.status.as_ref().map(|status| counted_bytes(member, status));
+fn growth_bytes_per_s(evidence: &Evidence, member: &SampledMember) -> f64 {
+    let size = |sampled: &SampledMember| {
+        sampled.status.as_ref().map(|status| quota_usage_bytes(member, status))
+    };
     let sizes = size(member).zip(evidence.before.member(member.id).and_then(size));
-    sizes.map_or(0, |(now, before)| now.saturating_sub(before)) as f64 / evidence.elapsed_s()
+    sizes.map_or(0, |(latest, before)| latest.saturating_sub(before)) as f64 / evidence.elapsed_s()
 }
 
 /// A client such as Kubernetes may compact instead of the members. It then soon has compacted more
 /// than half of all revisions.
-fn history(evidence: &Evidence, thresholds: &Thresholds, report: &mut Report) {
-    let now = &evidence.now;
-    let retention = |member: &Member| evidence.setting(member, "auto-compaction-retention");
+fn check_history(evidence: &Evidence, thresholds: &Thresholds, report: &mut DoctorReport) {
+    let latest = &evidence.latest;
+    let retention = |member: &SampledMember| evidence.setting(member, "auto-compaction-retention");
     let is_positive = |text: String| text.contains(|digit: char| ('1'..='9').contains(&digit));
-    let Some(compacted) = compacted_revision(now) else { return };
-    let (newest, kept) = (newest_revision(now), newest_revision(now).saturating_sub(compacted));
-    let is_long = kept >= thresholds.history_revisions && kept > compacted;
-    if !is_long || now.members.iter().filter_map(retention).any(is_positive) {
+    let Some(compacted) = compacted_revision(latest) else { return };
+    let (newest, retained) =
+        (newest_revision(latest), newest_revision(latest).saturating_sub(compacted));
+    let is_long = retained >= thresholds.history_revisions && retained > compacted;
+    if !is_long || latest.members.iter().filter_map(retention).any(is_positive) {
         return;
     }
-    if now
-        .up()
+    if latest
+        .running_members()
         .any(|(one, _)| one.program != Some(Implementation::Etcdd) && retention(one).is_none())
     {
         let why = "it is unknown, because etcd does not show settings from files and variables";
-        return report.skip(format!("whether a member compacts the {kept} revisions"), why);
+        return report.skip(format!("whether a member compacts the {retained} revisions"), why);
     }
     let last = match compacted {
         0 => "the history was never compacted".to_owned(),
         revision => format!("the last compaction was at revision {revision}"),
     };
-    let summary = format!("{kept} revisions are kept, and no member compacts them");
+    let summary = format!("{retained} revisions are kept, and no member compacts them");
     let advice = format!(
         "give the members the period that clients need, one at a time; or discard old \
          history for good at once with `etcdctl compaction {}`",
-        sparing_revision(now)
+        suggested_compaction_revision(latest)
     );
-    let command =
-        reconfigure(now, "--auto-compaction-mode=periodic --auto-compaction-retention=1h");
+    let command = reconfigure_command(
+        latest,
+        "--auto-compaction-mode=periodic --auto-compaction-retention=1h",
+    );
     let finding = Finding::new(Check::HistoryUncompacted, Severity::Warning, summary)
-        .because([format!("the newest revision is {newest}, and {last}")]);
-    report.findings.push(finding.mend(advice, command));
+        .with_evidence([format!("the newest revision is {newest}, and {last}")]);
+    report.findings.push(finding.with_advice(advice, command));
 }
 
-fn prefixes(sizes: &[PrefixSize], thresholds: &Thresholds, report: &mut Report) {
+fn check_prefixes(sizes: &[PrefixSize], thresholds: &Thresholds, report: &mut DoctorReport) {
     let amount = |size: &PrefixSize| {
         let about = if size.is_estimated { "about " } else { "" };
-        format!("{about}{} in {}", format_size(size.bytes), counted(size.keys, "key"))
+        format!("{about}{} in {}", format_size(size.bytes), pluralize(size.keys, "key"))
     };
     let largest = &sizes[..sizes.len().min(PREFIXES_MAX)];
     let named: Vec<_> =
@@ -282,77 +318,87 @@ fn prefixes(sizes: &[PrefixSize], thresholds: &Thresholds, report: &mut Report) 
     }
     for size in largest.iter().filter(|size| size.bytes >= thresholds.prefix_bytes) {
         let summary = format!("the prefix {} is large", size.prefix);
-        let command = format!("etcdctl du -- {}", shell_word(&size.prefix));
+        let command = format!("etcdctl du -- {}", shell_quote(&size.prefix));
         let finding = Finding::new(Check::LargePrefix, Severity::Info, summary);
-        let finding = finding.because([format!("it has {}", amount(size))]);
+        let finding = finding.with_evidence([format!("it has {}", amount(size))]);
         report
             .findings
-            .push(finding.mend("see what it contains, and delete what is unused", command));
+            .push(finding.with_advice("see what it contains, and delete what is unused", command));
     }
 }
 
-fn dominant_client(rates: &[(String, f64)], thresholds: &Thresholds) -> Option<Finding> {
+fn check_dominant_client(rates: &[(String, f64)], thresholds: &Thresholds) -> Option<Finding> {
     let all: f64 = rates.iter().map(|(_, rate)| rate).sum();
     let (name, rate) = rates.iter().find(|(name, rate)| !name.is_empty() && *rate > all / 2.0)?;
     (*rate >= thresholds.client_rate as f64).then(|| {
         let summary = format!("the client {name} sends most requests");
         let advice = "see which keys it uses; `etcdctl limit` can limit the rate of its user";
         Finding::new(Check::DominantClient, Severity::Info, summary)
-            .because([format!("it sends {rate:.0} of {all:.0} requests a second")])
-            .mend(advice, "etcdctl top")
+            .with_evidence([format!("it sends {rate:.0} of {all:.0} requests a second")])
+            .with_advice(advice, "etcdctl top")
     })
 }
 
-fn newest_revision(now: &Survey) -> u64 {
-    now.up().map(|(_, status)| status.revision.unsigned_abs()).max().unwrap_or_default()
+fn newest_revision(latest: &ClusterSample) -> u64 {
+    latest
+        .running_members()
+        .map(|(_, status)| status.revision.unsigned_abs())
+        .max()
+        .unwrap_or_default()
 }
 
 /// 0 before the first compaction.
-fn compacted_revision(now: &Survey) -> Option<u64> {
+fn compacted_revision(latest: &ClusterSample) -> Option<u64> {
     let name = "etcd_debugging_mvcc_compact_revision";
-    now.measured().filter_map(|(_, metrics)| Some(metrics.value(name)? as u64)).max()
+    latest.member_metrics().filter_map(|(_, metrics)| Some(metrics.value(name)? as u64)).max()
 }
 
 /// The revision up to which a compaction leaves a tenth of the history, or
-/// [`SPARED_REVISIONS_MAX`] if that is less.
-fn sparing_revision(now: &Survey) -> u64 {
-    let newest = newest_revision(now);
-    let kept = newest.saturating_sub(compacted_revision(now).unwrap_or_default());
-    newest - (kept / 10).min(SPARED_REVISIONS_MAX)
+/// [`RETAINED_REVISIONS_MAX`] if that is less.
+fn suggested_compaction_revision(latest: &ClusterSample) -> u64 {
+    let newest = newest_revision(latest);
+    let retained = newest.saturating_sub(compacted_revision(latest).unwrap_or_default());
+    newest - (retained / 10).min(RETAINED_REVISIONS_MAX)
 }
 
-fn raise_quota(now: &Survey) -> String {
-    let largest = now.up().filter_map(|(_, status)| status.quota_bytes).max();
+fn raise_quota_command(latest: &ClusterSample) -> String {
+    let largest = latest.running_members().filter_map(|(_, status)| status.quota_bytes).max();
     let bytes = largest.map_or("BYTES".to_owned(), |bytes| bytes.saturating_mul(2).to_string());
-    reconfigure(now, &format!("--quota-backend-bytes={bytes}"))
+    reconfigure_command(latest, &format!("--quota-backend-bytes={bytes}"))
 }
 
 /// The commands that free the space of the history. A second compaction at a revision fails, and a
 /// long one outlasts its command, so the rest does not depend on its result.
-fn compact(now: &Survey, revision: u64) -> String {
+fn compact_command(latest: &ClusterSample, revision: u64) -> String {
     // `--cluster` would fail if a member is down.
-    let urls =
-        now.up().filter(|(one, _)| one.serves()).filter_map(|(one, _)| one.endpoint.as_ref());
-    let is_whole = now.up().count() == now.members.len();
-    let members = if is_whole { "--cluster".to_owned() } else { endpoints(urls) };
+    let urls = latest
+        .running_members()
+        .filter(|(one, _)| one.can_serve())
+        .filter_map(|(one, _)| one.endpoint.as_ref());
+    let are_all_up = latest.running_members().count() == latest.members.len();
+    let members = if are_all_up { "--cluster".to_owned() } else { endpoints_flag(urls) };
     let defrag = format!("etcdctl defrag {members}");
-    match compacted_revision(now) {
+    match compacted_revision(latest) {
         Some(compacted) if compacted >= revision => defrag,
         _ => format!("etcdctl compaction --physical {revision} ; {defrag}"),
     }
 }
 
-impl Reserve<'_> {
+impl Headroom<'_> {
     /// `None` if the database does not grow.
-    fn lasts_s(&self) -> Option<f64> {
+    fn time_to_full_s(&self) -> Option<f64> {
         (self.bytes_per_s > 0.0).then(|| self.free_bytes as f64 / self.bytes_per_s)
     }
 
     fn describe(&self) -> String {
-        let outlook = self.lasts_s().map_or("its database does not grow".to_owned(), |seconds| {
-            let rate = format_size(self.bytes_per_s.ceil() as u64);
-            format!("at {rate} a second and without a compaction, the rest lasts {}", span(seconds))
-        });
-        format!("{} {}; {outlook}", self.member.label(), self.state)
+        let forecast =
+            self.time_to_full_s().map_or("its database does not grow".to_owned(), |seconds| {
+                let rate = format_size(self.bytes_per_s.ceil() as u64);
+                format!(
+                    "at {rate} a second and without a compaction, the rest lasts {}",
+                    format_seconds(seconds)
+                )
+            });
+        format!("{} {}; {forecast}", self.member.label(), self.state)
     }
 }

@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use super::words::{shell_word, span};
-use super::{report, without_members};
+use super::format::{format_seconds, shell_quote};
+use super::{build_report, report_without_members};
 use crate::QueryError;
-use crate::doctor::evidence::{Certificates, Evidence, Hashed, PrefixSize, parse_flags};
-use crate::doctor::member_states::{
-    Alarm, Implementation, Member, MemberId, MemberState, MemberStatus, Survey,
+use crate::doctor::cluster_sample::{
+    Alarm, ClusterSample, Implementation, MemberId, MemberState, MemberStatus, SampledMember,
 };
-use crate::doctor::metrics::Metrics;
-use crate::doctor::options::{Backups, DoctorOptions, Thresholds};
-use crate::doctor::report::{Check, Report, Severity};
+use crate::doctor::evidence::{CertificateSource, Evidence, KvHash, PrefixSize, parse_flags};
+use crate::doctor::metrics::ScrapedMetrics;
+use crate::doctor::options::{BackupTargetInfo, DoctorOptions, Thresholds};
+use crate::doctor::report::{Check, DoctorReport, Severity};
 
 const DAY_MS: i64 = 86_400_000;
 const NOW_MS: i64 = 1_000 * DAY_MS;
 const NONE: [&str; 0] = [];
 
-fn member(id: u64) -> Member {
+fn member(id: u64) -> SampledMember {
     let status = MemberStatus {
         version: "3.7.1".to_owned(),
         leader: Some(MemberId(1)),
@@ -29,7 +29,7 @@ fn member(id: u64) -> Member {
         quota_bytes: Some(2_000_000_000),
         ..MemberStatus::default()
     };
-    Member {
+    SampledMember {
         id: MemberId(id),
         name: format!("m{id}"),
         peer_urls: vec![format!("https://m{id}:2380")],
@@ -37,34 +37,36 @@ fn member(id: u64) -> Member {
         state: MemberState::Up,
         program: Some(Implementation::Etcdd),
         status: Some(status),
-        metrics: Some(Metrics::parse("etcdd_disk_free_bytes{directory=\"data\"} 9e9")),
+        metrics: Some(ScrapedMetrics::parse("etcdd_disk_free_bytes{directory=\"data\"} 9e9")),
         clock_ms: Some(-500..=500),
-        ..Member::default()
+        ..SampledMember::default()
     }
 }
 
 /// A cluster of three voters that looks the same in both surveys, after this change.
-fn cluster(change: impl FnOnce(&mut Vec<Member>)) -> Evidence {
-    let mut members: Vec<Member> = (1..=3).map(member).collect();
+fn cluster(change: impl FnOnce(&mut Vec<SampledMember>)) -> Evidence {
+    let mut members: Vec<SampledMember> = (1..=3).map(member).collect();
     change(&mut members);
-    let at = |time_ms| Survey { time_ms, ..Survey::default() }.with(members.clone());
-    let hashed = Hashed { compacted: 0, revision: 4_000, hash: 7 };
+    let at = |time_ms| {
+        ClusterSample { time_ms, ..ClusterSample::default() }.with_members(members.clone())
+    };
+    let hash = KvHash { compacted: 0, revision: 4_000, hash: 7 };
     Evidence {
         before: at(NOW_MS - 2_000),
-        now: at(NOW_MS),
-        read: Ok(()),
-        hashes: (1..=3).map(|id| (MemberId(id), Ok(hashed))).collect(),
+        latest: at(NOW_MS),
+        linearizable_read: Ok(()),
+        hashes: (1..=3).map(|id| (MemberId(id), Ok(hash))).collect(),
         flags: BTreeMap::new(),
         has_auth: Ok(true),
-        open_for: Ok(None),
-        waiting: Ok(Vec::new()),
+        open_for_etcd: Ok(None),
+        pending_features: Ok(Vec::new()),
         drained: Ok(Vec::new()),
         backup_problems: Vec::new(),
         prefixes: Ok(Vec::new()),
         live_bytes: None,
         timeline: Ok(Default::default()),
         timelines: Default::default(),
-        clients: Ok(Vec::new()),
+        client_rates: Ok(Vec::new()),
         certificates: Vec::new(),
     }
 }
@@ -74,25 +76,25 @@ fn healthy() -> Evidence {
 }
 
 /// A cluster whose second member has these metrics.
-fn showing(page: &str) -> Evidence {
-    cluster(|members| members[1].metrics = Some(Metrics::parse(page)))
+fn with_metrics(metrics_text: &str) -> Evidence {
+    cluster(|members| members[1].metrics = Some(ScrapedMetrics::parse(metrics_text)))
 }
 
-fn status(member: &mut Member) -> &mut MemberStatus {
+fn status(member: &mut SampledMember) -> &mut MemberStatus {
     member.status.as_mut().unwrap()
 }
 
-fn stop(member: &mut Member, state: MemberState) {
+fn stop(member: &mut SampledMember, state: MemberState) {
     (member.state, member.status, member.metrics, member.clock_ms) = (state, None, None, None);
 }
 
-fn judged(evidence: Evidence) -> Report {
-    report(evidence, &DoctorOptions::default())
+fn evaluate(evidence: Evidence) -> DoctorReport {
+    build_report(evidence, &DoctorOptions::default())
 }
 
 /// The IDs of the findings, each with the members that it names.
-fn found(evidence: Evidence) -> Vec<String> {
-    let findings = judged(evidence).findings.into_iter();
+fn findings_of(evidence: Evidence) -> Vec<String> {
+    let findings = evaluate(evidence).findings.into_iter();
     let lines = findings.map(|one| {
         assert!(!one.evidence.is_empty() && !one.command.is_empty(), "{one:?}");
         let is_destructive =
@@ -113,7 +115,7 @@ fn histogram(name: &str, fast: u64, slow: u64) -> String {
 }
 
 #[test]
-fn releases_that_report_one_version_of_etcd_are_told_apart() {
+fn releases_with_the_same_etcd_version_are_distinguished() {
     let upgrading = |third: Option<Implementation>| {
         cluster(|members| {
             members[0].release = Some("0.1.4+abc".to_owned());
@@ -121,17 +123,17 @@ fn releases_that_report_one_version_of_etcd_are_told_apart() {
             members[2].program = third;
         })
     };
-    let facts = judged(upgrading(Some(Implementation::Etcdd))).facts;
+    let facts = evaluate(upgrading(Some(Implementation::Etcdd))).facts;
     for fact in ["etcdd 0.1.4+abc runs on m1, m2", "etcdd 0.1.2 or earlier runs on m3"] {
-        assert!(facts.iter().any(|found| found == fact), "{facts:?}");
+        assert!(facts.iter().any(|line| line == fact), "{facts:?}");
     }
-    assert_eq!(found(upgrading(Some(Implementation::Etcdd))), ["versions-differ m3"]);
-    assert_eq!(found(upgrading(None)), NONE);
+    assert_eq!(findings_of(upgrading(Some(Implementation::Etcdd))), ["versions-differ m3"]);
+    assert_eq!(findings_of(upgrading(None)), NONE);
 }
 
 #[test]
 fn a_healthy_cluster_has_facts_and_no_finding() {
-    let report = judged(healthy());
+    let report = evaluate(healthy());
     assert!(report.findings.is_empty() && report.unchecked.is_empty(), "{report:?}");
     assert!(
         report.facts[0].starts_with("m1 leads") && report.facts[0].ends_with("1 more may fail")
@@ -139,27 +141,28 @@ fn a_healthy_cluster_has_facts_and_no_finding() {
 }
 
 #[test]
-fn lost_voters_cost_the_tolerance_and_then_the_quorum() {
+fn losing_voters_removes_fault_tolerance_and_then_the_quorum() {
     let one = cluster(|members| stop(&mut members[2], MemberState::Down));
-    assert_eq!(found(one), ["member-down m3", "no-fault-tolerance m3"]);
+    assert_eq!(findings_of(one), ["member-down m3", "no-fault-tolerance m3"]);
     let two = || cluster(|all| all[1..].iter_mut().for_each(|one| stop(one, MemberState::Down)));
-    let lost = Evidence { read: Err(QueryError::other("timeout")), ..two() };
-    assert_eq!(found(lost), ["quorum-lost m2,m3", "member-down m2", "member-down m3"]);
+    let lost = Evidence { linearizable_read: Err(QueryError::other("timeout")), ..two() };
+    assert_eq!(findings_of(lost), ["quorum-lost m2,m3", "member-down m2", "member-down m3"]);
     // A read has succeeded, so the members are only out of reach from here.
-    assert_eq!(found(two()), ["member-down m2", "member-down m3"]);
+    assert_eq!(findings_of(two()), ["member-down m2", "member-down m3"]);
 }
 
 #[test]
-fn a_member_that_its_peers_reach_is_not_to_be_removed() {
-    let out_of_reach = |first: usize| {
+fn removal_is_not_advised_for_a_member_that_its_peers_reach() {
+    let unreachable_from = |first: usize| {
         cluster(|all| {
-            let page = [2, 3].map(|id| format!("etcd_network_active_peers{{Remote=\"{id}\"}} 1\n"));
-            all[0].metrics = Some(Metrics::parse(&page.concat()));
+            let metrics_text =
+                [2, 3].map(|id| format!("etcd_network_active_peers{{Remote=\"{id}\"}} 1\n"));
+            all[0].metrics = Some(ScrapedMetrics::parse(&metrics_text.concat()));
             all[first..].iter_mut().for_each(|one| stop(one, MemberState::Down));
         })
     };
-    assert!(!judged(out_of_reach(2)).findings[0].advice.contains("member remove"));
-    assert_eq!(found(out_of_reach(1)), NONE);
+    assert!(!evaluate(unreachable_from(2)).findings[0].advice.contains("member remove"));
+    assert_eq!(findings_of(unreachable_from(1)), NONE);
 }
 
 #[test]
@@ -168,16 +171,17 @@ fn a_single_local_member_and_a_new_learner_need_no_action() {
         members.truncate(1);
         members[0].peer_urls = vec!["http://localhost:2380".to_owned()];
     });
-    let joining = |change: fn(&mut Member)| {
+    let joining = |change: fn(&mut SampledMember)| {
         cluster(|members| {
-            members[0].metrics = Some(Metrics::parse("etcdd_learner_seconds{member=\"4\"} 9"));
-            members.push(Member { is_learner: true, ..member(4) });
+            members[0].metrics =
+                Some(ScrapedMetrics::parse("etcdd_learner_seconds{member=\"4\"} 9"));
+            members.push(SampledMember { is_learner: true, ..member(4) });
             change(&mut members[3]);
         })
     };
     let unstarted = joining(|learner| stop(learner, MemberState::Unstarted));
     for evidence in [single, unstarted, joining(|learner| status(learner).applied = 1)] {
-        let report = judged(evidence);
+        let report = evaluate(evidence);
         assert!(!report.findings.is_empty() && !report.needs_action(), "{report:?}");
     }
 }
@@ -185,9 +189,9 @@ fn a_single_local_member_and_a_new_learner_need_no_action() {
 #[test]
 fn a_forecast_needs_action_only_after_a_long_interval() {
     let grown_in = |ms: i64| {
-        let before = Survey { time_ms: NOW_MS - ms, ..healthy().before };
+        let before = ClusterSample { time_ms: NOW_MS - ms, ..healthy().before };
         let grown = cluster(|members| status(&mut members[0]).used_bytes = 200_000_000);
-        judged(Evidence { before, ..grown })
+        evaluate(Evidence { before, ..grown })
     };
     assert!(!grown_in(2_000).needs_action());
     let finding = grown_in(600_000).findings.remove(0);
@@ -197,16 +201,16 @@ fn a_forecast_needs_action_only_after_a_long_interval() {
 }
 
 #[test]
-fn missing_evidence_is_stated_and_is_no_finding() {
+fn missing_evidence_is_reported_as_unchecked() {
     let evidence = Evidence {
         has_auth: Err(QueryError::other("denied")),
-        open_for: Err(QueryError::other("denied")),
+        open_for_etcd: Err(QueryError::other("denied")),
         prefixes: Err(QueryError::other("denied")),
-        clients: Err(QueryError::other("denied")),
+        client_rates: Err(QueryError::other("denied")),
         hashes: vec![(MemberId(1), Err(QueryError::other("denied")))],
         ..cluster(|members| stop(&mut members[2], MemberState::Unknown))
     };
-    let report = judged(evidence);
+    let report = evaluate(evidence);
     assert_eq!((report.findings.len(), report.unchecked.len()), (0, 6));
 }
 
@@ -216,24 +220,29 @@ fn an_unstarted_voter_counts_against_the_quorum() {
         members.push(member(4));
         stop(&mut members[3], MemberState::Unstarted);
     });
-    assert_eq!(found(evidence), ["member-unstarted m4", "no-fault-tolerance m4", "even-voters"]);
+    assert_eq!(
+        findings_of(evidence),
+        ["member-unstarted m4", "no-fault-tolerance m4", "even-voters"]
+    );
 }
 
 #[test]
-fn a_member_is_behind_or_isolated_only_if_both_surveys_show_it() {
+fn a_member_is_behind_or_isolated_only_if_both_samples_show_it() {
     let behind = || cluster(|members| status(&mut members[1]).applied = 4_000);
-    assert_eq!(found(behind()), ["member-behind m2"]);
-    assert_eq!(found(Evidence { now: healthy().now, ..behind() }), NONE);
+    assert_eq!(findings_of(behind()), ["member-behind m2"]);
+    assert_eq!(findings_of(Evidence { latest: healthy().latest, ..behind() }), NONE);
     let isolated = || cluster(|members| status(&mut members[1]).leader = None);
-    assert_eq!(found(isolated()), ["member-isolated m2", "no-fault-tolerance"]);
-    assert_eq!(found(Evidence { now: healthy().now, ..isolated() }), NONE);
+    assert_eq!(findings_of(isolated()), ["member-isolated m2", "no-fault-tolerance"]);
+    assert_eq!(findings_of(Evidence { latest: healthy().latest, ..isolated() }), NONE);
 }
 
 #[test]
-fn the_age_of_a_learner_comes_from_etcdd_or_from_its_uptime() {
-    let with_learner = |page: &str| {
-        let metrics = Some(Metrics::parse(page));
-        found(cluster(|members| members.push(Member { is_learner: true, metrics, ..member(4) })))
+fn learner_age_comes_from_the_etcdd_metric_or_from_uptime() {
+    let with_learner = |metrics_text: &str| {
+        let metrics = Some(ScrapedMetrics::parse(metrics_text));
+        findings_of(cluster(|members| {
+            members.push(SampledMember { is_learner: true, metrics, ..member(4) })
+        }))
     };
     assert_eq!(with_learner("etcdd_learner_seconds{member=\"4\"} 60"), NONE);
     assert_eq!(with_learner("etcdd_learner_seconds{member=\"4\"} 3600"), ["learner-for-long m4"]);
@@ -241,99 +250,111 @@ fn the_age_of_a_learner_comes_from_etcdd_or_from_its_uptime() {
 }
 
 #[test]
-fn a_replica_may_stay_a_learner_and_outvotes_no_voter() {
+fn read_replicas_may_stay_learners_and_do_not_count_in_hash_majorities() {
     let with_replicas = || {
-        let page = "process_start_time_seconds 1\n\
+        let metrics_text = "process_start_time_seconds 1\n\
                     etcdd_setting{name=\"learner-serves\",value=\"true\"} 1";
-        let metrics = Some(Metrics::parse(page));
-        let replica = |id| Member { is_learner: true, metrics: metrics.clone(), ..member(id) };
+        let metrics = Some(ScrapedMetrics::parse(metrics_text));
+        let replica =
+            |id| SampledMember { is_learner: true, metrics: metrics.clone(), ..member(id) };
         cluster(|members| members.extend([4, 5].map(replica)))
     };
-    assert_eq!(found(with_replicas()), NONE);
+    assert_eq!(findings_of(with_replicas()), NONE);
     let mut evidence = with_replicas();
-    let wrong = Hashed { compacted: 0, revision: 4_000, hash: 8 };
+    let wrong = KvHash { compacted: 0, revision: 4_000, hash: 8 };
     evidence.hashes.pop();
     evidence.hashes.extend([3, 4, 5].map(|id| (MemberId(id), Ok(wrong))));
-    assert_eq!(found(evidence), ["hashes-differ m3,m4,m5"]);
+    assert_eq!(findings_of(evidence), ["hashes-differ m3,m4,m5"]);
 }
 
 /// A journal's cluster with this many members, after this change. Its syncs would count as slow.
-fn journal(size: u64, change: impl FnOnce(&mut Vec<Member>)) -> Evidence {
+fn journal_cluster(size: u64, change: impl FnOnce(&mut Vec<SampledMember>)) -> Evidence {
     let syncs = histogram("etcd_disk_wal_fsync_duration_seconds", 0, 10);
-    let page = format!("{syncs}etcdd_journal_healthy 1\netcdd_disk_free_bytes 9e9");
-    let metrics = Some(Metrics::parse(&page));
+    let metrics_text = format!("{syncs}etcdd_journal_healthy 1\netcdd_disk_free_bytes 9e9");
+    let metrics = Some(ScrapedMetrics::parse(&metrics_text));
     cluster(|members| {
-        *members = (1..=size).map(|id| Member { metrics: metrics.clone(), ..member(id) }).collect();
+        *members =
+            (1..=size).map(|id| SampledMember { metrics: metrics.clone(), ..member(id) }).collect();
         change(members);
     })
 }
 
-fn faulty(kind: &str) -> Metrics {
-    Metrics::parse(&format!("etcdd_journal_healthy 0\netcdd_journal_fault{{kind=\"{kind}\"}} 1"))
+fn journal_fault_metrics(kind: &str) -> ScrapedMetrics {
+    ScrapedMetrics::parse(&format!(
+        "etcdd_journal_healthy 0\netcdd_journal_fault{{kind=\"{kind}\"}} 1"
+    ))
 }
 
 #[test]
-fn a_journal_needs_no_quorum_and_no_syncs() {
+fn journal_clusters_skip_the_quorum_and_fsync_checks() {
     for size in 1..=4 {
-        let report = judged(journal(size, |_| {}));
+        let report = evaluate(journal_cluster(size, |_| {}));
         assert!(report.findings.is_empty() && report.unchecked.is_empty(), "{report:?}");
         assert!(report.facts[0].starts_with("m1 leads; a journal"), "{report:?}");
     }
-    let alone = |all: &mut Vec<Member>| {
+    let alone = |all: &mut Vec<SampledMember>| {
         stop(&mut all[1], MemberState::Down);
         stop(&mut all[2], MemberState::Unstarted);
     };
-    assert_eq!(found(journal(3, alone)), ["member-down m2"]);
-    assert_eq!(judged(journal(3, alone)).findings[0].severity, Severity::Warning);
+    assert_eq!(findings_of(journal_cluster(3, alone)), ["member-down m2"]);
+    assert_eq!(evaluate(journal_cluster(3, alone)).findings[0].severity, Severity::Warning);
 }
 
 #[test]
-fn a_fault_of_the_journal_is_critical_if_writes_fail() {
-    let leaderless = |page: Metrics| {
-        let evidence = journal(2, |members| {
+fn a_journal_fault_is_critical_if_writes_fail() {
+    let leaderless = |metrics_text: ScrapedMetrics| {
+        let evidence = journal_cluster(2, |members| {
             members.iter_mut().for_each(|member| status(member).leader = None);
-            members[1].metrics = Some(page);
+            members[1].metrics = Some(metrics_text);
             status(&mut members[1]).errors = vec!["the journal fails: why".to_owned()];
         });
-        Evidence { read: Err(QueryError::other("timeout")), ..evidence }
+        Evidence { linearizable_read: Err(QueryError::other("timeout")), ..evidence }
     };
-    for (kind, words) in [("unreachable", "reached"), ("full", "full"), ("read_only", "read-only")]
+    for (kind, suffix) in [("unreachable", "reached"), ("full", "full"), ("read_only", "read-only")]
     {
-        assert_eq!(found(leaderless(faulty(kind))), ["journal-fault m2"]);
-        let finding = judged(leaderless(faulty(kind))).findings.remove(0);
-        assert!(finding.summary.ends_with(words) && finding.severity == Severity::Critical);
+        assert_eq!(findings_of(leaderless(journal_fault_metrics(kind))), ["journal-fault m2"]);
+        let finding = evaluate(leaderless(journal_fault_metrics(kind))).findings.remove(0);
+        assert!(finding.summary.ends_with(suffix) && finding.severity == Severity::Critical);
         assert_eq!(finding.evidence, ["m2: the journal fails: why"]);
     }
-    assert_eq!(found(leaderless(Metrics::default())), ["no-leader"]);
+    assert_eq!(findings_of(leaderless(ScrapedMetrics::default())), ["no-leader"]);
     let severity = |at: usize| {
-        judged(journal(2, |all| all[at].metrics = Some(faulty("full")))).findings[0].severity
+        evaluate(journal_cluster(2, |all| all[at].metrics = Some(journal_fault_metrics("full"))))
+            .findings[0]
+            .severity
     };
     assert_eq!([0, 1].map(severity), [Severity::Critical, Severity::Warning]);
 }
 
 #[test]
-fn without_a_login_the_metrics_tell_a_journal_from_a_quorum() {
-    let id = |page| without_members(&[("m1:2379".to_owned(), page)], "timeout").findings[0].id;
-    let pages = [Metrics::default(), Metrics::parse("etcdd_journal_healthy 1"), faulty("full")];
+fn without_a_login_metrics_distinguish_journal_faults_from_quorum_loss() {
+    let id = |metrics_text| {
+        report_without_members(&[("m1:2379".to_owned(), metrics_text)], "timeout").findings[0].id
+    };
+    let pages = [
+        ScrapedMetrics::default(),
+        ScrapedMetrics::parse("etcdd_journal_healthy 1"),
+        journal_fault_metrics("full"),
+    ];
     assert_eq!(pages.map(id), [Check::QuorumLost, Check::NoLeader, Check::JournalFault]);
 }
 
 #[test]
-fn members_with_the_same_name_are_told_apart_by_their_ids() {
-    let evidence = journal(3, |members| {
+fn members_with_the_same_name_are_labeled_with_their_ids() {
+    let evidence = journal_cluster(3, |members| {
         members[2].name = "m2".to_owned();
         stop(&mut members[2], MemberState::Down);
     });
-    assert_eq!(found(evidence), ["member-down m2/3"]);
+    assert_eq!(findings_of(evidence), ["member-down m2/3"]);
 }
 
 #[test]
-fn changes_of_leader_are_counted_by_the_hour() {
-    assert_eq!(found(showing("etcdd_recent_leader_changes 3")), NONE);
-    assert_eq!(found(showing("etcdd_recent_leader_changes 4")), ["leader-changes m2"]);
+fn leader_changes_are_counted_per_hour() {
+    assert_eq!(findings_of(with_metrics("etcdd_recent_leader_changes 3")), NONE);
+    assert_eq!(findings_of(with_metrics("etcdd_recent_leader_changes 4")), ["leader-changes m2"]);
     let etcd = |start_s: i64| {
         let changes = "etcd_server_leader_changes_seen_total 5";
-        found(showing(&format!("{changes}\nprocess_start_time_seconds {start_s}")))
+        findings_of(with_metrics(&format!("{changes}\nprocess_start_time_seconds {start_s}")))
     };
     assert_eq!(etcd(NOW_MS / 1_000 - 60), ["leader-changes m2"]);
     assert_eq!(etcd(1), NONE);
@@ -342,50 +363,53 @@ fn changes_of_leader_are_counted_by_the_hour() {
 #[test]
 fn syncs_and_round_trips_are_compared_with_the_heartbeat() {
     let syncs = |fast, slow| histogram("etcd_disk_wal_fsync_duration_seconds", fast, slow);
-    assert_eq!(found(showing(&syncs(100, 10))), ["slow-syncs m2"]);
-    assert_eq!(found(showing(&syncs(0, 9))), NONE);
-    assert_eq!(found(showing(&syncs(100_000, 10))), NONE);
-    let before = showing(&syncs(100_000, 0)).before;
-    assert_eq!(found(Evidence { before, ..showing(&syncs(100_000, 10)) }), ["slow-syncs m2"]);
+    assert_eq!(findings_of(with_metrics(&syncs(100, 10))), ["slow-syncs m2"]);
+    assert_eq!(findings_of(with_metrics(&syncs(0, 9))), NONE);
+    assert_eq!(findings_of(with_metrics(&syncs(100_000, 10))), NONE);
+    let before = with_metrics(&syncs(100_000, 0)).before;
+    assert_eq!(
+        findings_of(Evidence { before, ..with_metrics(&syncs(100_000, 10)) }),
+        ["slow-syncs m2"]
+    );
     let trips = |fast, slow| histogram("etcd_network_peer_round_trip_time_seconds", fast, slow);
-    assert_eq!(found(showing(&trips(1, 3))), ["slow-round-trips m2,m3"]);
-    assert_eq!(found(showing(&trips(9, 3))), NONE);
-    assert_eq!(found(showing(&trips(0, 2))), NONE);
+    assert_eq!(findings_of(with_metrics(&trips(1, 3))), ["slow-round-trips m2,m3"]);
+    assert_eq!(findings_of(with_metrics(&trips(9, 3))), NONE);
+    assert_eq!(findings_of(with_metrics(&trips(0, 2))), NONE);
     let to_a_lost_peer = cluster(|members| {
-        members[1].metrics = Some(Metrics::parse(&trips(1, 3)));
+        members[1].metrics = Some(ScrapedMetrics::parse(&trips(1, 3)));
         stop(&mut members[2], MemberState::Down);
     });
-    assert_eq!(found(to_a_lost_peer), ["member-down m3", "no-fault-tolerance m3"]);
+    assert_eq!(findings_of(to_a_lost_peer), ["member-down m3", "no-fault-tolerance m3"]);
     let timer = "etcdd_setting{name=\"heartbeat-interval\",value=\"500\"} 1";
-    assert_eq!(found(showing(&format!("{}{}{timer}", syncs(0, 10), trips(0, 3)))), NONE);
+    assert_eq!(findings_of(with_metrics(&format!("{}{}{timer}", syncs(0, 10), trips(0, 3)))), NONE);
 }
 
 #[test]
-fn only_a_certain_difference_of_clocks_counts() {
-    assert_eq!(found(cluster(|members| members[0].clock_ms = Some(1_400..=2_400))), NONE);
+fn clock_skew_is_reported_only_beyond_the_measurement_error() {
+    assert_eq!(findings_of(cluster(|members| members[0].clock_ms = Some(1_400..=2_400))), NONE);
     let ahead = cluster(|members| members[2].clock_ms = Some(1_600..=2_600));
-    assert_eq!(found(ahead), ["clock-skew m3,m1"]);
+    assert_eq!(findings_of(ahead), ["clock-skew m3,m1"]);
 }
 
 #[test]
 fn the_minority_is_named_if_versions_settings_or_hashes_differ() {
     let old = cluster(|members| status(&mut members[0]).version = "3.6.4".to_owned());
-    assert_eq!(found(old), ["versions-differ m1"]);
-    let retaining = |values: [&str; 3]| {
+    assert_eq!(findings_of(old), ["versions-differ m1"]);
+    let with_retention = |values: [&str; 3]| {
         let flags =
             values.map(|value| parse_flags(&["etcd", "--auto-compaction-retention", value]));
-        found(Evidence { flags: (1..=3).map(MemberId).zip(flags).collect(), ..healthy() })
+        findings_of(Evidence { flags: (1..=3).map(MemberId).zip(flags).collect(), ..healthy() })
     };
-    assert_eq!(retaining(["1", "60m", "1h0m0s"]), NONE);
-    assert_eq!(retaining(["1", "2", "1h"]), ["settings-differ m2"]);
-    let hashing = |compacted| {
+    assert_eq!(with_retention(["1", "60m", "1h0m0s"]), NONE);
+    assert_eq!(with_retention(["1", "2", "1h"]), ["settings-differ m2"]);
+    let with_hash = |compacted| {
         let mut evidence = healthy();
-        evidence.hashes[2].1 = Ok(Hashed { compacted, revision: 4_000, hash: 8 });
+        evidence.hashes[2].1 = Ok(KvHash { compacted, revision: 4_000, hash: 8 });
         evidence
     };
-    assert_eq!(found(hashing(0)), ["hashes-differ m3"]);
-    assert_eq!(judged(hashing(0)).findings[0].command, "etcdctl member repair 3");
-    assert_eq!(found(hashing(9)), NONE);
+    assert_eq!(findings_of(with_hash(0)), ["hashes-differ m3"]);
+    assert_eq!(evaluate(with_hash(0)).findings[0].command, "etcdctl member repair 3");
+    assert_eq!(findings_of(with_hash(9)), NONE);
 }
 
 #[test]
@@ -394,15 +418,15 @@ fn an_alarm_that_all_members_report_is_one_finding() {
     let alarms = vec![alarm(1, "NOSPACE"), alarm(2, "CORRUPT")];
     let evidence =
         cluster(|all| all.iter_mut().for_each(|one| status(one).alarms = alarms.clone()));
-    assert_eq!(found(evidence), ["alarm-corrupt m2", "alarm-nospace m1"]);
+    assert_eq!(findings_of(evidence), ["alarm-corrupt m2", "alarm-nospace m1"]);
 }
 
 #[test]
-fn space_runs_out_if_it_is_low_or_is_used_quickly() {
-    let using = |bytes| cluster(|members| status(&mut members[0]).used_bytes = bytes);
-    assert_eq!(found(using(1_600_000_000)), ["quota-filling m1"]);
-    assert_eq!(found(showing("etcdd_disk_free_bytes 9e8")), ["disk-filling m2"]);
-    let grown = |bytes| found(Evidence { before: healthy().before, ..using(bytes) });
+fn low_or_quickly_shrinking_space_is_reported() {
+    let with_usage = |bytes| cluster(|members| status(&mut members[0]).used_bytes = bytes);
+    assert_eq!(findings_of(with_usage(1_600_000_000)), ["quota-filling m1"]);
+    assert_eq!(findings_of(with_metrics("etcdd_disk_free_bytes 9e8")), ["disk-filling m2"]);
+    let grown = |bytes| findings_of(Evidence { before: healthy().before, ..with_usage(bytes) });
     assert_eq!(grown(1_100_000), NONE);
     assert_eq!(grown(2_000_000), ["quota-filling m1"]);
     assert_eq!(grown(9_000_000), ["quota-filling m1", "disk-filling m1"]);
@@ -411,9 +435,9 @@ fn space_runs_out_if_it_is_low_or_is_used_quickly() {
 #[test]
 fn a_long_history_is_accepted_if_a_member_or_a_client_compacts() {
     let history = |rest: &str| {
-        found(cluster(|members| {
-            let page = format!("etcd_debugging_mvcc_compact_revision {rest}");
-            members[0].metrics = Some(Metrics::parse(&page));
+        findings_of(cluster(|members| {
+            let metrics_text = format!("etcd_debugging_mvcc_compact_revision {rest}");
+            members[0].metrics = Some(ScrapedMetrics::parse(&metrics_text));
             status(&mut members[0]).revision = 500_000;
         }))
     };
@@ -429,11 +453,12 @@ fn a_long_history_is_accepted_if_a_member_or_a_client_compacts() {
 fn large_prefixes_and_busy_clients_need_no_action() {
     let size = PrefixSize { prefix: "/a/".to_owned(), keys: 9, bytes: 1 << 30, is_estimated: true };
     let clients = |rate: f64| Ok(vec![("app".to_owned(), rate), (String::new(), 900.0)]);
-    let report = judged(Evidence { prefixes: Ok(vec![size]), clients: clients(1e3), ..healthy() });
+    let report =
+        evaluate(Evidence { prefixes: Ok(vec![size]), client_rates: clients(1e3), ..healthy() });
     let ids: Vec<Check> = report.findings.iter().map(|finding| finding.id).collect();
     assert_eq!(ids, [Check::LargePrefix, Check::DominantClient]);
     assert!(!report.needs_action());
-    assert_eq!(found(Evidence { clients: clients(950.0), ..healthy() }), NONE);
+    assert_eq!(findings_of(Evidence { client_rates: clients(950.0), ..healthy() }), NONE);
 }
 
 #[test]
@@ -442,9 +467,13 @@ fn a_certificate_is_critical_when_it_has_expired() {
         let expiries =
             Ok(vec![("ca".to_owned(), 2 * NOW_MS), (String::new(), NOW_MS + days * DAY_MS)]);
         let place = "https://m1:2379".to_owned();
-        let certificates =
-            vec![Certificates { is_trusted: false, place, member: Some(MemberId(1)), expiries }];
-        judged(Evidence { certificates, ..healthy() }).findings.first().map(|one| one.severity)
+        let certificates = vec![CertificateSource {
+            is_ca_file: false,
+            location: place,
+            member: Some(MemberId(1)),
+            expiries,
+        }];
+        evaluate(Evidence { certificates, ..healthy() }).findings.first().map(|one| one.severity)
     };
     assert_eq!(
         [31, 29, -1].map(severity),
@@ -453,24 +482,24 @@ fn a_certificate_is_critical_when_it_has_expired() {
 }
 
 #[test]
-fn open_ports_and_open_clusters_are_found() {
+fn disabled_auth_plaintext_peers_and_mixed_clusters_are_reported() {
     let open = || Evidence { has_auth: Ok(false), ..healthy() };
-    assert!(judged(open()).needs_action());
+    assert!(evaluate(open()).needs_action());
     let flags = (1..=3).map(|id| (MemberId(id), parse_flags(&["--client-cert-auth", "--name=m"])));
-    let report = judged(Evidence { flags: flags.collect(), ..open() });
+    let report = evaluate(Evidence { flags: flags.collect(), ..open() });
     assert!(report.findings[0].id == Check::AuthDisabled && !report.needs_action());
     let plain = cluster(|members| members[1].peer_urls = vec!["http://m2:2380".to_owned()]);
-    assert_eq!(found(plain), ["peers-without-tls m2"]);
-    let moving = Evidence { open_for: Ok(Some("3.6".to_owned())), ..healthy() };
-    assert_eq!(found(moving), ["migration-unfinished"]);
+    assert_eq!(findings_of(plain), ["peers-without-tls m2"]);
+    let migrating = Evidence { open_for_etcd: Ok(Some("3.6".to_owned())), ..healthy() };
+    assert_eq!(findings_of(migrating), ["migration-unfinished"]);
 }
 
 #[test]
 fn a_backup_must_exist_and_be_recent() {
     let check = |newest| {
-        let backups = Some(Backups::new("/backups".to_owned(), newest));
+        let backups = Some(BackupTargetInfo::new("/backups".to_owned(), newest));
         let options = DoctorOptions { backups, ..DoctorOptions::default() };
-        report(healthy(), &options).findings.first().map(|finding| finding.id)
+        build_report(healthy(), &options).findings.first().map(|finding| finding.id)
     };
     let on_day = |day: u64| Ok(SystemTime::UNIX_EPOCH + Duration::from_hours(24 * day));
     assert_eq!(check(on_day(999)), None);
@@ -479,34 +508,40 @@ fn a_backup_must_exist_and_be_recent() {
 }
 
 #[test]
-fn refusals_need_action_while_they_last() {
+fn rejected_requests_need_action_only_while_ongoing() {
     let refusing =
-        |count: u32| showing(&format!("etcdd_memory_refusals_total{{purpose=\"a\"}} {count}"));
-    assert_eq!(found(refusing(0)), NONE);
-    assert_eq!(found(refusing(1)), ["requests-refused m2"]);
-    assert!(!judged(refusing(1)).needs_action());
-    assert!(judged(Evidence { before: refusing(1).before, ..refusing(2) }).needs_action());
+        |count: u32| with_metrics(&format!("etcdd_memory_refusals_total{{purpose=\"a\"}} {count}"));
+    assert_eq!(findings_of(refusing(0)), NONE);
+    assert_eq!(findings_of(refusing(1)), ["requests-refused m2"]);
+    assert!(!evaluate(refusing(1)).needs_action());
+    assert!(evaluate(Evidence { before: refusing(1).before, ..refusing(2) }).needs_action());
 }
 
 #[test]
-fn a_member_out_of_service_a_waiting_upgrade_and_a_slow_journal_are_found() {
+fn out_of_service_members_unfinished_upgrades_and_slow_journals_are_reported() {
     let notice = vec![format!("{}: why", proto::OUT_OF_SERVICE)];
     let evidence = cluster(|members| status(&mut members[1]).errors = notice);
-    assert_eq!(found(evidence), ["member-out-of-service m2"]);
-    let waiting = Evidence { waiting: Ok(vec!["quotas".to_owned()]), ..healthy() };
-    assert_eq!(found(waiting), ["upgrade-unfinished"]);
-    let leading = |page: &str| {
-        let page = format!("etcdd_journal_healthy 1\n{page}");
-        journal(1, |members| members[0].metrics = Some(Metrics::parse(&page)))
+    assert_eq!(findings_of(evidence), ["member-out-of-service m2"]);
+    let upgrading = Evidence { pending_features: Ok(vec!["quotas".to_owned()]), ..healthy() };
+    assert_eq!(findings_of(upgrading), ["upgrade-unfinished"]);
+    let with_leader_metrics = |metrics_text: &str| {
+        let metrics_text = format!("etcdd_journal_healthy 1\n{metrics_text}");
+        journal_cluster(1, |members| {
+            members[0].metrics = Some(ScrapedMetrics::parse(&metrics_text))
+        })
     };
-    assert_eq!(found(leading("etcdd_journal_held_transactions 9000")), ["journal-slow m1"]);
-    let name = "etcdd_journal_append_duration_seconds";
-    let appended = |count, sum| leading(&format!("{}{name}_sum {sum}", histogram(name, count, 0)));
     assert_eq!(
-        found(Evidence { before: appended(1, 0).before, ..appended(3, 4) }),
+        findings_of(with_leader_metrics("etcdd_journal_held_transactions 9000")),
         ["journal-slow m1"]
     );
-    assert_eq!(found(Evidence { before: appended(1, 0).before, ..appended(99, 4) }), NONE);
+    let name = "etcdd_journal_append_duration_seconds";
+    let appended =
+        |count, sum| with_leader_metrics(&format!("{}{name}_sum {sum}", histogram(name, count, 0)));
+    assert_eq!(
+        findings_of(Evidence { before: appended(1, 0).before, ..appended(3, 4) }),
+        ["journal-slow m1"]
+    );
+    assert_eq!(findings_of(Evidence { before: appended(1, 0).before, ..appended(99, 4) }), NONE);
 }
 
 #[test]
@@ -519,12 +554,12 @@ fn thresholds_are_set_by_name() {
 
 #[test]
 fn times_are_rounded_and_keys_are_quoted_for_a_shell() {
-    assert_eq!([1.0, 119.0, 7_200.0].map(span), ["1 second", "119 seconds", "2 hours"]);
-    assert_eq!(["/a/", "a'; b\\n"].map(shell_word), ["/a/", "$'a\\'; b\\n'"]);
+    assert_eq!([1.0, 119.0, 7_200.0].map(format_seconds), ["1 second", "119 seconds", "2 hours"]);
+    assert_eq!(["/a/", "a'; b\\n"].map(shell_quote), ["/a/", "$'a\\'; b\\n'"]);
 }
 
 #[test]
-fn a_nospace_alarm_is_only_cleared_once_the_quota_has_room() {
+fn disarming_nospace_alone_is_advised_only_with_enough_free_quota() {
     let command = |used_bytes| {
         let mut evidence = cluster(|members| {
             stop(&mut members[2], MemberState::Down);
@@ -534,7 +569,7 @@ fn a_nospace_alarm_is_only_cleared_once_the_quota_has_room() {
             }
         });
         evidence.live_bytes = Some(1_000);
-        let findings = judged(evidence).findings;
+        let findings = evaluate(evidence).findings;
         findings.into_iter().find(|it| it.id == Check::AlarmNospace).unwrap().command
     };
     assert!(command(2_000_000_000).starts_with("etcdctl compaction --physical 4000 ; etcdctl"));
@@ -542,20 +577,20 @@ fn a_nospace_alarm_is_only_cleared_once_the_quota_has_room() {
 }
 
 #[test]
-fn a_force_flag_is_found_unless_it_acts_once() {
+fn force_new_cluster_is_reported_unless_it_applies_only_once() {
     let with = |value: &str| {
-        showing(&format!("etcdd_setting{{name=\"force-new-cluster\",value=\"{value}\"}} 1"))
+        with_metrics(&format!("etcdd_setting{{name=\"force-new-cluster\",value=\"{value}\"}} 1"))
     };
-    assert_eq!(found(with("true")), ["force-flag-set m2"]);
-    assert_eq!(found(with("once")), NONE);
+    assert_eq!(findings_of(with("true")), ["force-flag-set m2"]);
+    assert_eq!(findings_of(with("once")), NONE);
 }
 
 #[test]
 fn during_a_split_brain_no_other_finding_advises_a_change() {
     let mut evidence = cluster(|members| stop(&mut members[1], MemberState::Down));
-    evidence.hashes[2].1 = Ok(Hashed { compacted: 0, revision: 4_000, hash: 8 });
+    evidence.hashes[2].1 = Ok(KvHash { compacted: 0, revision: 4_000, hash: 8 });
     evidence.timelines.insert(MemberId(1), Err(QueryError::other("denied")));
-    let findings = judged(evidence).findings;
+    let findings = evaluate(evidence).findings;
     assert_eq!(findings[0].id, Check::SplitBrain);
     assert!(findings.iter().any(|it| it.id == Check::HashesDiffer), "{findings:?}");
     assert!(findings[1..].iter().all(|it| it.command == "etcdctl doctor"), "{findings:?}");

@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use recovery::{Timeline, TimelineRelation};
 
-use super::words::counted;
+use super::format::pluralize;
 use crate::doctor::evidence::Evidence;
-use crate::doctor::report::{Check, Finding, Report, Severity};
+use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 use crate::inspect::escape;
 
-const ADVICE: &str = "choose the side to keep, and send all clients there; stop the other side's \
+const SPLIT_BRAIN_ADVICE: &str = "choose the side to keep, and send all clients there; stop the other side's \
     members, and save their data with `etcdutl snapshot save --data-dir DIR other.db`; the command \
     below lists the keys to copy back; move their data directories away, remove them if they are \
     still listed, and add them again; if a member that you keep is fenced, run \
     `etcdutl unfence --data-dir DIR`; then run doctor again";
 
 /// The findings whose advice changes neither data nor members.
-const SAFE_ADVICE: [Check; 5] = [
+const NON_DESTRUCTIVE_CHECKS: [Check; 5] = [
     Check::CertificateExpiry,
     Check::ClockSkew,
     Check::DominantClient,
@@ -35,16 +35,17 @@ struct TimelineSide {
 
 /// Puts a split brain first. The advice of most other findings assumes a single history: a repair,
 /// a removal or a compaction could discard the only copy of one side's writes.
-pub(super) fn check(evidence: &Evidence, report: &mut Report) {
-    let Some(split_brain) = split_brain(evidence) else { return };
-    for finding in report.findings.iter_mut().filter(|it| !SAFE_ADVICE.contains(&it.id)) {
+pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
+    let Some(split_brain) = split_brain_finding(evidence) else { return };
+    for finding in report.findings.iter_mut().filter(|it| !NON_DESTRUCTIVE_CHECKS.contains(&it.id))
+    {
         finding.advice = "resolve the split brain first, and then check again".into();
         finding.command = "etcdctl doctor".into();
     }
     report.findings.insert(0, split_brain);
 }
 
-fn split_brain(evidence: &Evidence) -> Option<Finding> {
+fn split_brain_finding(evidence: &Evidence) -> Option<Finding> {
     evidence.timelines.first_key_value()?;
     let mut sides = BTreeMap::<&str, TimelineSide>::new();
     for status in evidence.timelines.values().flatten().flatten() {
@@ -61,8 +62,13 @@ fn split_brain(evidence: &Evidence) -> Option<Finding> {
     let errors = errors.map(|why| format!("the details cannot be read: {why}"));
     let finding =
         Finding::new(Check::SplitBrain, Severity::Critical, "members are on different timelines");
-    let finding = finding.of(evidence.timelines.keys().filter_map(|id| evidence.now.member(*id)));
-    Some(finding.because(lines.chain(errors)).mend(ADVICE, "etcdctl diff --to-snapshot=other.db"))
+    let finding = finding
+        .with_members(evidence.timelines.keys().filter_map(|id| evidence.latest.member(*id)));
+    Some(
+        finding
+            .with_evidence(lines.chain(errors))
+            .with_advice(SPLIT_BRAIN_ADVICE, "etcdctl diff --to-snapshot=other.db"),
+    )
 }
 
 fn describe(side: &TimelineSide, other: &Timeline) -> String {
@@ -73,13 +79,13 @@ fn describe(side: &TimelineSide, other: &Timeline) -> String {
         TimelineRelation::Unknown => "unknown origin",
         _ => "restored or forced",
     };
-    let writes = counted(timeline.writes_since_fork(other, *revision), "write");
-    let extent = match timeline.fork_point(other) {
+    let writes = pluralize(timeline.writes_since_fork(other, *revision), "write");
+    let position = match timeline.fork_point(other) {
         Some(at) => format!("has {writes} since the fork at revision {at}"),
         None => format!("is at revision {revision}, which a restore may have raised"),
     };
     format!(
-        "timeline {} ({origin}) at {} {}, and {extent}",
+        "timeline {} ({origin}) at {} {}, and {position}",
         timeline.id.map_or("without an ID".to_owned(), |id| id.to_string()),
         Vec::from_iter(urls.iter().cloned()).join(", "),
         if *has_leader { "accepts writes" } else { "has no leader" },

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use go::format_duration;
 
-use super::words::{restart, span};
+use super::format::{format_seconds, restart_command};
+use crate::doctor::cluster_sample::{ClusterSample, MemberState, SampledMember};
 use crate::doctor::evidence::Evidence;
-use crate::doctor::member_states::{Member, MemberState, Survey};
-use crate::doctor::metrics::{Histogram, Metrics};
+use crate::doctor::metrics::{DurationHistogram, ScrapedMetrics};
 use crate::doctor::options::Thresholds;
-use crate::doctor::report::{Check, Finding, Report, Severity};
+use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 
 /// The default of `--heartbeat-interval`.
-const HEARTBEAT: Duration = Duration::from_millis(100);
+const DEFAULT_HEARTBEAT: Duration = Duration::from_millis(100);
 
 /// The ratio of the election timeout to the heartbeat interval, by default.
 const ELECTION_HEARTBEATS: u128 = 10;
@@ -21,7 +21,7 @@ const ELECTION_HEARTBEATS: u128 = 10;
 const SLOW_SYNCS_MIN: u64 = 10;
 
 /// The syncs are slow if one in so many is: etcd's advice concerns the 99th percentile.
-const SYNCS_PER_SLOW: u64 = 100;
+const SYNCS_PER_SLOW_SYNC: u64 = 100;
 
 /// One stall of a peer can cause two slow round trips, because etcd has two probes for each peer.
 const SLOW_ROUND_TRIPS_MIN: u64 = 3;
@@ -34,98 +34,108 @@ const ELECTION_MS_MAX: u128 = 50_000;
 
 const HOUR_S: f64 = 3_600.0;
 
-pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut Report) {
-    report.findings.extend(leader_changes(evidence, thresholds));
-    for (member, metrics) in evidence.now.measured() {
+pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut DoctorReport) {
+    report.findings.extend(check_leader_changes(evidence, thresholds));
+    for (member, metrics) in evidence.latest.member_metrics() {
         // The log of a journal's member is in memory.
-        if !evidence.now.has_journal {
-            report.findings.extend(syncs(evidence, member, metrics, thresholds));
+        if !evidence.latest.has_journal {
+            report.findings.extend(check_fsyncs(evidence, member, metrics, thresholds));
         }
-        report.findings.extend(round_trips(evidence, member, metrics, thresholds));
+        report.findings.extend(check_round_trips(evidence, member, metrics, thresholds));
         if member.clock_ms.is_none() {
             report.skip(format!("the clock of {}", member.label()), "its page has no Date header");
         }
     }
-    report.findings.extend(clocks(&evidence.now, thresholds));
+    report.findings.extend(check_clock_skew(&evidence.latest, thresholds));
 }
 
-fn leader_changes(evidence: &Evidence, thresholds: &Thresholds) -> Option<Finding> {
-    let in_an_hour = |member: &Member, metrics: &Metrics| {
+fn check_leader_changes(evidence: &Evidence, thresholds: &Thresholds) -> Option<Finding> {
+    let hourly_rate = |member: &SampledMember, metrics: &ScrapedMetrics| {
         if let Some(recent) = metrics.value("etcdd_recent_leader_changes") {
             return Some((recent, format!("{recent} in the last hour")));
         }
         // The first leader after a start is no change.
         let changes = metrics.value("etcd_server_leader_changes_seen_total")? - 1.0;
         let uptime_s = evidence.uptime_s(member)?;
-        Some((changes / (uptime_s / HOUR_S).max(1.0), format!("{changes} in {}", span(uptime_s))))
+        Some((
+            changes / (uptime_s / HOUR_S).max(1.0),
+            format!("{changes} in {}", format_seconds(uptime_s)),
+        ))
     };
     let (mut members, mut lines) = (Vec::new(), Vec::new());
-    for (member, metrics) in evidence.now.measured() {
-        let Some((rate, words)) = in_an_hour(member, metrics) else { continue };
+    for (member, metrics) in evidence.latest.member_metrics() {
+        let Some((rate, description)) = hourly_rate(member, metrics) else { continue };
         if rate >= thresholds.leader_changes.max(1) as f64 {
-            lines.push(format!("{} has seen {words}", member.label()));
+            lines.push(format!("{} has seen {description}", member.label()));
             members.push(member);
         }
     }
-    let command = slower_timers(&evidence.now, heartbeat(evidence, members.first()?) * 2);
+    let command =
+        raise_timers_command(&evidence.latest, heartbeat_interval(evidence, members.first()?) * 2);
     let advice = "look for restarts, slow disks and lost packets; if they remain, raise the timers \
                   of all members";
     let finding = Finding::new(Check::LeaderChanges, Severity::Warning, "the leader changes often");
-    Some(finding.of(members).because(lines).mend(advice, command))
+    Some(finding.with_members(members).with_evidence(lines).with_advice(advice, command))
 }
 
 /// The syncs since the start are examined, and so are those between the surveys, because a long
 /// uptime hides a disk that has just become slow.
-fn syncs(
+fn check_fsyncs(
     evidence: &Evidence,
-    member: &Member,
-    metrics: &Metrics,
+    member: &SampledMember,
+    metrics: &ScrapedMetrics,
     thresholds: &Thresholds,
 ) -> Option<Finding> {
-    let heartbeat = heartbeat(evidence, member);
+    let heartbeat = heartbeat_interval(evidence, member);
     let limit = thresholds.sync_time.unwrap_or(heartbeat);
-    let counts = |syncs: &Histogram| (syncs.above(limit.as_secs_f64()), syncs.count);
-    let syncs = metrics.syncs()?;
-    let (slow, all) = counts(&syncs);
-    let earlier = evidence.before.member(member.id).and_then(|one| one.metrics.as_ref()?.syncs());
+    let counts =
+        |fsyncs: &DurationHistogram| (fsyncs.count_above(limit.as_secs_f64()), fsyncs.count);
+    let fsyncs = metrics.wal_fsyncs()?;
+    let (slow, all) = counts(&fsyncs);
+    let earlier =
+        evidence.before.member(member.id).and_then(|one| one.metrics.as_ref()?.wal_fsyncs());
     let (slow_before, all_before) = earlier.as_ref().map_or((slow, all), counts);
     let recent = (slow.saturating_sub(slow_before), all.saturating_sub(all_before));
     let ((slow, all), when) = [(recent, "between the samples"), ((slow, all), "since its start")]
         .into_iter()
-        .find(|((slow, all), _)| *slow >= SLOW_SYNCS_MIN && *slow >= all / SYNCS_PER_SLOW)?;
+        .find(|((slow, all), _)| *slow >= SLOW_SYNCS_MIN && *slow >= all / SYNCS_PER_SLOW_SYNC)?;
     let lines = [
         format!("{slow} of {all} syncs {when} took more than {}", format_duration(limit)),
-        compared(&syncs, heartbeat),
+        describe_mean(&fsyncs, heartbeat),
     ];
     let summary = format!("the disk of {} is slow", member.label());
     let advice = format!(
         "raise the timers of all members; or stop it, move its raft log to a faster disk with `mv \
          -T DATA_DIRECTORY/member/wal NEW_DIRECTORY`, and start it as `{}`",
-        restart(&evidence.now, "--wal-dir=NEW_DIRECTORY")
+        restart_command(&evidence.latest, "--wal-dir=NEW_DIRECTORY")
     );
-    let fitting = Duration::from_millis(syncs.mean_ms() as u64).max(heartbeat) * 2;
-    let finding = Finding::new(Check::SlowSyncs, Severity::Warning, summary).of([member]);
-    Some(finding.because(lines).mend(advice, slower_timers(&evidence.now, fitting)))
+    let suggested = Duration::from_millis(fsyncs.mean_ms() as u64).max(heartbeat) * 2;
+    let finding = Finding::new(Check::SlowSyncs, Severity::Warning, summary).with_members([member]);
+    Some(
+        finding
+            .with_evidence(lines)
+            .with_advice(advice, raise_timers_command(&evidence.latest, suggested)),
+    )
 }
 
-fn round_trips(
+fn check_round_trips(
     evidence: &Evidence,
-    member: &Member,
-    metrics: &Metrics,
+    member: &SampledMember,
+    metrics: &ScrapedMetrics,
     thresholds: &Thresholds,
 ) -> Option<Finding> {
-    let heartbeat = heartbeat(evidence, member);
+    let heartbeat = heartbeat_interval(evidence, member);
     let limit = thresholds.round_trip_time.unwrap_or(heartbeat);
     let all = metrics.round_trips();
     let (mut peers, mut lines, mut slowest_ms) = (Vec::new(), Vec::new(), 0.0_f64);
     // The metrics also have members that were removed. One that is down has its own finding.
-    for peer in evidence.now.members.iter().filter(|peer| peer.state != MemberState::Down) {
+    for peer in evidence.latest.members.iter().filter(|peer| peer.state != MemberState::Down) {
         let Some(trips) = all.get(&peer.id.to_string()) else { continue };
-        let (slow, count) = (trips.above(limit.as_secs_f64()), trips.count);
+        let (slow, count) = (trips.count_above(limit.as_secs_f64()), trips.count);
         if slow >= SLOW_ROUND_TRIPS_MIN && slow >= count.div_ceil(2) {
             let (label, limit) = (peer.label(), format_duration(limit));
             lines.push(format!("{slow} of {count} round trips to {label} took more than {limit}"));
-            lines.push(compared(trips, heartbeat));
+            lines.push(describe_mean(trips, heartbeat));
             slowest_ms = slowest_ms.max(trips.mean_ms());
             peers.push(peer);
         }
@@ -133,41 +143,45 @@ fn round_trips(
     (!peers.is_empty()).then(|| {
         let summary = format!("the round trips from {} are slow", member.label());
         // etcd advises up to one and a half round trips.
-        let fitting = Duration::from_millis((slowest_ms * 1.5) as u64).max(heartbeat);
+        let suggested = Duration::from_millis((slowest_ms * 1.5) as u64).max(heartbeat);
         let advice = "check the network, or raise the timers of all members";
-        let finding = Finding::new(Check::SlowRoundTrips, Severity::Warning, summary).of([member]);
-        finding.of(peers).because(lines).mend(advice, slower_timers(&evidence.now, fitting))
+        let finding =
+            Finding::new(Check::SlowRoundTrips, Severity::Warning, summary).with_members([member]);
+        finding
+            .with_members(peers)
+            .with_evidence(lines)
+            .with_advice(advice, raise_timers_command(&evidence.latest, suggested))
     })
 }
 
 /// Each clock is known within bounds, so only a certain difference counts.
-fn clocks(now: &Survey, thresholds: &Thresholds) -> Option<Finding> {
-    let clocks = || now.members.iter().filter_map(|one| Some((one, one.clock_ms.as_ref()?)));
-    let (ahead, highest) = clocks().max_by_key(|(_, bounds)| *bounds.start())?;
-    let (behind, lowest) = clocks().min_by_key(|(_, bounds)| *bounds.end())?;
+fn check_clock_skew(latest: &ClusterSample, thresholds: &Thresholds) -> Option<Finding> {
+    let offsets = || latest.members.iter().filter_map(|one| Some((one, one.clock_ms.as_ref()?)));
+    let (ahead, highest) = offsets().max_by_key(|(_, bounds)| *bounds.start())?;
+    let (behind, lowest) = offsets().min_by_key(|(_, bounds)| *bounds.end())?;
     let skew = Duration::from_millis((highest.start() - lowest.end()).try_into().ok()?);
     (skew > thresholds.clock_skew).then(|| {
         let (first, second, skew) = (ahead.label(), behind.label(), format_duration(skew));
         Finding::new(Check::ClockSkew, Severity::Warning, "the clocks of the members differ")
-            .of([ahead, behind])
-            .because([format!("{first} is at least {skew} ahead of {second}")])
-            .mend("synchronize the clock of each machine", "timedatectl set-ntp true")
+            .with_members([ahead, behind])
+            .with_evidence([format!("{first} is at least {skew} ahead of {second}")])
+            .with_advice("synchronize the clock of each machine", "timedatectl set-ntp true")
     })
 }
 
-fn heartbeat(evidence: &Evidence, member: &Member) -> Duration {
+fn heartbeat_interval(evidence: &Evidence, member: &SampledMember) -> Duration {
     let ms = evidence.setting(member, "heartbeat-interval").and_then(|ms| ms.parse::<u32>().ok());
-    ms.map_or(HEARTBEAT, |ms| Duration::from_millis(ms.into()))
+    ms.map_or(DEFAULT_HEARTBEAT, |ms| Duration::from_millis(ms.into()))
 }
 
-fn compared(times: &Histogram, heartbeat: Duration) -> String {
+fn describe_mean(times: &DurationHistogram, heartbeat: Duration) -> String {
     let (mean_ms, heartbeat) = (times.mean_ms(), format_duration(heartbeat));
     format!("the mean is {mean_ms:.1}ms, and the heartbeat interval is {heartbeat}")
 }
 
-fn slower_timers(survey: &Survey, heartbeat: Duration) -> String {
+fn raise_timers_command(sample: &ClusterSample, heartbeat: Duration) -> String {
     let ms = heartbeat.as_millis().next_multiple_of(HEARTBEAT_STEP_MS);
     let ms = ms.min(ELECTION_MS_MAX / ELECTION_HEARTBEATS);
     let election_ms = ms * ELECTION_HEARTBEATS;
-    restart(survey, &format!("--heartbeat-interval={ms} --election-timeout={election_ms}"))
+    restart_command(sample, &format!("--heartbeat-interval={ms} --election-timeout={election_ms}"))
 }

@@ -6,9 +6,9 @@ use client::{Client, Code, Compare, Delete, Error, Get, Put, Reason, Relation, T
 use proto::etcdserverpb::response_op::Response;
 
 use super::RollbackError;
-use super::file::FrameReader;
+use super::file::PlanReader;
 use super::order::WriteOrder;
-use super::plan::{Plan, Step};
+use super::plan::{PlanStep, RollbackPlan};
 
 /// Bytes in a transaction of several keys: the default of `--max-request-bytes`, less a header.
 const TXN_BYTES_MAX: u64 = (1536 - 1) << 10;
@@ -16,12 +16,12 @@ const TXN_BYTES_MAX: u64 = (1536 - 1) << 10;
 /// A plan that is being applied.
 pub struct Rollback<'a> {
     client: &'a Client,
-    steps: FrameReader<'a>,
+    steps: PlanReader<'a>,
     order: WriteOrder,
     /// The position after the last step that was read.
-    read: u64,
+    read_position: u64,
     /// The first write that was in no batch yet.
-    next: Option<Step>,
+    next: Option<PlanStep>,
     txn_ops_max: usize,
     /// Whether a batch must not be split.
     is_atomic: bool,
@@ -30,9 +30,9 @@ pub struct Rollback<'a> {
 /// The result of some steps.
 #[derive(Debug, Default)]
 #[non_exhaustive]
-pub struct Batch {
+pub struct RollbackBatch {
     /// What happened to each key.
-    pub outcomes: Vec<(Step, KeyOutcome)>,
+    pub outcomes: Vec<(PlanStep, KeyOutcome)>,
     /// The revision of the last write, if there was one.
     pub revision: Option<i64>,
 }
@@ -51,14 +51,15 @@ pub enum KeyOutcome {
     Refused(Error),
 }
 
-impl Plan {
+impl RollbackPlan {
     /// Whether the unfinished writes fit one transaction.
     pub fn is_atomic(&self, txn_ops_max: NonZero<usize>) -> bool {
-        self.writes() <= 1 || self.kubernetes_objects() == 0 && self.others_fit(txn_ops_max)
+        self.writes() <= 1
+            || self.kubernetes_objects() == 0 && self.non_kubernetes_writes_fit(txn_ops_max)
     }
 
     /// Whether the unfinished writes fit one transaction, apart from Kubernetes objects.
-    pub fn others_fit(&self, txn_ops_max: NonZero<usize>) -> bool {
+    pub fn non_kubernetes_writes_fit(&self, txn_ops_max: NonZero<usize>) -> bool {
         let others = self.writes() - self.kubernetes_objects();
         others <= txn_ops_max.get() as u64 && self.request_bytes <= TXN_BYTES_MAX
     }
@@ -73,11 +74,11 @@ impl Plan {
         client: &'a Client,
         txn_ops_max: NonZero<usize>,
     ) -> Result<Rollback<'a>, RollbackError> {
-        let (is_atomic, order) = (self.others_fit(txn_ops_max), self.order);
+        let (is_atomic, order) = (self.non_kubernetes_writes_fit(txn_ops_max), self.order);
         let (steps, txn_ops_max) = (self.all_steps()?, txn_ops_max.get());
         let mut rollback =
-            Rollback { client, steps, order, read: 0, next: None, txn_ops_max, is_atomic };
-        rollback.next = rollback.read_write()?;
+            Rollback { client, steps, order, read_position: 0, next: None, txn_ops_max, is_atomic };
+        rollback.next = rollback.read_next_write()?;
         Ok(rollback)
     }
 }
@@ -88,13 +89,13 @@ impl Rollback<'_> {
     /// # Errors
     ///
     /// If a request fails. It is safe to apply the plan again, but not to continue with this value.
-    pub async fn next(&mut self) -> Result<Option<Batch>, RollbackError> {
+    pub async fn next(&mut self) -> Result<Option<RollbackBatch>, RollbackError> {
         // The caller has reported the previous batch, so a later run can skip it.
-        self.steps.set_finished(self.read - u64::from(self.next.is_some()))?;
+        self.steps.set_finished(self.read_position - u64::from(self.next.is_some()))?;
         if self.next.is_none() {
             return Ok(None);
         }
-        let (mut pending, mut batch) = (vec![self.read_batch()?], Batch::default());
+        let (mut pending, mut batch) = (vec![self.read_batch()?], RollbackBatch::default());
         while let Some(mut steps) = pending.pop() {
             match self.write(&mut steps, &mut batch).await {
                 Ok(()) => {}
@@ -114,7 +115,7 @@ impl Rollback<'_> {
                 }
                 Err(error) if error.reason() == Reason::PermissionDenied => {
                     steps.sort_by(|one, other| one.key.cmp(&other.key));
-                    let [first, last] = [0, steps.len() - 1].map(|at| steps[at].key.clone());
+                    let [first, last] = [0, steps.len() - 1].map(|index| steps[index].key.clone());
                     return Err(RollbackError::Denied(first, last));
                 }
                 Err(error) => return Err(error.into()),
@@ -123,7 +124,7 @@ impl Rollback<'_> {
         Ok(Some(batch))
     }
 
-    fn read_batch(&mut self) -> Result<Vec<Step>, RollbackError> {
+    fn read_batch(&mut self) -> Result<Vec<PlanStep>, RollbackError> {
         let (mut steps, mut bytes) = (Vec::new(), 0);
         while let Some(step) = self.next.take_if(|step| {
             let fits =
@@ -133,7 +134,7 @@ impl Rollback<'_> {
             let is_alone = step.is_kubernetes_object();
             bytes += step.request_bytes();
             steps.push(step);
-            self.next = self.read_write()?;
+            self.next = self.read_next_write()?;
             if is_alone {
                 break;
             }
@@ -142,14 +143,14 @@ impl Rollback<'_> {
     }
 
     /// The next unfinished write, in the order of the passes.
-    fn read_write(&mut self) -> Result<Option<Step>, RollbackError> {
-        while self.read < self.order.end() {
-            let (position, index) = (self.read, self.read % self.order.steps);
+    fn read_next_write(&mut self) -> Result<Option<PlanStep>, RollbackError> {
+        while self.read_position < self.order.end() {
+            let (position, index) = (self.read_position, self.read_position % self.order.steps);
             if index == 0 {
-                self.steps.restart()?;
+                self.steps.rewind_to_steps()?;
             }
-            let step: Step = self.steps.next()?.ok_or(RollbackError::Damaged)?;
-            self.read += 1;
+            let step: PlanStep = self.steps.next()?.ok_or(RollbackError::Damaged)?;
+            self.read_position += 1;
             if position >= self.steps.finished
                 && step.is_write()
                 && self.order.position(index, step.pass()) == position
@@ -161,27 +162,31 @@ impl Rollback<'_> {
     }
 
     /// Writes all unchanged keys in one transaction. Each failed attempt removes a changed key.
-    async fn write(&self, steps: &mut Vec<Step>, batch: &mut Batch) -> Result<(), Error> {
+    async fn write(
+        &self,
+        steps: &mut Vec<PlanStep>,
+        batch: &mut RollbackBatch,
+    ) -> Result<(), Error> {
         while !steps.is_empty() {
-            let response = self.client.txn(transaction(steps)).await?;
+            let response = self.client.txn(build_txn(steps)).await?;
             if response.succeeded {
                 batch.revision = response.header.map(|header| header.revision);
                 batch.outcomes.extend(steps.drain(..).map(|step| (step, KeyOutcome::Written)));
                 break;
             }
-            let (mut reads, mut at) = (response.responses.into_iter(), 0);
+            let (mut reads, mut index) = (response.responses.into_iter(), 0);
             let attempted = steps.len();
-            while let Some(step) = steps.get(at) {
+            while let Some(step) = steps.get(index) {
                 if let Some(Response::ResponseRange(read)) = reads.next().and_then(|it| it.response)
                     && step.is_unchanged(read.kvs.first())
                 {
-                    at += 1;
+                    index += 1;
                     continue;
                 }
-                let is_done =
-                    step.is_reached(self.client.get(Get::new(step.key.clone())).await?.kvs.first());
+                let is_done = step
+                    .is_at_target(self.client.get(Get::new(step.key.clone())).await?.kvs.first());
                 let outcome = if is_done { KeyOutcome::AlreadyDone } else { KeyOutcome::Conflict };
-                batch.outcomes.push((steps.remove(at), outcome));
+                batch.outcomes.push((steps.remove(index), outcome));
             }
             if steps.len() == attempted {
                 let message = "the server failed a comparison of unchanged keys".to_owned();
@@ -192,15 +197,15 @@ impl Rollback<'_> {
     }
 }
 
-fn transaction(steps: &[Step]) -> Txn {
-    let conditions = steps.iter().map(|Step { key, current, .. }| {
+fn build_txn(steps: &[PlanStep]) -> Txn {
+    let conditions = steps.iter().map(|PlanStep { key, current, .. }| {
         Compare::mod_revision(
             key.clone(),
             Relation::Equal,
             current.as_ref().map_or(0, |it| it.mod_revision),
         )
     });
-    let writes = steps.iter().map(|Step { key, target, .. }| match target {
+    let writes = steps.iter().map(|PlanStep { key, target, .. }| match target {
         Some(target) => Put::new(key.clone(), target.value.clone()).lease(target.lease).into(),
         None => Delete::new(key.clone()).into(),
     });

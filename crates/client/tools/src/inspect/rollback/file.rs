@@ -27,9 +27,9 @@ pub(super) enum PlanFile {
     Saved(File),
 }
 
-pub(super) struct FrameWriter(BufWriter<SpooledTempFile>);
+pub(super) struct PlanWriter(BufWriter<SpooledTempFile>);
 
-pub(super) struct FrameReader<'a> {
+pub(super) struct PlanReader<'a> {
     input: BufReader<Box<dyn SeekableInput + 'a>>,
     saved: Option<&'a File>,
     /// The position up to which earlier runs have finished.
@@ -42,21 +42,25 @@ impl<T: Read + Seek + Send> SeekableInput for T {}
 
 impl PlanFile {
     /// Starts to read at the header.
-    pub(super) fn read(&mut self) -> Result<FrameReader<'_>, RollbackError> {
-        let mut reader = self.rewound()?;
-        if reader.bytes(MAGIC.len() as u64)? != MAGIC {
+    pub(super) fn read(&mut self) -> Result<PlanReader<'_>, RollbackError> {
+        let mut reader = self.reader_from_start()?;
+        if reader.read_bytes(MAGIC.len() as u64)? != MAGIC {
             return Err(RollbackError::Damaged);
         }
-        reader.finished = reader.number()?;
-        if reader.number()? == !reader.finished { Ok(reader) } else { Err(RollbackError::Damaged) }
+        reader.finished = reader.read_u64()?;
+        if reader.read_u64()? == !reader.finished {
+            Ok(reader)
+        } else {
+            Err(RollbackError::Damaged)
+        }
     }
 
     pub(super) fn copy_to(&mut self, mut file: &File) -> io::Result<()> {
-        io::copy(&mut self.rewound()?.input, &mut file)?;
+        io::copy(&mut self.reader_from_start()?.input, &mut file)?;
         file.sync_all()
     }
 
-    fn rewound(&mut self) -> io::Result<FrameReader<'_>> {
+    fn reader_from_start(&mut self) -> io::Result<PlanReader<'_>> {
         let (input, saved): (Box<dyn SeekableInput>, _) = match self {
             Self::Temporary(file) => {
                 file.rewind()?;
@@ -67,11 +71,11 @@ impl PlanFile {
                 (Box::new(&*file), Some(&*file))
             }
         };
-        Ok(FrameReader { input: BufReader::new(input), saved, finished: 0 })
+        Ok(PlanReader { input: BufReader::new(input), saved, finished: 0 })
     }
 }
 
-impl FrameWriter {
+impl PlanWriter {
     pub(super) fn new(header: &impl Message) -> io::Result<Self> {
         let mut writer = Self(BufWriter::new(SpooledTempFile::new(MEMORY_BYTES_MAX)));
         writer.0.write_all(&preamble(0))?;
@@ -92,11 +96,11 @@ impl FrameWriter {
     }
 }
 
-impl FrameReader<'_> {
+impl PlanReader<'_> {
     /// The next message, or `None` for the empty frame at the end.
     pub(super) fn next<M: Message + Default>(&mut self) -> Result<Option<M>, RollbackError> {
-        let (length, checksum) = (self.number()?, self.number()?);
-        let bytes = self.bytes(length)?;
+        let (length, checksum) = (self.read_u64()?, self.read_u64()?);
+        let bytes = self.read_bytes(length)?;
         if bytes.len() as u64 != length || xxh3_64(&bytes) != checksum {
             return Err(RollbackError::Damaged);
         }
@@ -112,17 +116,17 @@ impl FrameReader<'_> {
     }
 
     /// Returns to the first step.
-    pub(super) fn restart(&mut self) -> Result<(), RollbackError> {
+    pub(super) fn rewind_to_steps(&mut self) -> Result<(), RollbackError> {
         self.input.seek(SeekFrom::Start(preamble(0).len() as u64))?;
         self.next::<()>().map(drop)
     }
 
-    fn number(&mut self) -> Result<u64, RollbackError> {
-        self.bytes(8)?.try_into().map(u64::from_le_bytes).map_err(|_| RollbackError::Damaged)
+    fn read_u64(&mut self) -> Result<u64, RollbackError> {
+        self.read_bytes(8)?.try_into().map(u64::from_le_bytes).map_err(|_| RollbackError::Damaged)
     }
 
     /// Returns fewer bytes at the end of the file, so a damaged length cannot allocate more.
-    fn bytes(&mut self, length: u64) -> io::Result<Vec<u8>> {
+    fn read_bytes(&mut self, length: u64) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(length.min(MEMORY_BYTES_MAX as u64) as usize);
         self.input.by_ref().take(length).read_to_end(&mut bytes)?;
         Ok(bytes)
@@ -147,9 +151,9 @@ mod tests {
 
     #[test]
     fn every_truncation_and_every_flipped_bit_is_detected() -> Result<(), RollbackError> {
-        let (mut writer, mut bytes) = (FrameWriter::new(&"header".to_owned())?, Vec::new());
+        let (mut writer, mut bytes) = (PlanWriter::new(&"header".to_owned())?, Vec::new());
         writer.push(&"step".to_owned())?;
-        writer.finish()?.rewound()?.input.read_to_end(&mut bytes)?;
+        writer.finish()?.reader_from_start()?.input.read_to_end(&mut bytes)?;
         assert_eq!(read_all(&bytes)?, ["header", "step"]);
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();

@@ -12,14 +12,14 @@ use recovery::Timeline;
 use tempfile::NamedTempFile;
 
 use super::RollbackError;
-use super::file::{FrameReader, FrameWriter, PlanFile};
+use super::file::{PlanFile, PlanReader, PlanWriter};
 use super::order::{PASSES, WriteOrder, WritePass};
-use crate::inspect::cursor::Cursor;
+use crate::inspect::cursor::KeyCursor;
 use crate::inspect::kubernetes::is_object;
-use crate::inspect::{Change, Diff, DiffOptions, KeyScope, View};
+use crate::inspect::{Diff, DiffOptions, KeyDiff, KeyScope, RevisionView};
 
 /// Leases whose state is remembered while planning. They take about a megabyte.
-const KNOWN_LEASES_MAX: usize = 1 << 16;
+const CACHED_LEASES_MAX: usize = 1 << 16;
 
 /// The most that the encoding adds to a key and its value in a transaction.
 const OVERHEAD_BYTES: usize = 64;
@@ -59,7 +59,7 @@ pub enum StepAction {
 /// A key that differs from its earlier state.
 #[derive(Clone, PartialEq, Message)]
 #[non_exhaustive]
-pub struct Step {
+pub struct PlanStep {
     /// What happens to the key; see [`Self::action`].
     #[prost(enumeration = "StepAction", tag = "1")]
     pub action: i32,
@@ -76,14 +76,14 @@ pub struct Step {
 
 /// The steps of a rollback, in key order.
 #[derive(Debug)]
-pub struct Plan {
+pub struct RollbackPlan {
     header: PlanHeader,
     file: PlanFile,
     pub(super) order: WriteOrder,
     /// The unfinished writes.
     writes: u64,
     /// Those of Kubernetes objects among them.
-    objects: u64,
+    kubernetes_objects: u64,
     /// The size of the others in requests.
     pub(super) request_bytes: u64,
 }
@@ -114,18 +114,18 @@ struct PlanHeader {
 struct Planner<'a> {
     client: &'a Client,
     options: PlanOptions,
-    writer: FrameWriter,
-    is_alive: HashMap<i64, bool>,
+    writer: PlanWriter,
+    is_lease_alive: HashMap<i64, bool>,
 }
 
 /// Finds the current records of keys in ascending order, with one pass over the prefixes.
 struct OrderedLookup<'a> {
     /// The last one is read first.
-    cursors: Vec<Cursor<'a>>,
+    cursors: Vec<KeyCursor<'a>>,
     head: Option<KeyValue>,
 }
 
-impl Step {
+impl PlanStep {
     /// Whether the step changes its key.
     pub fn is_write(&self) -> bool {
         matches!(self.action(), StepAction::Restore | StepAction::Revert | StepAction::Delete)
@@ -158,40 +158,42 @@ impl Step {
         found.map(|it| it.mod_revision) == self.current.as_ref().map(|it| it.mod_revision)
     }
 
-    pub(super) fn is_reached(&self, found: Option<&KeyValue>) -> bool {
+    pub(super) fn is_at_target(&self, found: Option<&KeyValue>) -> bool {
         has_same_content(found, self.target.as_ref())
     }
 }
 
-impl Plan {
+impl RollbackPlan {
     /// Plans the writes that make these prefixes of `current` equal to those of `earlier`.
     ///
     /// # Errors
     ///
     /// If a view cannot be read, or `TMPDIR` has no space.
     pub async fn between(
-        earlier: &View,
-        current: &View,
+        earlier: &RevisionView,
+        current: &RevisionView,
         prefixes: &[Bytes],
         options: PlanOptions,
     ) -> Result<Self, RollbackError> {
         let (mut prefixes, is_exact) = (prefixes.to_vec(), current.scope == KeyScope::Exact);
         prefixes.sort();
-        prefixes.dedup_by(|next, kept| next == kept || !is_exact && next.starts_with(kept));
+        prefixes
+            .dedup_by(|next, previous| next == previous || !is_exact && next.starts_with(previous));
         let header = PlanHeader {
             cluster_id: current.cluster_id,
             revision: current.revision(),
             prefixes,
             is_exact,
             target_revision: earlier.revision(),
-            timeline: timeline_of(&current.client).await?,
+            timeline: fetch_timeline(&current.client).await?,
             has_passes: true,
         };
         let mut planner = Planner::new(&current.client, &header, options)?;
-        let compared = DiffOptions { is_one_cluster: options.is_one_cluster, ..Default::default() };
+        let diff_options =
+            DiffOptions { is_one_cluster: options.is_one_cluster, ..Default::default() };
         for prefix in &header.prefixes {
-            let mut changes = Diff::new(earlier, current, prefix, compared);
-            while let Some(Change { key, old, new }) = changes.next().await? {
+            let mut changes = Diff::new(earlier, current, prefix, diff_options);
+            while let Some(KeyDiff { key, old, new }) = changes.next().await? {
                 if !options.allows_other_history
                     && new
                         .as_ref()
@@ -199,10 +201,12 @@ impl Plan {
                 {
                     return Err(RollbackError::OtherHistory(key));
                 }
-                planner.add(Step { key, current: new, target: old, ..Step::default() }).await?;
+                planner
+                    .add(PlanStep { key, current: new, target: old, ..PlanStep::default() })
+                    .await?;
             }
         }
-        Self::checked(planner.writer.finish()?)
+        Self::from_file(planner.writer.finish()?)
     }
 
     /// Opens and verifies a saved plan, and checks that it was made for this cluster.
@@ -212,11 +216,11 @@ impl Plan {
     /// If the file cannot be read and written, is damaged, or is for another cluster.
     pub async fn load(path: &Path, client: &Client) -> Result<Self, RollbackError> {
         let mut plan =
-            Self::checked(PlanFile::Saved(File::options().read(true).write(true).open(path)?))?;
+            Self::from_file(PlanFile::Saved(File::options().read(true).write(true).open(path)?))?;
         let (view, revision) = (plan.current_view(client).await?, plan.revision());
         // etcd has no timelines, and reuses revisions after a restore.
         let (mut records, mut steps) = (OrderedLookup::new(&view, &plan.header), plan.all_steps()?);
-        while let Some(step) = steps.next::<Step>()? {
+        while let Some(step) = steps.next::<PlanStep>()? {
             let found = records.find(&step.key).await?;
             let is_older = found.as_ref().is_some_and(|it| it.mod_revision <= revision);
             if is_older && found != step.current {
@@ -234,8 +238,12 @@ impl Plan {
     /// As [`between`](Self::between).
     pub async fn undo(&mut self, client: &Client) -> Result<Self, RollbackError> {
         let options = PlanOptions { includes_leased: true, ..PlanOptions::default() };
-        let invert = |step: Step| {
-            step.is_write().then_some(Step { current: step.target, target: step.current, ..step })
+        let invert = |step: PlanStep| {
+            step.is_write().then_some(PlanStep {
+                current: step.target,
+                target: step.current,
+                ..step
+            })
         };
         self.replan(client, options, self.header.revision, invert).await
     }
@@ -254,28 +262,28 @@ impl Plan {
         self.replan(client, options, self.header.target_revision, Some).await
     }
 
-    /// Calls `each` for the keys that earlier runs have handled, but that lack their earlier state:
+    /// Calls `visit` for the keys that earlier runs have handled, but that lack their earlier state:
     /// they were left alone, or have been changed or undone since. No run writes them again.
     ///
     /// # Errors
     ///
-    /// If `each` fails, or the plan or the keys cannot be read.
-    pub async fn check_finished<E: From<RollbackError>>(
+    /// If `visit` fails, or the plan or the keys cannot be read.
+    pub async fn for_each_unrestored<E: From<RollbackError>>(
         &mut self,
         client: &Client,
-        mut each: impl FnMut(Step) -> Result<(), E>,
+        mut visit: impl FnMut(PlanStep) -> Result<(), E>,
     ) -> Result<(), E> {
         let view = self.current_view(client).await?;
         let (mut records, order) = (OrderedLookup::new(&view, &self.header), self.order);
         let mut steps = self.all_steps()?;
         for index in 0..order.steps {
-            let step: Step = steps.next()?.ok_or(RollbackError::Damaged)?;
+            let step: PlanStep = steps.next()?.ok_or(RollbackError::Damaged)?;
             let is_finished = order.position(index, step.pass()) < steps.finished;
             if is_finished
                 && step.is_write()
-                && !step.is_reached(records.find(&step.key).await?.as_ref())
+                && !step.is_at_target(records.find(&step.key).await?.as_ref())
             {
-                each(step)?;
+                visit(step)?;
             }
         }
         Ok(())
@@ -311,23 +319,23 @@ impl Plan {
 
     /// The number of Kubernetes objects among those keys.
     pub fn kubernetes_objects(&self) -> u64 {
-        self.objects
+        self.kubernetes_objects
     }
 
-    /// Calls `each` for every unfinished step, in key order.
+    /// Calls `visit` for every unfinished step, in key order.
     ///
     /// # Errors
     ///
-    /// If `each` fails, or the plan cannot be read.
+    /// If `visit` fails, or the plan cannot be read.
     pub fn for_each<E: From<RollbackError>>(
         &mut self,
-        mut each: impl FnMut(Step) -> Result<(), E>,
+        mut visit: impl FnMut(PlanStep) -> Result<(), E>,
     ) -> Result<(), E> {
         let (order, mut steps) = (self.order, self.all_steps()?);
         for index in 0..order.steps {
-            let step: Step = steps.next()?.ok_or(RollbackError::Damaged)?;
+            let step: PlanStep = steps.next()?.ok_or(RollbackError::Damaged)?;
             if order.position(index, step.pass()) >= steps.finished {
-                each(step)?;
+                visit(step)?;
             }
         }
         Ok(())
@@ -338,7 +346,7 @@ impl Plan {
         client: &Client,
         options: PlanOptions,
         target_revision: i64,
-        convert: fn(Step) -> Option<Step>,
+        convert: fn(PlanStep) -> Option<PlanStep>,
     ) -> Result<Self, RollbackError> {
         let view = self.current_view(client).await?;
         let header = PlanHeader {
@@ -353,26 +361,26 @@ impl Plan {
             let Some(step) = convert(step) else { continue };
             let current = records.find(&step.key).await?;
             if has_same_content(current.as_ref(), step.current.as_ref()) {
-                planner.add(Step { current, ..step }).await?;
-            } else if !step.is_reached(current.as_ref()) {
-                planner.writer.push(&Step {
+                planner.add(PlanStep { current, ..step }).await?;
+            } else if !step.is_at_target(current.as_ref()) {
+                planner.writer.push(&PlanStep {
                     action: StepAction::SkipChanged.into(),
                     current,
                     ..step
                 })?;
             }
         }
-        Self::checked(planner.writer.finish()?)
+        Self::from_file(planner.writer.finish()?)
     }
 
-    pub(super) fn all_steps(&mut self) -> Result<FrameReader<'_>, RollbackError> {
+    pub(super) fn all_steps(&mut self) -> Result<PlanReader<'_>, RollbackError> {
         let mut frames = self.file.read()?;
         frames.next::<PlanHeader>()?;
         Ok(frames)
     }
 
     /// Reads the whole file, so that damage is found before the first write.
-    fn checked(mut file: PlanFile) -> Result<Self, RollbackError> {
+    fn from_file(mut file: PlanFile) -> Result<Self, RollbackError> {
         let mut frames = file.read()?;
         let header: PlanHeader = frames.next()?.ok_or(RollbackError::Damaged)?;
         let mut order = WriteOrder { steps: 0, passes: if header.has_passes { PASSES } else { 1 } };
@@ -381,7 +389,8 @@ impl Plan {
         }
         drop(frames);
         let (mut writes, mut objects, mut request_bytes) = (0, 0, 0);
-        let mut plan = Self { header, file, order, writes, objects, request_bytes };
+        let mut plan =
+            Self { header, file, order, writes, kubernetes_objects: objects, request_bytes };
         plan.for_each::<RollbackError>(|step| {
             writes += u64::from(step.is_write());
             match step.is_write() {
@@ -391,17 +400,18 @@ impl Plan {
             }
             Ok(())
         })?;
-        Ok(Self { writes, objects, request_bytes, ..plan })
+        Ok(Self { writes, kubernetes_objects: objects, request_bytes, ..plan })
     }
 
-    async fn current_view(&self, client: &Client) -> Result<View, RollbackError> {
+    async fn current_view(&self, client: &Client) -> Result<RevisionView, RollbackError> {
         let PlanHeader { cluster_id, revision, prefixes, is_exact, timeline, .. } = &self.header;
         let scope = if *is_exact { KeyScope::Exact } else { KeyScope::Prefix };
         let first = prefixes.first().ok_or(RollbackError::Damaged)?;
         let view =
-            View::open_scoped(client.clone(), "the cluster".to_owned(), (scope, first), 0).await?;
-        let timelines = [timeline, &timeline_of(client).await?].map(|it| it.parse::<Timeline>());
-        let is_same = matches!(timelines, [Ok(then), Ok(now)] if !then.compare(&now).differs())
+            RevisionView::open_scoped(client.clone(), "the cluster".to_owned(), (scope, first), 0)
+                .await?;
+        let timelines = [timeline, &fetch_timeline(client).await?].map(|it| it.parse::<Timeline>());
+        let is_same = matches!(timelines, [Ok(planned), Ok(now)] if !planned.compare(&now).differs())
             && view.cluster_id == *cluster_id
             && view.revision() >= *revision;
         if is_same { Ok(view) } else { Err(RollbackError::OtherCluster) }
@@ -414,16 +424,23 @@ impl<'a> Planner<'a> {
         header: &PlanHeader,
         options: PlanOptions,
     ) -> Result<Self, RollbackError> {
-        Ok(Self { client, options, writer: FrameWriter::new(header)?, is_alive: HashMap::new() })
+        Ok(Self {
+            client,
+            options,
+            writer: PlanWriter::new(header)?,
+            is_lease_alive: HashMap::new(),
+        })
     }
 
-    async fn add(&mut self, mut step: Step) -> Result<(), RollbackError> {
+    async fn add(&mut self, mut step: PlanStep) -> Result<(), RollbackError> {
         let is_leased = step.current.iter().chain(&step.target).any(|record| record.lease != 0);
         let action = match (&step.current, &step.target) {
             (Some(_), _) if self.options.restores_only_deleted => return Ok(()),
             _ if is_leased && !self.options.includes_leased => StepAction::SkipLeased,
             (_, None) => StepAction::Delete,
-            (_, Some(target)) if target.lease != 0 && !self.is_alive(target.lease).await? => {
+            (_, Some(target))
+                if target.lease != 0 && !self.is_lease_alive(target.lease).await? =>
+            {
                 StepAction::SkipExpired
             }
             (None, _) => StepAction::Restore,
@@ -433,21 +450,21 @@ impl<'a> Planner<'a> {
         Ok(self.writer.push(&step)?)
     }
 
-    async fn is_alive(&mut self, lease: i64) -> Result<bool, RollbackError> {
-        if let Some(is_alive) = self.is_alive.get(&lease) {
-            return Ok(*is_alive);
+    async fn is_lease_alive(&mut self, lease: i64) -> Result<bool, RollbackError> {
+        if let Some(is_lease_alive) = self.is_lease_alive.get(&lease) {
+            return Ok(*is_lease_alive);
         }
-        if self.is_alive.len() == KNOWN_LEASES_MAX {
-            self.is_alive.clear();
+        if self.is_lease_alive.len() == CACHED_LEASES_MAX {
+            self.is_lease_alive.clear();
         }
-        let is_alive = self.client.time_to_live(lease).await?.ttl >= 0;
-        self.is_alive.insert(lease, is_alive);
-        Ok(is_alive)
+        let is_lease_alive = self.client.time_to_live(lease).await?.ttl >= 0;
+        self.is_lease_alive.insert(lease, is_lease_alive);
+        Ok(is_lease_alive)
     }
 }
 
 impl<'a> OrderedLookup<'a> {
-    fn new(view: &'a View, header: &PlanHeader) -> Self {
+    fn new(view: &'a RevisionView, header: &PlanHeader) -> Self {
         Self { cursors: header.prefixes.iter().rev().map(|it| view.scan(it)).collect(), head: None }
     }
 
@@ -462,14 +479,14 @@ impl<'a> OrderedLookup<'a> {
     }
 }
 
-async fn timeline_of(client: &Client) -> Result<String, RollbackError> {
+async fn fetch_timeline(client: &Client) -> Result<String, RollbackError> {
     Ok(client.revision_times().await?.unwrap_or_default().timeline)
 }
 
 /// Whether writes after a revision can have led to a record from a different one.
 fn can_follow(new: &KeyValue, old: Option<&KeyValue>, revision: i64) -> bool {
-    let is_same_life = old.is_some_and(|old| old.create_revision == new.create_revision);
-    new.mod_revision > revision && (new.create_revision > revision || is_same_life)
+    let is_same_generation = old.is_some_and(|old| old.create_revision == new.create_revision);
+    new.mod_revision > revision && (new.create_revision > revision || is_same_generation)
 }
 
 fn has_same_content(one: Option<&KeyValue>, other: Option<&KeyValue>) -> bool {

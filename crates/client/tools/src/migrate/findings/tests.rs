@@ -1,10 +1,10 @@
 use proto::etcdserverpb::{Member, StatusResponse};
 
-use super::{Facts, MemberFacts, Program, Severity, V2Keys, findings};
+use super::{MemberFacts, MemberSoftware, MigrationFacts, MigrationSeverity, V2Keys, evaluate};
 use crate::QueryError;
 
 /// Three healthy voters with authentication, and just enough space.
-fn cluster(version: &str) -> Facts {
+fn cluster(version: &str) -> MigrationFacts {
     let member = |id| MemberFacts {
         listed: Member {
             id,
@@ -12,48 +12,58 @@ fn cluster(version: &str) -> Facts {
             peer_urls: vec![format!("https://m{id}:2380")],
             ..Member::default()
         },
-        program: Program::Etcd(version.to_owned()),
+        software: MemberSoftware::Etcd(version.to_owned()),
         status: Some(StatusResponse { db_size: 1_000, ..StatusResponse::default() }),
-        v2: V2Keys::Impossible,
+        v2_keys: V2Keys::NotServed,
         metrics: Ok(String::new()),
     };
-    Facts {
+    MigrationFacts {
         members: (1..=3).map(member).collect(),
         has_auth: Ok(true),
         has_users_of_3_4: Ok(false),
         is_downgrading: Ok(false),
         differences: Vec::new(),
-        kept_free_bytes: 0,
+        reserved_bytes: 0,
         free_bytes: Some(3_000),
     }
 }
 
-fn texts(facts: &Facts, severity: Severity) -> Vec<String> {
-    let found = findings(facts).into_iter().filter(|finding| finding.severity == severity);
+fn texts(facts: &MigrationFacts, severity: MigrationSeverity) -> Vec<String> {
+    let found = evaluate(facts).into_iter().filter(|finding| finding.severity == severity);
     found.map(|finding| finding.text).collect()
 }
 
 /// Checks that a change to a sound cluster gives a finding with these words.
 #[track_caller]
-fn assert_found(severity: Severity, words: &str, change: impl FnOnce(&mut Facts)) {
+fn assert_found(
+    severity: MigrationSeverity,
+    expected: &str,
+    change: impl FnOnce(&mut MigrationFacts),
+) {
     let mut facts = cluster("3.6.14");
     change(&mut facts);
-    let found = texts(&facts, severity);
-    assert!(found.iter().any(|text| text.contains(words)), "{words}: {found:?}");
-    assert_eq!(texts(&facts, Severity::Problem).is_empty(), severity != Severity::Problem);
+    let findings_text = texts(&facts, severity);
+    assert!(
+        findings_text.iter().any(|text| text.contains(expected)),
+        "{expected}: {findings_text:?}"
+    );
+    assert_eq!(
+        texts(&facts, MigrationSeverity::Problem).is_empty(),
+        severity != MigrationSeverity::Problem
+    );
 }
 
 #[test]
-fn a_sound_cluster_is_ready_also_when_a_member_runs_etcdd() {
+fn a_healthy_cluster_passes_even_if_a_member_already_runs_etcdd() {
     let mut facts = cluster("3.6.14");
-    assert_eq!(texts(&facts, Severity::Ok).len(), findings(&facts).len());
-    facts.members[0].program = Program::Etcdd;
-    assert_eq!(texts(&facts, Severity::Ok).len(), findings(&facts).len());
+    assert_eq!(texts(&facts, MigrationSeverity::Ok).len(), evaluate(&facts).len());
+    facts.members[0].software = MemberSoftware::Etcdd;
+    assert_eq!(texts(&facts, MigrationSeverity::Ok).len(), evaluate(&facts).len());
 }
 
 #[test]
-fn each_obstacle_is_a_problem() {
-    let problem = Severity::Problem;
+fn migration_blockers_are_reported_as_problems() {
+    let problem = MigrationSeverity::Problem;
     assert_found(problem, "member 2 (m2) does not answer", |facts| facts.members[1].status = None);
     assert_found(problem, "alarm:NOSPACE", |facts| {
         facts.members[0].status.get_or_insert_default().errors.push("alarm:NOSPACE".to_owned());
@@ -62,7 +72,7 @@ fn each_obstacle_is_a_problem() {
         assert_found(problem, "only beside etcd 3.4 to 3.7", |facts| *facts = cluster(version));
     }
     assert_found(problem, "etcd 3.6 and 3.7", |facts| {
-        facts.members[0].program = Program::Etcd("3.7.1".to_owned());
+        facts.members[0].software = MemberSoftware::Etcd("3.7.1".to_owned());
     });
     assert_found(problem, "downgrade cancel", |facts| facts.is_downgrading = Ok(true));
     assert_found(problem, "no leader", |facts| {
@@ -77,21 +87,21 @@ fn each_obstacle_is_a_problem() {
 }
 
 #[test]
-fn risks_are_warnings() {
-    let warning = Severity::Warning;
+fn migration_risks_are_reported_as_warnings() {
+    let warning = MigrationSeverity::Warning;
     assert_found(warning, "during an alarm", |facts| *facts = cluster("3.5.33"));
     assert_found(warning, "begins or ends, so its data could differ: after an alarm", |facts| {
-        *facts = Facts { has_auth: Ok(false), ..cluster("3.5.33") };
+        *facts = MigrationFacts { has_auth: Ok(false), ..cluster("3.5.33") };
     });
     assert_found(warning, "upgrade to 3.4.25", |facts| {
-        *facts = Facts { has_auth: Ok(false), ..cluster("3.4.23") };
+        *facts = MigrationFacts { has_auth: Ok(false), ..cluster("3.4.23") };
     });
     assert_found(warning, "user passwd", |facts| facts.has_users_of_3_4 = Ok(true));
     assert_found(warning, "has users (no leader)", |facts| {
         facts.has_users_of_3_4 = Err(QueryError::other("no leader"));
     });
-    assert_found(warning, "--enable-v2", |facts| facts.members[0].v2 = V2Keys::Listed(0));
-    assert_found(warning, "has v2 keys", |facts| facts.members[2].v2 = V2Keys::Listed(1));
+    assert_found(warning, "--enable-v2", |facts| facts.members[0].v2_keys = V2Keys::Listed(0));
+    assert_found(warning, "has v2 keys", |facts| facts.members[2].v2_keys = V2Keys::Listed(1));
     assert_found(warning, "is a learner", |facts| facts.members[0].listed.is_learner = true);
     assert_found(warning, "fewer than 3 voters", |facts| facts.members.truncate(2));
     assert_found(warning, "--data-dir", |facts| facts.free_bytes = None);

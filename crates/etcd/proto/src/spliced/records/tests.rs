@@ -7,7 +7,7 @@ use crate::spliced::RangeResponse;
 
 /// The same field as `prost` encodes it.
 #[derive(Message)]
-struct Plain {
+struct ProstKvs {
     #[prost(bytes = "bytes", repeated, tag = "2")]
     kvs: Vec<Bytes>,
 }
@@ -24,52 +24,52 @@ const LENGTHS: [usize; 16] = [
     SHARED_BYTES_MIN + 1,
     (16 << 10) - 1,
     16 << 10,
-    PIECE_BYTES_MAX - 4,
-    PIECE_BYTES_MAX - 3,
-    PIECE_BYTES_MAX,
-    PIECE_BYTES_MAX + 1,
-    2 * PIECE_BYTES_MAX,
+    CHUNK_BYTES_MAX - 4,
+    CHUNK_BYTES_MAX - 3,
+    CHUNK_BYTES_MAX,
+    CHUNK_BYTES_MAX + 1,
+    2 * CHUNK_BYTES_MAX,
     0,
 ];
 
 #[track_caller]
-fn assert_laid_out(wanted: &[Bytes], records: &Records) {
-    assert_eq!(records.len(), wanted.len());
-    assert_eq!(records.is_empty(), wanted.is_empty());
-    assert!(records.iter().eq(wanted.iter().map(|record| &record[..])));
-    assert_eq!(records.last(), wanted.last().map(|record| &record[..]));
-    assert!(records.pieces().all(|piece| !piece.is_empty()));
-    let plain = Plain { kvs: wanted.to_vec() }.encode_to_vec();
-    let pieces: Vec<&[u8]> = records.pieces().collect();
-    assert_eq!(pieces.concat(), plain);
+fn assert_records(expected: &[Bytes], records: &Records) {
+    assert_eq!(records.len(), expected.len());
+    assert_eq!(records.is_empty(), expected.is_empty());
+    assert!(records.iter().eq(expected.iter().map(|record| &record[..])));
+    assert_eq!(records.last(), expected.last().map(|record| &record[..]));
+    assert!(records.chunks().all(|chunk| !chunk.is_empty()));
+    let plain = ProstKvs { kvs: expected.to_vec() }.encode_to_vec();
+    let chunks: Vec<&[u8]> = records.chunks().collect();
+    assert_eq!(chunks.concat(), plain);
     assert_eq!(records.encoded_len(), plain.len());
-    assert_eq!(records.clone().into_pieces().concat(), plain);
+    assert_eq!(records.clone().into_chunks().concat(), plain);
 }
 
 #[test]
-fn the_encoding_is_the_same_as_prosts() {
+fn the_encoding_matches_prost() {
     let mut random = fastrand::Rng::with_seed(1);
     for round in 0..300 {
-        let (mut wanted, mut records) = (Vec::new(), Records::default());
+        let (mut expected, mut records) = (Vec::new(), Records::default());
         for _ in 0..round % 40 {
             // Most records are small, so that many share a piece.
             let length = match random.usize(..8) {
                 0 => LENGTHS[random.usize(..LENGTHS.len())],
                 _ => LENGTHS[random.usize(..5)],
             };
-            let record = Bytes::from(vec![u8::try_from(wanted.len()).expect("few"); length]);
+            let record = Bytes::from(vec![u8::try_from(expected.len()).expect("few"); length]);
             match random.usize(..2) {
                 0 => records.push(&record),
                 _ => records.push_shared(record.clone()),
             }
-            wanted.push(record);
+            expected.push(record);
         }
-        assert_laid_out(&wanted, &records);
-        let copied: Records = wanted.iter().collect();
+        assert_records(&expected, &records);
+        let copied: Records = expected.iter().collect();
         assert_eq!(records, copied, "the pieces differ");
-        assert_laid_out(&wanted, &copied);
-        let answer = RangeResponse { kvs: records, ..RangeResponse::default() };
-        assert_eq!(RangeResponse::decode(&*answer.encode_to_vec()), Ok(answer));
+        assert_records(&expected, &copied);
+        let response = RangeResponse { kvs: records, ..RangeResponse::default() };
+        assert_eq!(RangeResponse::decode(&*response.encode_to_vec()), Ok(response));
     }
 }
 
@@ -80,25 +80,25 @@ fn large_shared_records_are_not_copied() {
     records.push(b"small");
     records.push_shared(large.clone());
     records.push(b"small");
-    assert!(records.into_pieces().iter().any(|piece| piece.as_ptr() == large.as_ptr()));
+    assert!(records.into_chunks().iter().any(|chunk| chunk.as_ptr() == large.as_ptr()));
 }
 
 #[test]
-fn a_lone_record_takes_its_size_and_many_take_few_pieces() {
+fn a_single_record_is_allocated_exactly_and_many_use_few_chunks() {
     let mut records = Records::default();
     records.push(&[1; 300]);
-    let capacity = records.0.as_ref().map(|laid| laid.open.capacity());
+    let capacity = records.0.as_ref().map(|encoded| encoded.tail.capacity());
     assert_eq!(capacity, Some(records.encoded_len()));
     (1..10_000).for_each(|_| records.push(&[1; 300]));
     let bytes = records.encoded_len();
-    assert!(records.pieces().count() < bytes / PIECE_BYTES_MAX + 10);
+    assert!(records.chunks().count() < bytes / CHUNK_BYTES_MAX + 10);
 }
 
 #[test]
 fn different_records_are_not_equal() {
-    let of = |records: &[&str]| records.iter().collect::<Records>();
-    assert_eq!(of(&["a", "b"]), of(&["a", "b"]));
-    assert_ne!(of(&["a", "b"]), of(&["b", "a"]));
-    assert_ne!(of(&["a", "bc"]), of(&["ab", "c"]));
-    assert_ne!(of(&[""]), of(&[]));
+    let records_of = |records: &[&str]| records.iter().collect::<Records>();
+    assert_eq!(records_of(&["a", "b"]), records_of(&["a", "b"]));
+    assert_ne!(records_of(&["a", "b"]), records_of(&["b", "a"]));
+    assert_ne!(records_of(&["a", "bc"]), records_of(&["ab", "c"]));
+    assert_ne!(records_of(&[""]), records_of(&[]));
 }

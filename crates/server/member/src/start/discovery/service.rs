@@ -48,7 +48,7 @@ pub(super) async fn discover_members(
     let session = DiscoverySession {
         // A member of the service that has lost its leader would never report new founders.
         client: client?.requiring_leader(),
-        key: format!("{root}/members/{}", ids::founding_member(urls, token)),
+        key: format!("{root}/members/{}", ids::bootstrap_member(urls, token)),
         value: format_initial_cluster([(&config.name, urls)]),
         root,
     };

@@ -10,14 +10,14 @@ use proto::etcdserverpb::{
 };
 use services::{Auth, Caller, Kv, Lease, Messages, Services, Status, Watch, async_trait};
 
-use crate::member::{RENEWAL, TTL, response, skip, soon};
+use crate::member::{RENEW_INTERVAL, TTL, advance_clock, response, soon};
 
 /// Accepts the puts of users who have logged in. It reads the requests of a stream only while its
 /// answers are read.
-struct Small;
+struct StubServices;
 
 #[async_trait]
-impl Kv for Small {
+impl Kv for StubServices {
     async fn put(&self, caller: &Caller, _request: PutRequest) -> Result<PutResponse, Status> {
         match caller.token.as_deref() {
             Some("token of app") => Ok(PutResponse::default()),
@@ -27,7 +27,7 @@ impl Kv for Small {
 }
 
 #[async_trait]
-impl Auth for Small {
+impl Auth for StubServices {
     async fn authenticate(
         &self,
         _caller: &Caller,
@@ -38,22 +38,22 @@ impl Auth for Small {
 }
 
 #[async_trait]
-impl Watch for Small {
+impl Watch for StubServices {
     async fn watch(
         &self,
         _caller: &Caller,
         requests: Messages<WatchRequest>,
     ) -> Result<Messages<WatchResponse>, Status> {
-        let answers = requests.zip(stream::iter(0..)).flat_map(|(_, id)| {
+        let responses = requests.zip(stream::iter(0..)).flat_map(|(_, id)| {
             let created = WatchResponse { created: true, ..response(id, 7) };
             stream::iter([created, response(id, 8)])
         });
-        Ok(answers.map(Ok).boxed())
+        Ok(responses.map(Ok).boxed())
     }
 }
 
 #[async_trait]
-impl Lease for Small {
+impl Lease for StubServices {
     async fn lease_keep_alive(
         &self,
         _caller: &Caller,
@@ -65,18 +65,18 @@ impl Lease for Small {
     }
 }
 
-fn small() -> Client {
-    let mut all = Services::default();
-    all.kv = Arc::new(Small);
-    all.auth = Arc::new(Small);
-    all.watch = Arc::new(Small);
-    all.lease = Arc::new(Small);
-    Client::over(all).with_timeout(None)
+fn stub_client() -> Client {
+    let mut services = Services::default();
+    services.kv = Arc::new(StubServices);
+    services.auth = Arc::new(StubServices);
+    services.watch = Arc::new(StubServices);
+    services.lease = Arc::new(StubServices);
+    Client::over(services).with_timeout(None)
 }
 
 #[tokio::test]
-async fn a_client_and_those_made_from_it_call_the_services_with_their_credentials() {
-    let anonymous = small();
+async fn derived_clients_call_the_services_with_their_own_credentials() {
+    let anonymous = stub_client();
     let user = Credentials::User { name: "app".into(), password: "secret".into() };
     let app = anonymous.with_credentials(user).unwrap();
     for client in [app.at("ignored").unwrap(), app.separate(Vec::new()).unwrap(), app] {
@@ -89,14 +89,14 @@ async fn a_client_and_those_made_from_it_call_the_services_with_their_credential
 }
 
 #[tokio::test]
-async fn a_call_that_the_services_lack_is_refused() {
-    let error = small().get(Get::new("a")).await.unwrap_err();
+async fn a_missing_rpc_returns_unimplemented() {
+    let error = stub_client().get(Get::new("a")).await.unwrap_err();
     assert!(matches!(error, Error::Refused { code: Code::Unimplemented, .. }), "{error:?}");
 }
 
 #[tokio::test]
-async fn the_requests_of_watches_are_read() {
-    let client = small();
+async fn several_watches_share_an_in_process_stream() {
+    let client = stub_client();
     let mut first = soon(client.watch(client::Watch::new("a"))).await.unwrap();
     let mut second = soon(client.watch(client::Watch::new("b"))).await.unwrap();
     assert_eq!(soon(first.next()).await, Some(Ok(response(0, 8))));
@@ -105,10 +105,10 @@ async fn the_requests_of_watches_are_read() {
 
 #[tokio::test]
 async fn a_keeper_renews_its_lease() {
-    let client = small();
+    let client = stub_client();
     let mut keeper = soon(client.keep_alive(5)).await.unwrap();
     for _ in 0..2 {
-        skip(RENEWAL).await;
+        advance_clock(RENEW_INTERVAL).await;
         assert_eq!(soon(keeper.renewed()).await.unwrap().id, 5);
     }
 }

@@ -4,13 +4,13 @@ use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::path::{self, Path, PathBuf};
 
-use cmdline::flags::{Flag, FlagType, Parsed};
+use cmdline::flags::{Flag, FlagType, ParsedArgs};
 use nix::unistd::geteuid;
 use pki::{MachineCredential, MachineDir};
 use urls::Url;
 
 pub(super) use super::configuration::MemberFlags;
-use super::configuration::{Loader, RESERVED};
+use super::configuration::{ConfigLoader, RESERVED_FLAGS};
 use super::unit;
 
 pub(super) const ADDRESS: Flag = Flag::new(
@@ -47,42 +47,42 @@ pub(super) const TIMEOUT: Flag =
     Flag::new("timeout", FlagType::Duration, "how long to wait for the cluster").default("30s");
 
 /// This machine, as the arguments of a command describe it.
-pub(super) struct Site<'a> {
-    pub(super) flags: &'a Parsed,
+pub(super) struct SetupContext<'a> {
+    pub(super) flags: &'a ParsedArgs,
     /// The arguments before `--`.
     pub(super) arguments: Vec<String>,
     /// The flags after `--`.
-    pub(super) given: MemberFlags,
+    pub(super) extra_flags: MemberFlags,
     pub(super) directory: MachineDir,
     pub(super) data_dir: PathBuf,
-    pub(super) loader: Loader,
+    pub(super) loader: ConfigLoader,
 }
 
-impl<'a> Site<'a> {
+impl<'a> SetupContext<'a> {
     /// The machine for `init` or `join`.
-    pub(super) fn new(flags: &'a Parsed) -> Result<Self, String> {
+    pub(super) fn new(flags: &'a ParsedArgs) -> Result<Self, String> {
         let mut this = Self::locate(flags)?;
-        if flags.given(TLS_SAN.name) {
+        if flags.is_set(TLS_SAN.name) {
             let list = this
-                .given
+                .extra_flags
                 .remove(TLS_SAN.name)
                 .into_iter()
                 .chain(flags.strings(TLS_SAN.name).to_vec());
-            this.given.insert(TLS_SAN.name.into(), Vec::from_iter(list).join(","));
+            this.extra_flags.insert(TLS_SAN.name.into(), Vec::from_iter(list).join(","));
         }
-        if flags.given(DATA_DIR.name) && !this.configuration().exists() {
+        if flags.is_set(DATA_DIR.name) && !this.config_path().exists() {
             this.data_dir = absolute(flags.string(DATA_DIR.name))?;
         }
         Ok(this)
     }
 
     /// A machine that is set up, for a command without arguments.
-    pub(super) fn existing(flags: &'a Parsed) -> Result<Self, String> {
+    pub(super) fn existing(flags: &'a ParsedArgs) -> Result<Self, String> {
         if !flags.arguments.is_empty() {
             return Err("this command takes no arguments; see --help".to_owned());
         }
         let this = Self::locate(flags)?;
-        let path = this.configuration();
+        let path = this.config_path();
         let why = || {
             format!("{} does not exist; set --dir, or run `etcdd init` or `join`", path.display())
         };
@@ -90,10 +90,12 @@ impl<'a> Site<'a> {
         path.exists().then_some(this).ok_or_else(|| advice.unwrap_or_else(why))
     }
 
-    fn locate(flags: &'a Parsed) -> Result<Self, String> {
+    fn locate(flags: &'a ParsedArgs) -> Result<Self, String> {
         let mut arguments: Vec<String> =
-            flags.arguments.iter().map(|word| String::from_utf8_lossy(word).into()).collect();
-        let given = member_flags(&arguments.split_off(flags.dash.unwrap_or(arguments.len())))?;
+            flags.arguments.iter().map(|arg| String::from_utf8_lossy(arg).into()).collect();
+        let extra_flags = parse_extra_flags(
+            &arguments.split_off(flags.dash_position.unwrap_or(arguments.len())),
+        )?;
         let directory = match flags.string(DIR.name) {
             "" => {
                 MachineDir::default_for_user(geteuid().as_raw())
@@ -104,40 +106,41 @@ impl<'a> Site<'a> {
         };
         let directory = MachineDir(absolute(directory)?);
         let data_dir = directory.file("data");
-        let loader = Loader::new(&directory)?;
-        let mut this = Self { flags, arguments, given, directory, data_dir, loader };
-        if let Some(path) = this.loader.stored()?.remove("data-dir") {
+        let loader = ConfigLoader::new(&directory)?;
+        let mut this = Self { flags, arguments, extra_flags, directory, data_dir, loader };
+        if let Some(path) = this.loader.stored_flags()?.remove("data-dir") {
             this.data_dir = path.into();
-        } else if this.is_of_system() {
+        } else if this.is_system_dir() {
             this.data_dir = "/var/lib/etcdd".into();
         }
         Ok(this)
     }
 
     /// Whether the packaged unit reads this directory.
-    pub(super) fn is_of_system(&self) -> bool {
-        unit::reads(&self.directory)
+    pub(super) fn is_system_dir(&self) -> bool {
+        unit::uses_directory(&self.directory)
     }
 
-    pub(super) fn configuration(&self) -> PathBuf {
+    pub(super) fn config_path(&self) -> PathBuf {
         self.loader.path()
     }
 
     /// The given flags that other machines get, too.
-    pub(super) fn shared(&self) -> MemberFlags {
-        let given = self.given_over(&defaults()).into_iter();
+    pub(super) fn shared_flags(&self) -> MemberFlags {
+        let given = self.merged_extra_flags(&defaults()).into_iter();
         given.filter(|(name, value)| config::is_inherited(name, value)).collect()
     }
 
     /// The given flags. Lists of feature gates and of SANs add to those in `base`.
-    fn given_over(&self, base: &MemberFlags) -> MemberFlags {
-        let mut given = self.given.clone();
+    fn merged_extra_flags(&self, base: &MemberFlags) -> MemberFlags {
+        let mut given = self.extra_flags.clone();
         for name in ["feature-gates", TLS_SAN.name] {
             let (Some(list), Some(added)) = (base.get(name), given.get_mut(name)) else { continue };
             let key = |item: &str| item.split('=').next().unwrap_or(item).trim().to_owned();
-            let kept =
+            let retained =
                 list.split(',').filter(|item| added.split(',').all(|it| key(it) != key(item)));
-            *added = Vec::from_iter(kept.chain([&**added]).filter(|it| !it.is_empty())).join(",");
+            *added =
+                Vec::from_iter(retained.chain([&**added]).filter(|it| !it.is_empty())).join(",");
         }
         given
     }
@@ -147,19 +150,22 @@ impl<'a> Site<'a> {
     }
 
     pub(super) fn check_no_data(&self) -> Result<(), String> {
-        let folders = ["member", "member.replaced"].map(|name| self.data_dir.join(name));
-        let log = self
-            .given
+        let directories = ["member", "member.replaced"].map(|name| self.data_dir.join(name));
+        let wal_dir = self
+            .extra_flags
             .get("wal-dir")
             .cloned()
             .or(self.loader.setting("wal-dir")?)
             .map(PathBuf::from);
-        let found = folders.into_iter().find(|folder| folder.exists());
-        let Some(found) = found.or(log.filter(|log| has_files(log))) else { return Ok(()) };
-        let how = if self.is_of_system() { " (`systemctl stop etcdd`)" } else { "" };
+        let found = directories.into_iter().find(|directory| directory.exists());
+        let Some(found) = found.or(wal_dir.filter(|wal_dir| has_files(wal_dir))) else {
+            return Ok(());
+        };
+        let stop_hint = if self.is_system_dir() { " (`systemctl stop etcdd`)" } else { "" };
         let path = found.display();
-        let why =
-            format!("{path} has the data of a member; stop that member{how}, and move it away");
+        let why = format!(
+            "{path} has the data of a member; stop that member{stop_hint}, and move it away"
+        );
         Err(match self.loader.lost_file_advice() {
             Some(advice) => format!("{advice}. Or, to start over: {why}"),
             None => why,
@@ -167,12 +173,12 @@ impl<'a> Site<'a> {
     }
 
     /// Tells the operator that a repeated command changes nothing.
-    pub(super) fn report_set_up(&self) -> Result<(), String> {
+    pub(super) fn report_already_set_up(&self) -> Result<(), String> {
         // Without this file, `credential` would make a new one.
         self.directory.credential()?;
-        let (credential, path) = (self.credential(None)?, self.configuration());
-        self.warn_of_ignored(&self.given)?;
-        say(&format!(
+        let (credential, path) = (self.credential(None)?, self.config_path());
+        self.warn_about_ignored(&self.extra_flags)?;
+        print_line(&format!(
             "This machine is already set up as {}, and nothing was changed. Its flags are in {}.",
             credential.name,
             path.display()
@@ -180,13 +186,13 @@ impl<'a> Site<'a> {
     }
 
     /// A machine that is set up runs with its configuration, and not with a command's flags.
-    pub(super) fn warn_of_ignored(&self, flags: &MemberFlags) -> Result<(), String> {
-        for (name, value) in self.given_over(&self.loader.stored()?) {
+    pub(super) fn warn_about_ignored(&self, flags: &MemberFlags) -> Result<(), String> {
+        for (name, value) in self.merged_extra_flags(&self.loader.stored_flags()?) {
             if flags.contains_key(&name) && self.loader.setting(&name)?.unwrap_or_default() != value
             {
                 eprintln!(
                     "Warning: --{name} is ignored; set it in {}",
-                    self.configuration().display()
+                    self.config_path().display()
                 );
             }
         }
@@ -194,17 +200,17 @@ impl<'a> Site<'a> {
     }
 
     /// The stored credential, or a new one with the address that leads to this peer.
-    pub(super) fn credential(&self, toward: Option<&Url>) -> Result<MachineCredential, String> {
+    pub(super) fn credential(&self, peer: Option<&Url>) -> Result<MachineCredential, String> {
         let (address, port) =
             (self.flags.string(ADDRESS.name).trim_matches(['[', ']']), self.flags.int(PORT.name));
         if self.directory.has_credential() {
             let stored = self.directory.credential()?;
-            let url = url_of(&stored)?;
-            let is_other = self.flags.given(PORT.name) && port != i64::from(url.port()) - 1
+            let url = parse_peer_url(&stored)?;
+            let is_mismatch = self.flags.is_set(PORT.name) && port != i64::from(url.port()) - 1
                 || !["", url.host()].contains(&address)
                 || !["", &stored.name].contains(&self.flags.string(NAME.name));
             let (path, name) = (self.directory.0.display(), &stored.name);
-            let advice = match self.configuration().exists() || self.has_data() {
+            let advice = match self.config_path().exists() || self.has_data() {
                 true => {
                     "another member needs another --dir; `etcdd move` changes the address, or \
                      `etcdd join` with a token and the same name and port"
@@ -212,12 +218,12 @@ impl<'a> Site<'a> {
                 false => "its setup is unfinished, so move it away; `join` then needs --replace",
             };
             let why = format!("{path} belongs to {name} at {url}; {advice}");
-            return if is_other { Err(why) } else { Ok(stored) };
+            return if is_mismatch { Err(why) } else { Ok(stored) };
         }
         let host =
-            if address.is_empty() { own_address(toward)?.to_string() } else { address.into() };
+            if address.is_empty() { detect_address(peer)?.to_string() } else { address.into() };
         let name = match self.flags.string(NAME.name) {
-            "" if self.flags.given(PORT.name) => format!("{}-{port}", config::host_name()),
+            "" if self.flags.is_set(PORT.name) => format!("{}-{port}", config::host_name()),
             "" => config::host_name(),
             name => name.to_owned(),
         };
@@ -232,7 +238,7 @@ impl<'a> Site<'a> {
         shared: &MemberFlags,
     ) -> Result<MemberFlags, String> {
         let file = |name| self.directory.file(name).display().to_string();
-        let own = [
+        let fixed = [
             ("name", credential.name.clone()),
             ("data-dir", self.data_dir.display().to_string()),
             ("machine-dir", self.directory.0.display().to_string()),
@@ -248,19 +254,19 @@ impl<'a> Site<'a> {
             // A machine with several addresses, or behind NAT, connects from another one.
             ("peer-skip-client-san-verification", "true".into()),
         ];
-        let own = [&own[..], &address_flags(credential)?].concat();
-        let mut taken = own.iter().map(|(name, _)| name).chain(&RESERVED);
-        if let Some(name) = taken.find(|name| self.given.contains_key(**name)) {
+        let fixed = [&fixed[..], &address_flags(credential)?].concat();
+        let mut reserved = fixed.iter().map(|(name, _)| name).chain(&RESERVED_FLAGS);
+        if let Some(name) = reserved.find(|name| self.extra_flags.contains_key(**name)) {
             return Err(format!("--{name} cannot follow `--`, because this command decides it"));
         }
         let mut flags = defaults();
-        flags.extend(own.into_iter().map(|(name, value)| (name.to_owned(), value)));
+        flags.extend(fixed.into_iter().map(|(name, value)| (name.to_owned(), value)));
         // Release 0.1.3 has also stored flags that are specific to its first machine.
         flags
             .extend(shared.clone().into_iter().filter(|(name, it)| config::is_inherited(name, it)));
-        flags.extend(self.loader.stored()?);
-        flags.extend(self.given_over(&flags));
-        config::check_retention(&self.given).map_err(|error| error.to_string())?;
+        flags.extend(self.loader.stored_flags()?);
+        flags.extend(self.merged_extra_flags(&flags));
+        config::check_retention(&self.extra_flags).map_err(|error| error.to_string())?;
         Ok(flags)
     }
 }
@@ -269,12 +275,15 @@ impl<'a> Site<'a> {
 pub(super) fn address_flags(
     credential: &MachineCredential,
 ) -> Result<[(&'static str, String); 4], String> {
-    let url = url_of(credential)?;
-    let [clients, peers] = listeners(&url)?;
+    let url = parse_peer_url(credential)?;
+    let [clients, peers] = listen_addresses(&url)?;
     Ok([
         ("listen-client-urls", format!("https://{clients}")),
         ("listen-peer-urls", format!("https://{peers}")),
-        ("advertise-client-urls", format!("https://{}:{}", bracketed(url.host()), clients.port())),
+        (
+            "advertise-client-urls",
+            format!("https://{}:{}", bracket_ipv6(url.host()), clients.port()),
+        ),
         ("initial-advertise-peer-urls", credential.peer_url.clone()),
     ])
 }
@@ -284,7 +293,7 @@ pub(super) fn peer_url(host: &str, port: i64) -> Result<String, String> {
     if !(1..i64::from(u16::MAX)).contains(&port) {
         return Err("--port must be 1 to 65534".to_owned());
     }
-    Ok(format!("https://{}:{}", bracketed(host), port + 1))
+    Ok(format!("https://{}:{}", bracket_ipv6(host), port + 1))
 }
 
 fn defaults() -> MemberFlags {
@@ -301,12 +310,12 @@ pub(super) fn bind(credential: &MachineCredential) -> Result<Vec<TcpListener>, S
         };
         TcpListener::bind(address).map_err(why)
     };
-    listeners(&url_of(credential)?)?.into_iter().map(bind).collect()
+    listen_addresses(&parse_peer_url(credential)?)?.into_iter().map(bind).collect()
 }
 
 /// Checks that the ports are free, and that the address leads to them.
 pub(super) async fn check_reachable(credential: &MachineCredential) -> Result<(), String> {
-    let (url, _listeners) = (url_of(credential)?, bind(credential)?);
+    let (url, _listeners) = (parse_peer_url(credential)?, bind(credential)?);
     let connecting = tokio::net::TcpStream::connect((url.host(), url.port()));
     match tokio::time::timeout(std::time::Duration::from_secs(5), connecting).await {
         Ok(Ok(_)) => Ok(()),
@@ -314,7 +323,7 @@ pub(super) async fn check_reachable(credential: &MachineCredential) -> Result<()
     }
 }
 
-pub(super) fn say(text: &str) -> Result<(), String> {
+pub(super) fn print_line(text: &str) -> Result<(), String> {
     writeln!(io::stdout(), "{text}").map_err(|error| format!("cannot print: {error}"))
 }
 
@@ -332,13 +341,13 @@ fn absolute(path: impl Into<PathBuf>) -> Result<PathBuf, String> {
     Ok(path::absolute(path.into()).map_err(|error| error.to_string())?.components().collect())
 }
 
-fn member_flags(words: &[String]) -> Result<MemberFlags, String> {
-    let (mut words, mut flags) = (words.iter().peekable(), MemberFlags::new());
-    while let Some(word) = words.next() {
+fn parse_extra_flags(args: &[String]) -> Result<MemberFlags, String> {
+    let (mut args, mut flags) = (args.iter().peekable(), MemberFlags::new());
+    while let Some(arg) = args.next() {
         let flag =
-            word.strip_prefix('-').ok_or("only flags can follow `--`")?.trim_start_matches('-');
+            arg.strip_prefix('-').ok_or("only flags can follow `--`")?.trim_start_matches('-');
         let (name, value) = flag.split_once('=').unwrap_or_else(|| {
-            (flag, words.next_if(|next| !next.starts_with("--")).map_or("true", String::as_str))
+            (flag, args.next_if(|next| !next.starts_with("--")).map_or("true", String::as_str))
         });
         let is_path = ["backup-spill-dir", "backup-target", "wal-dir"].contains(&name);
         flags.insert(name.to_owned(), if is_path { absolute_target(value)? } else { value.into() });
@@ -346,12 +355,12 @@ fn member_flags(words: &[String]) -> Result<MemberFlags, String> {
     Ok(flags)
 }
 
-pub(super) fn url_of(credential: &MachineCredential) -> Result<Url, String> {
+pub(super) fn parse_peer_url(credential: &MachineCredential) -> Result<Url, String> {
     credential.peer_url.parse().map_err(|error| format!("--address must be a host alone: {error}"))
 }
 
 /// The addresses for clients and for peers. A member for trying stays on the loopback interface.
-fn listeners(url: &Url) -> Result<[SocketAddr; 2], String> {
+fn listen_addresses(url: &Url) -> Result<[SocketAddr; 2], String> {
     let host = match url.host().parse::<IpAddr>() {
         Ok(any) if any.is_unspecified() => return Err(format!("--address {any} names no machine")),
         Ok(address) if address.is_loopback() => address,
@@ -364,18 +373,18 @@ fn listeners(url: &Url) -> Result<[SocketAddr; 2], String> {
 
 /// The address from which this machine reaches the peer, or else that of its default route. A UDP
 /// socket finds the route without sending a packet.
-fn own_address(toward: Option<&Url>) -> Result<IpAddr, &'static str> {
-    let far = toward.map_or(("192.0.2.1", 9), |url| (url.host(), url.port()));
-    let route = |far: SocketAddr| {
-        let socket = UdpSocket::bind(if far.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
-        Some(socket.connect(far).and_then(|()| socket.local_addr()).ok()?.ip())
+fn detect_address(peer: Option<&Url>) -> Result<IpAddr, &'static str> {
+    let remote = peer.map_or(("192.0.2.1", 9), |url| (url.host(), url.port()));
+    let route = |remote: SocketAddr| {
+        let socket = UdpSocket::bind(if remote.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
+        Some(socket.connect(remote).and_then(|()| socket.local_addr()).ok()?.ip())
     };
-    far.to_socket_addrs().into_iter().flatten().find_map(route).ok_or(
+    remote.to_socket_addrs().into_iter().flatten().find_map(route).ok_or(
         "this machine has no default route; set --address, or --address=127.0.0.1 to try etcdd",
     )
 }
 
-pub(super) fn bracketed(host: &str) -> String {
+pub(super) fn bracket_ipv6(host: &str) -> String {
     if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]") } else { host.to_owned() }
 }
 

@@ -41,16 +41,17 @@ pub fn self_made(directory: &Path, hosts: &[&str], years: u32) -> Result<Pair, E
         .mode(DIRECTORY_MODE)
         .create(directory)
         .map_err(|error| Error::open(directory, &error))?;
-    let (certificate, key) = make(hosts, years).map_err(|error| Error::Tls(error.to_string()))?;
+    let (certificate, key) =
+        generate(hosts, years).map_err(|error| Error::Tls(error.to_string()))?;
     // The certificate is written last, so that it never exists without its key.
-    write(&pair.key, &key, KEY_MODE)?;
+    write_atomically(&pair.key, &key, KEY_MODE)?;
     info!("path" = %pair.key.display(), "created key file");
-    write(&pair.certificate, &certificate, CERTIFICATE_MODE)?;
+    write_atomically(&pair.certificate, &certificate, CERTIFICATE_MODE)?;
     info!("path" = %pair.certificate.display(), "created cert file");
     Ok(pair)
 }
 
-fn make(hosts: &[&str], years: u32) -> Result<(String, String), rcgen::Error> {
+fn generate(hosts: &[&str], years: u32) -> Result<(String, String), rcgen::Error> {
     let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
     let mut params = CertificateParams::new(hosts)?;
     // `rcgen` sets a common name by default. etcd's own certificates have none.
@@ -71,19 +72,19 @@ fn make(hosts: &[&str], years: u32) -> Result<(String, String), rcgen::Error> {
 }
 
 /// Writes a file atomically: it exists with all of its contents, or not at all.
-fn write(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
-    let unfinished = path.with_extension("pem.tmp");
+fn write_atomically(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
+    let temp_path = path.with_extension("pem.tmp");
     let written = OpenOptions::new()
         .write(true)
         .create(true)
         .truncate(true)
         .mode(mode)
-        .open(&unfinished)
+        .open(&temp_path)
         .and_then(|mut file| {
             file.write_all(text.as_bytes())?;
             file.sync_all()
         })
-        .and_then(|()| fs::rename(&unfinished, path));
+        .and_then(|()| fs::rename(&temp_path, path));
     written.map_err(|error| Error::open(path, &error))
 }
 
@@ -100,7 +101,7 @@ mod tests {
     use crate::Names;
 
     #[test]
-    fn is_created_once_for_hosts_and_addresses() {
+    fn the_certificate_has_the_requested_sans_and_is_generated_only_once() {
         let directory = TempDir::new().expect("a folder can be created");
         let fixtures = directory.path().join("fixtures/peer");
         let hosts = ["example.com", "127.0.0.1", "::1"];

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use cmdline::failure::{Exit, Failure};
-use cmdline::flags::{Flag, FlagType, Parsed};
+use cmdline::failure::{CliFailure, ExitKind};
+use cmdline::flags::{Flag, FlagType, ParsedArgs};
 use datadir::Parts;
 use datadir::etcd::{MigrationOutcome, StorageMigration, defragment, remove_former_files};
 
-use crate::call::{log, require, when_unused};
+use crate::call::{log, require, retry_while_locked};
 
 const DATA_DIR: Flag =
     Flag::new("data-dir", FlagType::String, "data directory of etcdd or of etcd");
@@ -23,25 +23,25 @@ pub(crate) static MIGRATE_FLAGS: [Flag; 3] = [
     Flag::new("target-version", FlagType::String, "version of etcd as X.Y, at least 3.5"),
 ];
 
-pub(crate) fn cleanup(call: &Parsed) -> Result<(), Failure> {
+pub(crate) fn cleanup(call: &ParsedArgs) -> Result<(), CliFailure> {
     if !call.arguments.is_empty() {
-        return Err(Failure::arguments("cleanup command takes no arguments, only flags"));
+        return Err(CliFailure::bad_arguments("cleanup command takes no arguments, only flags"));
     }
     require(call, &["data-dir"])?;
     let root = call.string("data-dir");
-    let folders = remove_former_files(Path::new(root))?;
-    for folder in &folders {
-        log("removed etcd's former files", &[("path", &folder.to_string_lossy())]);
+    let directories = remove_former_files(Path::new(root))?;
+    for directory in &directories {
+        log("removed etcd's former files", &[("path", &directory.to_string_lossy())]);
     }
-    if folders.is_empty() {
+    if directories.is_empty() {
         log("found no former files of etcd", &[("data-dir", root)]);
     }
     Ok(())
 }
 
-pub(crate) fn unfence(call: &Parsed) -> Result<(), Failure> {
+pub(crate) fn unfence(call: &ParsedArgs) -> Result<(), CliFailure> {
     if !call.arguments.is_empty() {
-        return Err(Failure::arguments("unfence command takes no arguments, only flags"));
+        return Err(CliFailure::bad_arguments("unfence command takes no arguments, only flags"));
     }
     require(call, &["data-dir"])?;
     let root = call.string("data-dir");
@@ -50,7 +50,10 @@ pub(crate) fn unfence(call: &Parsed) -> Result<(), Failure> {
     let Some(successor) = record.unfence() else {
         // A mistyped path must not look like a member that is free to start.
         if !Path::new(root).join("member").is_dir() {
-            return Err(Failure::new(Exit::Error, format!("{root} is not a data directory")));
+            return Err(CliFailure::new(
+                ExitKind::Error,
+                format!("{root} is not a data directory"),
+            ));
         }
         log("the member is not fenced", &[("data-dir", root)]);
         return Ok(());
@@ -60,25 +63,30 @@ pub(crate) fn unfence(call: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(crate) fn defrag(call: &Parsed) -> Result<(), Failure> {
+pub(crate) fn defrag(call: &ParsedArgs) -> Result<(), CliFailure> {
     require(call, &["data-dir"])?;
     let root = call.string("data-dir");
-    when_unused(call, || defragment(&Parts::compiled_in(), Path::new(root))).map_err(|error| {
-        Failure::new(Exit::Error, format!("Failed to defragment etcd data[{root}] ({error})"))
-    })?;
+    retry_while_locked(call, || defragment(&Parts::compiled_in(), Path::new(root))).map_err(
+        |error| {
+            CliFailure::new(
+                ExitKind::Error,
+                format!("Failed to defragment etcd data[{root}] ({error})"),
+            )
+        },
+    )?;
     log("finished defragmenting directory", &[("path", root)]);
     Ok(())
 }
 
-pub(crate) fn migrate(call: &Parsed) -> Result<(), Failure> {
+pub(crate) fn migrate(call: &ParsedArgs) -> Result<(), CliFailure> {
     require(call, &["data-dir", "target-version"])?;
     let version = call.string("target-version");
     let migration = StorageMigration {
         data_dir: call.string("data-dir").into(),
-        target: target(version).map_err(Failure::arguments)?,
+        target: parse_target_version(version).map_err(CliFailure::bad_arguments)?,
         is_forced: call.bool("force"),
     };
-    match when_unused(call, || migration.run(&Parts::compiled_in()))? {
+    match retry_while_locked(call, || migration.run(&Parts::compiled_in()))? {
         MigrationOutcome::Unchanged => {
             log("storage version up-to-date", &[("storage-version", version)])
         }
@@ -93,7 +101,7 @@ pub(crate) fn migrate(call: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-fn target(text: &str) -> Result<(u16, u16), String> {
+fn parse_target_version(text: &str) -> Result<(u16, u16), String> {
     let [major, minor] = text.split('.').collect::<Vec<_>>()[..] else {
         return Err(format!("wrong target version format, expected \"X.Y\", got {text:?}"));
     };

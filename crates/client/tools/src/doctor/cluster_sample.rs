@@ -9,15 +9,15 @@ use futures_util::future::{OptionFuture, join, join_all};
 use proto::etcdserverpb::{self, StatusResponse};
 use serde::{Serialize, Serializer};
 
-use super::access::{Access, Contact, Miss, Sample, now_ms};
-use super::metrics::{Counters, Metrics};
-use crate::member_queries::{ask_all, is_from, out_of_service};
+use super::access::{ClusterAccess, EndpointSample, MemberClient, SampleError, now_ms};
+use super::metrics::{MemberCounters, ScrapedMetrics};
+use crate::member_queries::{find_out_of_service, is_from, query_all};
 
 /// The members of a cluster at one time.
 #[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
 #[serde(rename_all = "camelCase")]
-pub struct Survey {
+pub struct ClusterSample {
     /// When the members were asked, in milliseconds since 1970.
     pub time_ms: i64,
     /// The ID of the cluster, in hexadecimal.
@@ -29,9 +29,9 @@ pub struct Survey {
     /// Whether the metrics of a member show that a journal orders the entries.
     pub has_journal: bool,
     /// How many voters are needed and available.
-    pub quorum: Quorum,
+    pub quorum: QuorumStatus,
     /// The members, in the order of their names.
-    pub members: Vec<Member>,
+    pub members: Vec<SampledMember>,
 }
 
 /// The ID of a member. It is shown and serialized in hexadecimal.
@@ -42,7 +42,7 @@ pub struct MemberId(pub u64);
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize)]
 #[non_exhaustive]
 #[serde(rename_all = "camelCase")]
-pub struct Quorum {
+pub struct QuorumStatus {
     /// The number of voters.
     pub voters: usize,
     /// Their majority. A cluster with a journal needs one member.
@@ -59,7 +59,7 @@ pub struct Quorum {
 #[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
 #[serde(rename_all = "camelCase")]
-pub struct Member {
+pub struct SampledMember {
     /// Its ID.
     pub id: MemberId,
     /// Its name; empty if it has never started.
@@ -72,7 +72,7 @@ pub struct Member {
     pub is_learner: bool,
     /// Whether it is a learner whose metrics show `--learner-serves`.
     pub is_replica: bool,
-    /// Whether it is [`Survey::leader`].
+    /// Whether it is [`ClusterSample::leader`].
     pub is_leader: bool,
     /// Whether it answers.
     pub state: MemberState,
@@ -94,16 +94,16 @@ pub struct Member {
     /// Its status, if it is up.
     pub status: Option<MemberStatus>,
     /// Figures from its metrics.
-    pub counters: Option<Counters>,
+    pub counters: Option<MemberCounters>,
     /// Why a member that is up has no counters.
     pub counters_problem: Option<String>,
     /// Whether another member has the same name, as the members of a journal often have.
     #[serde(skip)]
     pub(super) shares_name: bool,
     #[serde(skip)]
-    pub(super) contact: Option<Contact>,
+    pub(super) contact: Option<MemberClient>,
     #[serde(skip)]
-    pub(super) metrics: Option<Metrics>,
+    pub(super) metrics: Option<ScrapedMetrics>,
     /// The bounds of the time by which its clock is ahead of this machine's.
     #[serde(skip)]
     pub(super) clock_ms: Option<RangeInclusive<i64>>,
@@ -180,66 +180,73 @@ pub struct Alarm {
 /// # Errors
 ///
 /// If the members cannot be listed.
-pub async fn survey(access: &Access) -> Result<Survey, Error> {
+pub async fn sample_cluster(access: &ClusterAccess) -> Result<ClusterSample, Error> {
     let client = access.client();
     // This list needs no quorum.
     let list = client.members(Consistency::Serializable).await?;
     let header = list.header.unwrap_or_default();
     let time_ms = now_ms();
-    let ask = |url: String| access.may_ask(&url).then(|| access.sample_at(Some(url)));
+    let request = |url: String| access.can_send_login(&url).then(|| access.sample_at(Some(url)));
     // A client without a socket has no endpoint.
-    let direct = OptionFuture::from(client.endpoints().is_empty().then(|| access.sample_at(None)));
-    let (answers, direct) = join(ask_all(&list, client.endpoints(), ask), direct).await;
-    let answers = answers.into_iter().map(|(url, answer)| (Some(url), answer));
-    let answers: Vec<_> = answers.chain(direct.map(|answer| (None, answer))).collect();
-    let mut members: Vec<Member> = Vec::new();
+    let in_process =
+        OptionFuture::from(client.endpoints().is_empty().then(|| access.sample_at(None)));
+    let (results, in_process) =
+        join(query_all(&list, client.endpoints(), request), in_process).await;
+    let results = results.into_iter().map(|(url, result)| (Some(url), result));
+    let results: Vec<_> = results.chain(in_process.map(|result| (None, result))).collect();
+    let mut members: Vec<SampledMember> = Vec::new();
     for listed in list.members {
-        let answer = answer_of(&listed, header.cluster_id, &answers);
-        members.push(Member::listed(listed).answering(answer));
+        let result = find_sample(&listed, header.cluster_id, &results);
+        members.push(SampledMember::from_list_entry(listed).with_sample(result));
     }
     members.sort_by_key(|member| (member.name.is_empty(), member.name.clone(), member.id));
     let (cluster_id, answered_by) =
         (format!("{:x}", header.cluster_id), MemberId(header.member_id));
-    Ok(Survey { time_ms, cluster_id, answered_by, ..Survey::default() }.with(members))
+    Ok(ClusterSample { time_ms, cluster_id, answered_by, ..ClusterSample::default() }
+        .with_members(members))
 }
 
-impl Survey {
+impl ClusterSample {
     /// Asks the members that are up again. The others cost no second timeout.
-    pub(super) async fn repeat(&self, access: &Access) -> Self {
+    pub(super) async fn resample(&self, access: &ClusterAccess) -> Self {
         let time_ms = now_ms();
-        let asking: Vec<_> = self.members.iter().map(|member| member.repeat(access)).collect();
-        let members = join_all(asking).await;
+        let requests: Vec<_> = self.members.iter().map(|member| member.resample(access)).collect();
+        let members = join_all(requests).await;
         let (cluster_id, answered_by) = (self.cluster_id.clone(), self.answered_by);
         let has_journal = self.has_journal;
-        Self { time_ms, cluster_id, answered_by, has_journal, ..Self::default() }.with(members)
+        Self { time_ms, cluster_id, answered_by, has_journal, ..Self::default() }
+            .with_members(members)
     }
 
     /// Sets the members, and all that follows from their answers.
-    pub(super) fn with(self, mut members: Vec<Member>) -> Self {
+    pub(super) fn with_members(self, mut members: Vec<SampledMember>) -> Self {
         mark_disconnected(&mut members);
         let statuses = || members.iter().filter_map(|member| member.status.as_ref());
         let leaders = statuses().filter_map(|status| Some((status.term, status.leader?)));
         let leader = leaders.max().map(|(_, leader)| leader);
         let committed = statuses().map(|status| status.index).max();
-        let pages = || members.iter().filter_map(|member| member.metrics.as_ref());
-        let has_journal = self.has_journal || pages().any(Metrics::has_journal);
+        let all_metrics = || members.iter().filter_map(|member| member.metrics.as_ref());
+        let has_journal = self.has_journal || all_metrics().any(ScrapedMetrics::has_journal);
         let names: Vec<String> = members.iter().map(|member| member.name.clone()).collect();
         for member in &mut members {
-            let serves = member.metrics.as_ref().and_then(|page| page.setting("learner-serves"));
-            member.is_replica = member.is_learner && serves == Some("true");
+            let learner_serves =
+                member.metrics.as_ref().and_then(|metrics| metrics.setting("learner-serves"));
+            member.is_replica = member.is_learner && learner_serves == Some("true");
             member.shares_name = names.iter().filter(|name| **name == member.name).count() > 1;
             member.is_leader = leader == Some(member.id);
             let applied = member.status.as_ref().map(|status| status.applied);
-            member.lag = committed.zip(applied).map(|(all, own)| all.saturating_sub(own));
+            member.lag = committed.zip(applied).map(|(committed_index, member_applied)| {
+                committed_index.saturating_sub(member_applied)
+            });
         }
-        let is_available = |member: &&Member| match &member.status {
+        let is_available = |member: &&SampledMember| match &member.status {
             Some(status) => status.leader.is_some() || leader.is_none(),
             None => member.state == MemberState::Unknown,
         };
         let voters = || members.iter().filter(|member| !member.is_learner);
         let needed = if has_journal { 1 } else { voters().count() / 2 + 1 };
         let available = voters().filter(is_available).count();
-        let quorum = Quorum {
+        let quorum = QuorumStatus {
             voters: voters().count(),
             needed,
             available,
@@ -250,33 +257,35 @@ impl Survey {
     }
 
     /// The time since the slowest member that is up has answered.
-    pub(super) fn age_of_last_answer(&self) -> Duration {
-        let slowest_ms = self.members.iter().filter_map(|one| one.response_ms).fold(0.0, f64::max);
+    pub(super) fn time_since_last_response(&self) -> Duration {
+        let slowest_ms =
+            self.members.iter().filter_map(|member| member.response_ms).fold(0.0, f64::max);
         let age_ms = now_ms() - self.time_ms - slowest_ms.ceil() as i64;
         Duration::from_millis(age_ms.try_into().unwrap_or_default())
     }
 
     /// The members that are up, with their statuses.
-    pub(super) fn up(&self) -> impl Iterator<Item = (&Member, &MemberStatus)> {
+    pub(super) fn running_members(&self) -> impl Iterator<Item = (&SampledMember, &MemberStatus)> {
         self.members.iter().filter_map(|member| Some((member, member.status.as_ref()?)))
     }
 
     /// The members whose metrics are known.
-    pub(super) fn measured(&self) -> impl Iterator<Item = (&Member, &Metrics)> {
+    pub(super) fn member_metrics(&self) -> impl Iterator<Item = (&SampledMember, &ScrapedMetrics)> {
         self.members.iter().filter_map(|member| Some((member, member.metrics.as_ref()?)))
     }
 
     /// Whether metrics are known, and all of them show `--autopilot`.
     pub(super) fn has_autopilot(&self) -> bool {
-        self.measured().map(|(_, page)| page.setting("autopilot").is_some()).min() == Some(true)
+        self.member_metrics().map(|(_, metrics)| metrics.setting("autopilot").is_some()).min()
+            == Some(true)
     }
 
-    pub(super) fn member(&self, id: MemberId) -> Option<&Member> {
+    pub(super) fn member(&self, id: MemberId) -> Option<&SampledMember> {
         self.members.iter().find(|member| member.id == id)
     }
 }
 
-impl Member {
+impl SampledMember {
     /// Its name, or its ID if it has no name, or both if another member has the same name.
     pub fn label(&self) -> String {
         match self.name.as_str() {
@@ -287,37 +296,38 @@ impl Member {
     }
 
     /// Whether it answers all calls, unlike an ordinary learner.
-    pub(super) fn serves(&self) -> bool {
-        (!self.is_learner || self.is_replica) && self.out_of_service().is_none()
+    pub(super) fn can_serve(&self) -> bool {
+        (!self.is_learner || self.is_replica) && self.out_of_service_reason().is_none()
     }
 
     /// Whether it sends clients to other members.
-    pub(super) fn diverts(&self) -> bool {
-        self.metrics.as_ref().and_then(|page| page.value("etcdd_diverting_clients")) > Some(0.0)
+    pub(super) fn is_diverting(&self) -> bool {
+        self.metrics.as_ref().and_then(|metrics| metrics.value("etcdd_diverting_clients"))
+            > Some(0.0)
     }
 
     /// Its own words, if it is out of service.
-    pub(super) fn out_of_service(&self) -> Option<&String> {
-        out_of_service(&self.status.as_ref()?.errors)
+    pub(super) fn out_of_service_reason(&self) -> Option<&String> {
+        find_out_of_service(&self.status.as_ref()?.errors)
     }
 
-    fn listed(listed: etcdserverpb::Member) -> Self {
+    fn from_list_entry(listed: etcdserverpb::Member) -> Self {
         let etcdserverpb::Member { id, name, peer_urls, client_urls, is_learner } = listed;
         Self { id: MemberId(id), name, peer_urls, client_urls, is_learner, ..Self::default() }
     }
 
-    async fn repeat(&self, access: &Access) -> Self {
+    async fn resample(&self, access: &ClusterAccess) -> Self {
         let Some(contact) = self.contact.clone() else { return self.clone() };
-        let answer = access.sample(contact).await.and_then(|sample| {
+        let result = access.sample(contact).await.and_then(|sample| {
             let is_same = sample.status.header.unwrap_or_default().member_id == self.id.0;
             let why = "its endpoint leads to several members";
-            if is_same { Ok(sample) } else { Err(Miss::Unasked(why.to_owned())) }
+            if is_same { Ok(sample) } else { Err(SampleError::Inconclusive(why.to_owned())) }
         });
-        self.answering(answer)
+        self.with_sample(result)
     }
 
     /// The same member, with only this answer.
-    fn answering(&self, answer: Result<Sample, Miss>) -> Self {
+    fn with_sample(&self, result: Result<EndpointSample, SampleError>) -> Self {
         let listed = Self {
             id: self.id,
             name: self.name.clone(),
@@ -326,30 +336,36 @@ impl Member {
             is_learner: self.is_learner,
             ..Self::default()
         };
-        let Sample { contact, status, took, metrics, clock_ms } = match answer {
+        let EndpointSample {
+            member_client: contact,
+            status,
+            latency,
+            metrics,
+            clock_offset_ms: clock_ms,
+        } = match result {
             Ok(sample) => sample,
             // A member publishes its client URLs when it has joined.
             Err(_) if self.client_urls.is_empty() => {
                 return Self { state: MemberState::Unstarted, ..listed };
             }
-            Err(Miss::Unasked(why)) => return Self { problem: Some(why), ..listed },
-            Err(Miss::Down(why)) => {
+            Err(SampleError::Inconclusive(why)) => return Self { problem: Some(why), ..listed },
+            Err(SampleError::Down(why)) => {
                 return Self { state: MemberState::Down, problem: Some(why), ..listed };
             }
         };
         let (counters_problem, metrics) =
             (metrics.as_ref().err().map(ToString::to_string), metrics.ok());
-        let program = metrics.as_ref().map(|metrics| {
-            if metrics.is_of_etcdd() { Implementation::Etcdd } else { Implementation::Etcd }
+        let implementation = metrics.as_ref().map(|metrics| {
+            if metrics.is_from_etcdd() { Implementation::Etcdd } else { Implementation::Etcd }
         });
         Self {
             state: MemberState::Up,
             endpoint: contact.endpoint.clone(),
-            program,
-            release: metrics.as_ref().and_then(Metrics::release),
-            response_ms: Some(took.as_secs_f64() * 1e3),
-            status: Some(MemberStatus::of(status, metrics.as_ref())),
-            counters: metrics.as_ref().map(Metrics::counters),
+            program: implementation,
+            release: metrics.as_ref().and_then(ScrapedMetrics::release),
+            response_ms: Some(latency.as_secs_f64() * 1e3),
+            status: Some(MemberStatus::from_response(status, metrics.as_ref())),
+            counters: metrics.as_ref().map(ScrapedMetrics::counters),
             counters_problem,
             contact: Some(contact),
             metrics,
@@ -360,7 +376,7 @@ impl Member {
 }
 
 impl MemberStatus {
-    fn of(status: StatusResponse, metrics: Option<&Metrics>) -> Self {
+    fn from_response(status: StatusResponse, metrics: Option<&ScrapedMetrics>) -> Self {
         // The status of etcd has the quota from version 3.6.
         let quota = metrics.and_then(|metrics| metrics.value("etcd_server_quota_backend_bytes"));
         let quota = quota.map_or(status.db_size_quota, |quota| quota as i64);
@@ -404,18 +420,19 @@ impl Serialize for MemberId {
 
 /// A member that cannot be asked is down if the member in this process has no connection to it.
 /// Without such a member, the leader decides.
-fn mark_disconnected(members: &mut [Member]) {
-    let own = members.iter().find(|member| member.endpoint.is_none() && member.metrics.is_some());
-    let leads =
-        |it: &&Member| it.status.as_ref().is_some_and(|status| status.leader == Some(it.id));
-    let (is_own, judge) = (own.is_some(), own.or(members.iter().find(leads)).cloned());
-    let Some(Member { name, metrics: Some(metrics), .. }) = judge else { return };
+fn mark_disconnected(members: &mut [SampledMember]) {
+    let local = members.iter().find(|member| member.endpoint.is_none() && member.metrics.is_some());
+    let is_leader =
+        |it: &&SampledMember| it.status.as_ref().is_some_and(|status| status.leader == Some(it.id));
+    let (is_local, observer) = (local.is_some(), local.or(members.iter().find(is_leader)).cloned());
+    let Some(SampledMember { name, metrics: Some(metrics), .. }) = observer else { return };
     for member in members.iter_mut().filter(|member| member.state == MemberState::Unknown) {
-        let active = metrics.labeled("etcd_network_active_peers", "Remote", &member.id.to_string());
-        member.is_connected = is_own && active.is_some_and(|connections| connections >= 1.0);
+        let active =
+            metrics.value_with_label("etcd_network_active_peers", "Remote", &member.id.to_string());
+        member.is_connected = is_local && active.is_some_and(|connections| connections >= 1.0);
         if active.is_some_and(|connections| connections < 1.0) {
             member.state = MemberState::Down;
-            let cause = member.problem.take().filter(|_| !is_own);
+            let cause = member.problem.take().filter(|_| !is_local);
             let cause = cause.map(|it| format!("; {it}")).unwrap_or_default();
             member.problem = Some(format!("{name} has no connection to it{cause}"));
         }
@@ -423,35 +440,38 @@ fn mark_disconnected(members: &mut [Member]) {
 }
 
 /// The first answer that this member has given, or the reason why its own URLs have given none.
-fn answer_of(
+fn find_sample(
     listed: &etcdserverpb::Member,
     cluster_id: u64,
-    answers: &[(Option<String>, Result<Sample, Miss>)],
-) -> Result<Sample, Miss> {
-    let mut miss = None;
-    for (endpoint, answer) in answers {
+    results: &[(Option<String>, Result<EndpointSample, SampleError>)],
+) -> Result<EndpointSample, SampleError> {
+    let mut error = None;
+    for (endpoint, result) in results {
         let url = endpoint.as_ref().filter(|url| listed.client_urls.contains(url));
-        if answer.as_ref().is_ok_and(|sample| is_from(&sample.status, cluster_id, listed.id)) {
-            return answer.clone();
+        if result.as_ref().is_ok_and(|sample| is_from(&sample.status, cluster_id, listed.id)) {
+            return result.clone();
         }
-        if let Some(url) = url.filter(|_| !matches!(miss, Some(Miss::Unasked(_)))) {
-            let other = || Miss::Unasked(format!("{url} leads to another member"));
-            miss = Some(answer.as_ref().err().cloned().unwrap_or_else(other));
+        if let Some(url) = url.filter(|_| !matches!(error, Some(SampleError::Inconclusive(_)))) {
+            let other = || SampleError::Inconclusive(format!("{url} leads to another member"));
+            error = Some(result.as_ref().err().cloned().unwrap_or_else(other));
         }
     }
-    Err(miss.unwrap_or_else(|| Miss::Unasked("it has no client URL with TLS".to_owned())))
+    Err(error
+        .unwrap_or_else(|| SampleError::Inconclusive("it has no client URL with TLS".to_owned())))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Alarm, Member, MemberId, MemberState, Metrics, mark_disconnected};
+    use super::{Alarm, MemberId, MemberState, SampledMember, ScrapedMetrics, mark_disconnected};
 
     #[test]
-    fn a_member_that_cannot_be_asked_is_down_without_a_connection() {
-        let page = "etcd_network_active_peers{Remote=\"2\"} 1\n\
+    fn an_unqueryable_member_without_a_peer_connection_is_down() {
+        let text = "etcd_network_active_peers{Remote=\"2\"} 1\n\
                     etcd_network_active_peers{Remote=\"3\"} 0\n";
-        let mut members = [1, 2, 3].map(|id| Member { id: MemberId(id), ..Member::default() });
-        (members[0].state, members[0].metrics) = (MemberState::Up, Some(Metrics::parse(page)));
+        let mut members =
+            [1, 2, 3].map(|id| SampledMember { id: MemberId(id), ..SampledMember::default() });
+        (members[0].state, members[0].metrics) =
+            (MemberState::Up, Some(ScrapedMetrics::parse(text)));
         mark_disconnected(&mut members);
         assert_eq!(members.each_ref().map(|member| member.is_connected), [false, true, false]);
         let states = members.map(|member| member.state);
@@ -459,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn alarms_are_read_from_the_errors_of_a_status() {
+    fn alarms_are_parsed_from_status_errors() {
         let alarm = |id, kind: &str| Some(Alarm { member: MemberId(id), kind: kind.to_owned() });
         assert_eq!(Alarm::parse("memberID:10 alarm:NOSPACE "), alarm(10, "NOSPACE"));
         assert_eq!(Alarm::parse("alarm:CORRUPT"), alarm(0, "CORRUPT"));

@@ -2,12 +2,12 @@
 
 use cmdline::flags::{Flag, FlagType};
 
-use crate::command::{ADDRESS, ENDPOINTS, LISTEN_ADDR};
+use crate::command::{DEFAULT_LISTEN_ADDR, ENDPOINTS, LISTEN_ADDR};
 use crate::discovery;
 
 pub(super) static FLAGS: [Flag; 39] = [
     Flag::new("advertise-client-url", FlagType::String, "address of this proxy in the member list")
-        .default(ADDRESS),
+        .default(DEFAULT_LISTEN_ADDR),
     Flag::new("auto-tls", FlagType::Bool, "generate a self-signed server certificate"),
     Flag::new("cacert", FlagType::String, "CA bundle that verifies the members"),
     Flag::new(

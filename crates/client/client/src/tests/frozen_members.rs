@@ -33,23 +33,23 @@ const TTL_S: i64 = 180;
 const REVISION: i64 = 7;
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-enum State {
+enum MemberState {
     #[default]
     Running,
     /// It answers only probes.
     Busy,
-    Distant,
+    HighLatency,
     Frozen,
 }
 
 #[derive(Clone, Default)]
-struct Member {
-    state: Arc<watch::Sender<State>>,
+struct FakeMember {
+    state: Arc<watch::Sender<MemberState>>,
     received: Arc<Mutex<Vec<String>>>,
 }
 
-impl Member {
-    fn set(&self, state: State) {
+impl FakeMember {
+    fn set(&self, state: MemberState) {
         self.state.send_replace(state);
     }
 
@@ -63,11 +63,11 @@ impl Member {
         let mut states = self.state.subscribe();
         loop {
             let state = *states.borrow_and_update();
-            if state == State::Distant {
+            if state == MemberState::HighLatency {
                 advance(ROUND_TRIP).await;
                 break;
             }
-            if state == State::Running || (state == State::Busy && request == "probe") {
+            if state == MemberState::Running || (state == MemberState::Busy && request == "probe") {
                 break;
             }
             states.changed().await.expect("the member owns the sender");
@@ -85,7 +85,7 @@ impl Member {
 }
 
 #[async_trait]
-impl Health for Member {
+impl Health for FakeMember {
     /// A status counts as an answer, too.
     async fn health_check(
         &self,
@@ -98,7 +98,7 @@ impl Health for Member {
 }
 
 #[async_trait]
-impl Kv for Member {
+impl Kv for FakeMember {
     async fn range(&self, _caller: &Caller, _: RangeRequest) -> Result<RangeResponse, Status> {
         self.receive("range").await;
         Ok(RangeResponse::default())
@@ -111,7 +111,7 @@ impl Kv for Member {
 }
 
 #[async_trait]
-impl Watch for Member {
+impl Watch for FakeMember {
     async fn watch(
         &self,
         _caller: &Caller,
@@ -122,7 +122,7 @@ impl Watch for Member {
 }
 
 async fn create_watch(
-    (request, member): (Result<WatchRequest, Status>, Member),
+    (request, member): (Result<WatchRequest, Status>, FakeMember),
 ) -> Result<WatchResponse, Status> {
     let Some(RequestUnion::CreateRequest(create)) = request?.request_union else {
         return Ok(WatchResponse { canceled: true, ..WatchResponse::default() });
@@ -133,7 +133,7 @@ async fn create_watch(
 }
 
 #[async_trait]
-impl Lease for Member {
+impl Lease for FakeMember {
     async fn lease_keep_alive(
         &self,
         _caller: &Caller,
@@ -144,7 +144,7 @@ impl Lease for Member {
 }
 
 async fn renew(
-    (request, member): (Result<LeaseKeepAliveRequest, Status>, Member),
+    (request, member): (Result<LeaseKeepAliveRequest, Status>, FakeMember),
 ) -> Result<LeaseKeepAliveResponse, Status> {
     let id = request?.id;
     member.receive("renewal").await;
@@ -152,10 +152,10 @@ async fn renew(
 }
 
 /// Two members, and a client without a timeout.
-fn cluster() -> ([Member; 2], Client) {
-    let members = [Member::default(), Member::default()];
-    let pool = Arc::new(Pool::over_each(members.iter().map(Member::services)));
-    let client = Client::of(pool, Options::new(Vec::<String>::new())).unwrap();
+fn cluster() -> ([FakeMember; 2], Client) {
+    let members = [FakeMember::default(), FakeMember::default()];
+    let pool = Arc::new(Pool::in_process_members(members.iter().map(FakeMember::services)));
+    let client = Client::from_pool(pool, Options::new(Vec::<String>::new())).unwrap();
     (members, client.with_timeout(None))
 }
 
@@ -173,7 +173,7 @@ async fn put(client: Client) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_that_are_answered_soon_cause_no_probe() {
+async fn fast_calls_cause_no_probe() {
     let (members, client) = cluster();
     get(client.clone()).await;
     put(client.clone()).await;
@@ -182,9 +182,9 @@ async fn calls_that_are_answered_soon_cause_no_probe() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reads_leave_a_frozen_member_within_a_second_and_share_one_probe() {
+async fn reads_fail_over_from_a_frozen_member_within_a_second_and_share_one_probe() {
     let ([frozen, other], client) = cluster();
-    frozen.set(State::Frozen);
+    frozen.set(MemberState::Frozen);
     let reads = [(); 6].map(|()| tokio::spawn(get(client.clone())));
     advance(SECOND).await;
     assert!(reads.iter().all(|read| read.is_finished()));
@@ -192,9 +192,9 @@ async fn reads_leave_a_frozen_member_within_a_second_and_share_one_probe() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sent_write_waits_while_further_calls_avoid_its_member() {
+async fn a_sent_write_waits_for_a_frozen_member_while_later_calls_avoid_it() {
     let ([frozen, other], client) = cluster();
-    frozen.set(State::Frozen);
+    frozen.set(MemberState::Frozen);
     let write = tokio::spawn(put(client.clone()));
     advance(MINUTE).await;
     assert!(!write.is_finished() && other.count("put") == 0);
@@ -203,7 +203,7 @@ async fn a_sent_write_waits_while_further_calls_avoid_its_member() {
     }
     assert_eq!((frozen.count("put"), other.count("put")), (1, 4));
 
-    frozen.set(State::Running);
+    frozen.set(MemberState::Running);
     write.await.unwrap();
     advance(SECOND).await;
     put(client.clone()).await;
@@ -212,12 +212,12 @@ async fn a_sent_write_waits_while_further_calls_avoid_its_member() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_stays_at_a_member_that_answers_probes() {
+async fn a_slow_read_does_not_fail_over_while_probes_succeed() {
     let ([busy, other], client) = cluster();
-    busy.set(State::Busy);
+    busy.set(MemberState::Busy);
     let read = tokio::spawn(get(client.clone()));
     advance(MINUTE).await;
-    busy.set(State::Running);
+    busy.set(MemberState::Running);
     read.await.unwrap();
     let probes = busy.count("probe");
     advance(MINUTE).await;
@@ -225,83 +225,83 @@ async fn a_read_stays_at_a_member_that_answers_probes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_waits_while_all_members_are_silent_and_moves_to_the_first_that_answers() {
+async fn a_read_waits_while_all_members_are_frozen_and_uses_the_first_to_recover() {
     let (members, client) = cluster();
-    members.iter().for_each(|member| member.set(State::Frozen));
+    members.iter().for_each(|member| member.set(MemberState::Frozen));
     let read = tokio::spawn(get(client));
     advance(MINUTE).await;
     assert_eq!((members[0].count("range"), members[1].count("range")), (1, 1));
-    members[0].set(State::Running);
+    members[0].set(MemberState::Running);
     timeout(SECOND, read).await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_watch_continues_at_another_member_within_a_second() {
+async fn an_idle_watch_fails_over_within_a_second() {
     let ([frozen, other], client) = cluster();
     let _watcher = client.watch(crate::Watch::new("a")).await.unwrap();
     advance(MINUTE).await;
     let resumed = format!("watch from {}", REVISION + 1);
     assert_eq!(other.count(&resumed), 0);
-    frozen.set(State::Frozen);
+    frozen.set(MemberState::Frozen);
     advance(SECOND).await;
     assert_eq!(other.count(&resumed), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_stops_moving_if_all_members_are_distant() {
+async fn a_watch_stops_failing_over_if_all_members_have_high_latency() {
     let (members, client) = cluster();
-    members.iter().for_each(|member| member.set(State::Distant));
+    members.iter().for_each(|member| member.set(MemberState::HighLatency));
     let _watcher = timeout(MINUTE, client.watch(crate::Watch::new("a"))).await.unwrap().unwrap();
     advance(MINUTE).await;
     let resumed = format!("watch from {}", REVISION + 1);
-    let moves = || members.each_ref().map(|member| member.count(&resumed));
-    let before = moves();
+    let failovers = || members.each_ref().map(|member| member.count(&resumed));
+    let before = failovers();
     advance(MINUTE).await;
-    assert_eq!(moves(), before);
+    assert_eq!(failovers(), before);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_freezes_again_is_left_as_quickly() {
+async fn failover_is_as_fast_when_a_member_freezes_again() {
     let ([frozen, _other], client) = cluster();
     for round in 1..=3 {
-        frozen.set(State::Frozen);
+        frozen.set(MemberState::Frozen);
         // The pool remembers a failure by a clock that is not paused.
         client.pool.record_success(0);
         timeout(SECOND, get(client.clone())).await.unwrap();
         assert_eq!(frozen.count("range"), round);
         advance(MINUTE).await;
-        frozen.set(State::Running);
+        frozen.set(MemberState::Running);
         advance(SECOND).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_keeper_renews_at_another_member_within_a_second() {
+async fn a_lease_keep_alive_fails_over_within_a_second() {
     let ([other, frozen], client) = cluster();
     let mut keeper = client.keep_alive(7).await.unwrap();
     keeper.renewed().await.unwrap();
-    frozen.set(State::Frozen);
+    frozen.set(MemberState::Frozen);
     timeout(MINUTE + SECOND, keeper.renewed()).await.unwrap().unwrap();
     assert_eq!((other.count("renewal"), frozen.count("renewal")), (2, 2));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_of_a_proxy_ends_when_its_member_freezes() {
+async fn a_proxied_stream_ends_when_its_member_freezes() {
     let ([frozen, _other], client) = cluster();
     let (remote, caller) = (client.remote(), Caller::default());
     let requests: Messages<WatchRequest> = Box::pin(stream::pending());
-    let mut answers = remote.watch.watch(&caller, requests).await.unwrap();
-    timeout(MINUTE, answers.next()).await.unwrap_err();
-    frozen.set(State::Frozen);
-    let status = timeout(SECOND, answers.next()).await.unwrap().unwrap().unwrap_err();
+    let mut responses = remote.watch.watch(&caller, requests).await.unwrap();
+    timeout(MINUTE, responses.next()).await.unwrap_err();
+    frozen.set(MemberState::Frozen);
+    let status = timeout(SECOND, responses.next()).await.unwrap().unwrap().unwrap_err();
     assert_eq!(status.code(), Code::Unavailable);
-    assert!(answers.next().await.is_none());
+    assert!(responses.next().await.is_none());
 }
 
 #[tokio::test(start_paused = true)]
-async fn probes_end_with_the_client() {
+async fn probes_stop_when_the_client_is_dropped() {
     let ([frozen, _other], client) = cluster();
-    frozen.set(State::Frozen);
+    frozen.set(MemberState::Frozen);
     timeout(SECOND, get(client.clone())).await.unwrap();
     assert_eq!(frozen.state.receiver_count(), 1, "the probe waits for its answer");
     drop(client);

@@ -8,26 +8,28 @@
 //! ```
 
 use client::{Compare, Operation, Relation};
-use go::{Base, parse_int, unquote};
+use go::{NumberBase, parse_int, unquote};
 
 use crate::commands::kv;
-use crate::failure::Failure;
-use crate::flags::{Flag, FlagError, Parsed};
+use crate::failure::CliFailure;
+use crate::flags::{Flag, FlagError, ParsedArgs};
 
 /// Parses a comparison.
-pub(super) fn compare(line: &[u8]) -> Result<Compare, Failure> {
-    let shown = String::from_utf8_lossy(line);
-    let malformed = |more: String| Failure::input(format!("malformed comparison: {shown}{more}"));
-    let Some(bracket) = line.iter().position(|byte| *byte == b'(') else {
+pub(super) fn parse_compare(line: &[u8]) -> Result<Compare, CliFailure> {
+    let line_text = String::from_utf8_lossy(line);
+    let malformed = |detail: String| {
+        CliFailure::invalid_input(format!("malformed comparison: {line_text}{detail}"))
+    };
+    let Some(paren) = line.iter().position(|byte| *byte == b'(') else {
         return Err(malformed(String::new()));
     };
-    let target = String::from_utf8_lossy(&line[..bracket]);
-    let operands = Operands::scan(&line[bracket + 1..]);
+    let target = String::from_utf8_lossy(&line[..paren]);
+    let operands = Operands::scan(&line[paren + 1..]);
     let Operands { key: Some(key), relation: Some(relation), value: Some(value) } = &operands
     else {
         return Err(malformed(format!("; got {target}{operands}")));
     };
-    let invalid = || Failure::input(format!("invalid txn compare request: {shown}"));
+    let invalid = || CliFailure::invalid_input(format!("invalid txn compare request: {line_text}"));
     let relation = match &relation[..] {
         b"=" => Relation::Equal,
         b"!=" => Relation::NotEqual,
@@ -41,11 +43,11 @@ pub(super) fn compare(line: &[u8]) -> Result<Compare, Failure> {
     };
     let key = key.clone();
     Ok(match &*target {
-        "ver" | "version" => Compare::version(key, relation, number(Base::Ten)?),
-        "c" | "create" => Compare::create_revision(key, relation, number(Base::Ten)?),
-        "m" | "mod" => Compare::mod_revision(key, relation, number(Base::Ten)?),
+        "ver" | "version" => Compare::version(key, relation, number(NumberBase::Ten)?),
+        "c" | "create" => Compare::create_revision(key, relation, number(NumberBase::Ten)?),
+        "m" | "mod" => Compare::mod_revision(key, relation, number(NumberBase::Ten)?),
         "val" | "value" => Compare::value(key, relation, value.clone()),
-        "lease" => Compare::lease(key, relation, number(Base::Sixteen)?),
+        "lease" => Compare::lease(key, relation, number(NumberBase::Sixteen)?),
         _ => return Err(malformed(format!(" (unknown target {target})"))),
     })
 }
@@ -66,13 +68,13 @@ impl Operands {
         let Some((key, rest)) = unquote(text.trim_ascii_start()) else { return operands };
         operands.key = Some(key);
         let Some(rest) = rest.strip_prefix(b")") else { return operands };
-        let words = rest.trim_ascii_start();
-        if words.len() == rest.len() || words.is_empty() {
+        let tail = rest.trim_ascii_start();
+        if tail.len() == rest.len() || tail.is_empty() {
             return operands;
         }
-        let end = words.iter().position(u8::is_ascii_whitespace).unwrap_or(words.len());
-        operands.relation = Some(words[..end].to_vec());
-        operands.value = unquote(words[end..].trim_ascii_start()).map(|(value, _)| value);
+        let end = tail.iter().position(u8::is_ascii_whitespace).unwrap_or(tail.len());
+        operands.relation = Some(tail[..end].to_vec());
+        operands.value = unquote(tail[end..].trim_ascii_start()).map(|(value, _)| value);
         operands
     }
 }
@@ -89,42 +91,42 @@ impl std::fmt::Display for Operands {
 }
 
 /// Parses an operation.
-pub(super) fn operation(line: &[u8]) -> Result<Operation, Failure> {
-    let shown = String::from_utf8_lossy(line);
-    let words = words(line)?;
+pub(super) fn parse_operation(line: &[u8]) -> Result<Operation, CliFailure> {
+    let line_text = String::from_utf8_lossy(line);
+    let words = split_words(line)?;
     let [name, rest @ ..] = &words[..] else {
-        return Err(Failure::input(format!("invalid txn compare request: {shown}")));
+        return Err(CliFailure::invalid_input(format!("invalid txn compare request: {line_text}")));
     };
     if rest.is_empty() {
-        return Err(Failure::input(format!("invalid txn compare request: {shown}")));
+        return Err(CliFailure::invalid_input(format!("invalid txn compare request: {line_text}")));
     }
     let parse = |flags: &'static [Flag]| {
-        Parsed::new(flags).read(rest).map_err(|error| {
+        ParsedArgs::new(flags).parse(rest).map_err(|error| {
             let why = match error {
                 FlagError::Help => "--help is not supported in a transaction".to_owned(),
                 error => error.to_string(),
             };
-            Failure::input(format!("invalid txn request: {shown} ({why})"))
+            CliFailure::invalid_input(format!("invalid txn request: {line_text} ({why})"))
         })
     };
     match &name[..] {
-        b"get" => Ok(kv::get_of(&parse(&kv::GET_FLAGS[..kv::GET_FLAGS.len() - 1])?)?.into()),
+        b"get" => Ok(kv::parse_get(&parse(&kv::GET_FLAGS[..kv::GET_FLAGS.len() - 1])?)?.into()),
         // Standard input contains the transaction, so a value must be an argument here.
-        b"put" => Ok(kv::put_of(&parse(&kv::PUT_FLAGS)?, &[])?.into()),
-        b"del" => Ok(kv::delete_of(&parse(&kv::DEL_FLAGS)?)?.into()),
-        _ => Err(Failure::input(format!("invalid txn request: {shown}"))),
+        b"put" => Ok(kv::parse_put(&parse(&kv::PUT_FLAGS)?, &[])?.into()),
+        b"del" => Ok(kv::parse_delete(&parse(&kv::DEL_FLAGS)?)?.into()),
+        _ => Err(CliFailure::invalid_input(format!("invalid txn request: {line_text}"))),
     }
 }
 
 /// Splits a line into words. Words in double quotes may contain escapes; words in single quotes are
 /// taken literally. A quote that is not closed is skipped.
-pub(crate) fn words(line: &[u8]) -> Result<Vec<Vec<u8>>, Failure> {
+pub(crate) fn split_words(line: &[u8]) -> Result<Vec<Vec<u8>>, CliFailure> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii_start();
     while let Some(first) = rest.first() {
         let end = match first {
-            b'"' => closing(rest, b'"', true),
-            b'\'' => closing(rest, b'\'', false),
+            b'"' => find_closing_quote(rest, b'"', true),
+            b'\'' => find_closing_quote(rest, b'\'', false),
             _ => Some(rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len())),
         };
         let Some(end) = end else {
@@ -133,7 +135,7 @@ pub(crate) fn words(line: &[u8]) -> Result<Vec<Vec<u8>>, Failure> {
         };
         let word = &rest[..end];
         words.push(match first {
-            b'"' => unquote(word).ok_or_else(|| Failure::input("invalid syntax"))?.0,
+            b'"' => unquote(word).ok_or_else(|| CliFailure::invalid_input("invalid syntax"))?.0,
             b'\'' => word[1..end - 1].to_vec(),
             _ => word.to_vec(),
         });
@@ -143,7 +145,7 @@ pub(crate) fn words(line: &[u8]) -> Result<Vec<Vec<u8>>, Failure> {
 }
 
 /// The position after the quote that closes the quote at the start of the text.
-fn closing(text: &[u8], quote: u8, escapes: bool) -> Option<usize> {
+fn find_closing_quote(text: &[u8], quote: u8, escapes: bool) -> Option<usize> {
     let mut position = 1;
     while let Some(byte) = text.get(position) {
         match byte {

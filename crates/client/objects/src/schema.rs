@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 /// The fields of each message.
-pub(crate) static MESSAGES: LazyLock<HashMap<&str, Vec<Field>>> = LazyLock::new(|| {
+pub(crate) static MESSAGES: LazyLock<HashMap<&str, Vec<FieldSchema>>> = LazyLock::new(|| {
     let mut messages = HashMap::<_, Vec<_>>::new();
     let mut message = "";
     let lines = include_str!("fields.txt").lines().filter(|line| !line.starts_with('#'));
     for word in lines.flat_map(str::split_whitespace) {
-        let field = Field::parse(word);
+        let field = FieldSchema::parse(word);
         if field.is_none() {
             message = word;
         }
@@ -19,19 +19,19 @@ pub(crate) static MESSAGES: LazyLock<HashMap<&str, Vec<Field>>> = LazyLock::new(
 });
 
 /// A field of a message.
-pub(crate) struct Field {
+pub(crate) struct FieldSchema {
     pub(crate) number: u32,
     /// Empty if the fields of its message are shown in its place.
     pub(crate) name: &'static str,
     /// Whether the field is also shown if it is "", 0, false or null.
     pub(crate) shows_zero: bool,
-    pub(crate) shape: Shape,
-    pub(crate) of: FieldType,
+    pub(crate) shape: Cardinality,
+    pub(crate) field_type: FieldType,
 }
 
 /// How many values a field has.
 #[derive(Clone, Copy)]
-pub(crate) enum Shape {
+pub(crate) enum Cardinality {
     One,
     List,
     Map,
@@ -56,17 +56,17 @@ pub(crate) enum FieldType {
     Time,
 }
 
-impl Field {
+impl FieldSchema {
     /// Returns `None` if the word is the name of a message.
     fn parse(word: &'static str) -> Option<Self> {
         let (number, rest) = word.split_once(':')?;
-        let (name, of) = rest.split_once(':').unwrap_or((rest, ""));
-        let (shape, of) = match of.split_at_checked(2) {
-            Some(("[]", of)) => (Shape::List, of),
-            Some(("{}", of)) => (Shape::Map, of),
-            _ => (Shape::One, of),
+        let (name, field_type) = rest.split_once(':').unwrap_or((rest, ""));
+        let (shape, field_type) = match field_type.split_at_checked(2) {
+            Some(("[]", field_type)) => (Cardinality::List, field_type),
+            Some(("{}", field_type)) => (Cardinality::Map, field_type),
+            _ => (Cardinality::One, field_type),
         };
-        let of = match of {
+        let field_type = match field_type {
             "" => FieldType::String,
             "bool" => FieldType::Bool,
             "bytes" => FieldType::Bytes,
@@ -80,6 +80,6 @@ impl Field {
             message => FieldType::Message(message),
         };
         let (shows_zero, name) = (name.ends_with('!'), name.trim_end_matches('!'));
-        Some(Self { number: number.parse().ok()?, name, shows_zero, shape, of })
+        Some(Self { number: number.parse().ok()?, name, shows_zero, shape, field_type })
     }
 }

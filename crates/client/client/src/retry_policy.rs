@@ -14,15 +14,15 @@ use crate::error::Error;
 
 /// When a call may be sent again.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Repeat {
+pub(crate) enum RetryPolicy {
     /// For calls that change nothing, or for which twice is as good as once: after every error that
     /// another attempt may avoid.
-    Always,
+    Idempotent,
     /// For calls that change something: only if the failed attempt certainly did nothing.
-    IfUndone,
+    AtMostOnce,
 }
 
-impl Repeat {
+impl RetryPolicy {
     pub(crate) fn allows(self, error: &Error) -> bool {
         match error {
             Error::Connect { .. } => true,
@@ -37,7 +37,7 @@ impl Repeat {
                 true
             }
             Error::Refused { code: Code::Unavailable, .. } | Error::Transport { .. } => {
-                self == Self::Always
+                self == Self::Idempotent
             }
             Error::Compacted { .. }
             | Error::Credentials { .. }
@@ -53,7 +53,7 @@ impl Repeat {
 
 /// How long a member needs for its answer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Wait {
+pub(crate) enum ResponseTime {
     /// A healthy member answers soon.
     Short,
     /// The answer waits for other clients, or for work on all data.
@@ -61,33 +61,33 @@ pub(crate) enum Wait {
 }
 
 /// The rules for a request.
-pub(crate) trait Rules {
+pub(crate) trait RequestPolicy {
     /// When the request may be sent again.
-    fn repeat(&self) -> Repeat;
+    fn retry_policy(&self) -> RetryPolicy;
 
     /// How long a proxy waits for the answer if its caller has no timeout.
-    fn wait(&self) -> Wait {
-        Wait::Short
+    fn response_time(&self) -> ResponseTime {
+        ResponseTime::Short
     }
 }
 
-/// Implements [`Rules`] for the requests whose fields do not matter.
+/// Implements [`RequestPolicy`] for the requests whose fields do not matter.
 macro_rules! rules {
     ($($repeat:ident, $wait:ident: $($request:ty),+;)+) => {$($(
-        impl Rules for $request {
-            fn repeat(&self) -> Repeat {
-                Repeat::$repeat
+        impl RequestPolicy for $request {
+            fn retry_policy(&self) -> RetryPolicy {
+                RetryPolicy::$repeat
             }
 
-            fn wait(&self) -> Wait {
-                Wait::$wait
+            fn response_time(&self) -> ResponseTime {
+                ResponseTime::$wait
             }
         }
     )+)+};
 }
 
 rules! {
-    Always, Short:
+    Idempotent, Short:
         pb::RangeRequest, pb::WatchRequest, pb::LeaseKeepAliveRequest, pb::LeaseTimeToLiveRequest,
         pb::LeaseLeasesRequest, pb::MemberListRequest, pb::StatusRequest, pb::AuthStatusRequest,
         pb::AuthenticateRequest, pb::AuthUserGetRequest, pb::AuthUserListRequest,
@@ -95,12 +95,12 @@ rules! {
         health::HealthCheckRequest, health::HealthListRequest, inspectpb::UsageRequest,
         inspectpb::TopRequest, limitspb::ListRequest, migratepb::StatusRequest,
         historypb::TimesRequest;
-    Always, Unlimited:
+    Idempotent, Unlimited:
         pb::HashRequest, pb::HashKvRequest, pb::SnapshotRequest, upgradepb::StatusRequest,
         upgradepb::FinishRequest, migratepb::HashRequest, autopilotpb::StatusRequest,
         autopilotpb::EventsRequest, autopilotpb::BackupFactsRequest, autopilotpb::DrainRequest,
         autopilotpb::CaStatusRequest, autopilotpb::ConfigGetRequest;
-    IfUndone, Short:
+    AtMostOnce, Short:
         pb::PutRequest, pb::DeleteRangeRequest, pb::LeaseGrantRequest, pb::LeaseRevokeRequest,
         pb::MemberAddRequest, pb::MemberRemoveRequest, pb::MemberUpdateRequest,
         pb::MemberPromoteRequest, pb::MoveLeaderRequest, pb::AuthEnableRequest,
@@ -112,51 +112,55 @@ rules! {
         limitspb::ChangeRequest, migratepb::FinishRequest, migratepb::ReopenRequest,
         autopilotpb::ConfigureRequest, autopilotpb::TokenCreateRequest, autopilotpb::RevokeRequest,
         autopilotpb::CertIssueRequest;
-    IfUndone, Unlimited:
+    AtMostOnce, Unlimited:
         pb::DefragmentRequest, v3lockpb::LockRequest, v3electionpb::CampaignRequest,
         repairpb::MemberRepairRequest, autopilotpb::CaRotateRequest, autopilotpb::ConfigSetRequest;
 }
 
-impl Rules for pb::TxnRequest {
-    fn repeat(&self) -> Repeat {
-        if only_reads(self) { Repeat::Always } else { Repeat::IfUndone }
+impl RequestPolicy for pb::TxnRequest {
+    fn retry_policy(&self) -> RetryPolicy {
+        if is_read_only(self) { RetryPolicy::Idempotent } else { RetryPolicy::AtMostOnce }
     }
 }
 
-impl Rules for pb::CompactionRequest {
-    fn repeat(&self) -> Repeat {
-        Repeat::IfUndone
+impl RequestPolicy for pb::CompactionRequest {
+    fn retry_policy(&self) -> RetryPolicy {
+        RetryPolicy::AtMostOnce
     }
 
-    fn wait(&self) -> Wait {
-        if self.physical { Wait::Unlimited } else { Wait::Short }
+    fn response_time(&self) -> ResponseTime {
+        if self.physical { ResponseTime::Unlimited } else { ResponseTime::Short }
     }
 }
 
-impl Rules for pb::AlarmRequest {
-    fn repeat(&self) -> Repeat {
+impl RequestPolicy for pb::AlarmRequest {
+    fn retry_policy(&self) -> RetryPolicy {
         let only_lists = self.action == i32::from(AlarmAction::Get);
-        if only_lists { Repeat::Always } else { Repeat::IfUndone }
+        if only_lists { RetryPolicy::Idempotent } else { RetryPolicy::AtMostOnce }
     }
 }
 
-impl Rules for pb::DowngradeRequest {
-    fn repeat(&self) -> Repeat {
+impl RequestPolicy for pb::DowngradeRequest {
+    fn retry_policy(&self) -> RetryPolicy {
         let only_checks = self.action == i32::from(DowngradeAction::Validate)
             || MigrationAction::of(self.action).is_some_and(MigrationAction::only_reads)
             || LimitAction::of(self.action).is_some_and(LimitAction::only_reads);
-        if only_checks { Repeat::Always } else { Repeat::IfUndone }
+        if only_checks { RetryPolicy::Idempotent } else { RetryPolicy::AtMostOnce }
     }
 
-    fn wait(&self) -> Wait {
-        if self.action == MigrationAction::Hash.number() { Wait::Unlimited } else { Wait::Short }
+    fn response_time(&self) -> ResponseTime {
+        if self.action == MigrationAction::Hash.number() {
+            ResponseTime::Unlimited
+        } else {
+            ResponseTime::Short
+        }
     }
 }
 
-fn only_reads(txn: &pb::TxnRequest) -> bool {
+fn is_read_only(txn: &pb::TxnRequest) -> bool {
     txn.success.iter().chain(&txn.failure).all(|operation| match &operation.request {
         Some(Request::RequestRange(_)) => true,
-        Some(Request::RequestTxn(txn)) => only_reads(txn),
+        Some(Request::RequestTxn(txn)) => is_read_only(txn),
         Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) | None => false,
     })
 }

@@ -8,7 +8,7 @@ use crate::{Names, Refused};
 
 /// Why a handshake failed.
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub(crate) struct HandshakeFailure {
     pub(crate) why: String,
     /// The names in the refused certificate, if one was refused.
     pub(crate) names: Option<Names>,
@@ -16,20 +16,20 @@ pub(crate) struct Failure {
     pub(crate) was_silent: bool,
 }
 
-impl From<Refused> for Failure {
+impl From<Refused> for HandshakeFailure {
     fn from(Refused { why, names }: Refused) -> Self {
         Self { why, names: Some(names), was_silent: false }
     }
 }
 
-impl Failure {
+impl HandshakeFailure {
     pub(crate) fn new(why: String) -> Self {
         Self { why, names: None, was_silent: false }
     }
 
     /// The reason for a failed handshake. If it failed because of the other side's certificate,
     /// `refused` has the reason.
-    pub(crate) fn of(error: &io::Error, refused: Option<&Refused>) -> Self {
+    pub(crate) fn from_io_error(error: &io::Error, refused: Option<&Refused>) -> Self {
         match (error.get_ref().and_then(|error| error.downcast_ref::<Error>()), refused) {
             (Some(Error::InvalidCertificate(_)), Some(refused)) => refused.clone().into(),
             (Some(error), _) => Self::new(in_words(error)),
@@ -45,7 +45,7 @@ impl Failure {
 #[must_use]
 pub fn in_words(error: &Error) -> String {
     match error {
-        Error::AlertReceived(alert) => format!("remote error: tls: {}", alert_in_words(*alert)),
+        Error::AlertReceived(alert) => format!("remote error: tls: {}", alert_message(*alert)),
         Error::InconsistentKeys(_) => "tls: private key does not match public key".to_owned(),
         Error::InvalidCertificate(CertificateError::BadSignature) => {
             "tls: invalid signature by the certificate".to_owned()
@@ -72,27 +72,27 @@ pub fn in_words(error: &Error) -> String {
             "tls: peer doesn't support any of the certificate's signature algorithms".to_owned()
         }
         Error::PeerIncompatible(_) | Error::PeerMisbehaved(_) | Error::InvalidMessage(_) => {
-            format!("tls: {}", without_names(&error.to_string()))
+            format!("tls: {}", split_camel_case(&error.to_string()))
         }
         other => format!("tls: {other}"),
     }
 }
 
 /// Replaces names such as `MissingKeyShare` by the words that they consist of.
-fn without_names(text: &str) -> String {
+fn split_camel_case(text: &str) -> String {
     let mut words = String::with_capacity(text.len() + 8);
-    let mut former = ' ';
+    let mut previous = ' ';
     for letter in text.chars() {
-        if letter.is_uppercase() && former.is_lowercase() {
+        if letter.is_uppercase() && previous.is_lowercase() {
             words.push(' ');
         }
         words.extend(letter.to_lowercase());
-        former = letter;
+        previous = letter;
     }
     words
 }
 
-fn alert_in_words(alert: AlertDescription) -> String {
+fn alert_message(alert: AlertDescription) -> String {
     let text = match alert {
         AlertDescription::AccessDenied => "access denied",
         AlertDescription::BadCertificate => "bad certificate",
@@ -131,11 +131,11 @@ mod tests {
         AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible, PeerMisbehaved,
     };
 
-    use super::{Failure, in_words};
+    use super::{HandshakeFailure, in_words};
     use crate::{Names, Refused};
 
     #[test]
-    fn errors_are_in_the_words_of_go() {
+    fn error_messages_match_go() {
         for (error, words) in [
             (Error::NoCertificatesPresented, "tls: client didn't provide a certificate"),
             (CertificateError::BadSignature.into(), "tls: invalid signature by the certificate"),
@@ -158,20 +158,30 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_certificate_is_the_reason_for_the_error_about_it() {
+    fn a_certificate_error_reports_the_recorded_rejection_reason() {
         let names = Names { subject: "CN=client".to_owned(), ..Names::default() };
         let refused = Refused { why: "because".to_owned(), names: names.clone() };
         assert_eq!(refused.with_subject(), "because (the certificate's subject: CN=client)");
-        let failure = |error: Error| Failure::of(&io::Error::other(error), Some(&refused));
-        let about_it = failure(CertificateError::BadEncoding.into());
-        assert_eq!((about_it.why.as_str(), about_it.names), ("because", Some(names)));
+        let failure = |error: Error| {
+            HandshakeFailure::from_io_error(&io::Error::other(error), Some(&refused))
+        };
+        let certificate_failure = failure(CertificateError::BadEncoding.into());
+        assert_eq!(
+            (certificate_failure.why.as_str(), certificate_failure.names),
+            ("because", Some(names))
+        );
         let other = failure(Error::AlertReceived(AlertDescription::UnknownCA));
         assert_eq!(other.why, "remote error: tls: unknown certificate authority");
     }
 
     #[test]
-    fn a_client_that_disconnects_at_once_was_silent() {
-        assert!(Failure::of(&io::ErrorKind::UnexpectedEof.into(), None).was_silent);
-        assert!(!Failure::of(&io::ErrorKind::ConnectionReset.into(), None).was_silent);
+    fn an_unexpected_eof_marks_the_client_as_silent() {
+        assert!(
+            HandshakeFailure::from_io_error(&io::ErrorKind::UnexpectedEof.into(), None).was_silent
+        );
+        assert!(
+            !HandshakeFailure::from_io_error(&io::ErrorKind::ConnectionReset.into(), None)
+                .was_silent
+        );
     }
 }

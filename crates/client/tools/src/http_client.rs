@@ -7,36 +7,36 @@ use hyper::StatusCode;
 use hyper::http::response::Parts;
 use tls::{ConnectError, Connector, http1};
 use tokio::time::timeout;
-use urls::Target;
+use urls::EndpointTarget;
 
 use crate::QueryError;
 
 /// The page of metrics has less than 1 MiB, even with `--metrics=extensive`.
-const PAGE_BYTES_MAX: usize = 16 << 20;
+const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// The status and the text of a page, or why it cannot be read in the time `within`.
+/// The status and the text of a page, or why it cannot be read in the time `time_limit`.
 pub(crate) async fn get(
     endpoint: &str,
     path: &str,
     tls: Option<&tls::Settings>,
-    within: Duration,
+    time_limit: Duration,
 ) -> Result<(StatusCode, String), QueryError> {
-    let (head, text) = with_head(endpoint, path, tls, within)
+    let (head, text) = get_with_head(endpoint, path, tls, time_limit)
         .await
         .map_err(|error| QueryError::Http(error.message))?;
     Ok((head.status, text))
 }
 
 /// The same as [`get`], with the headers and a typed error.
-pub(crate) async fn with_head(
+pub(crate) async fn get_with_head(
     endpoint: &str,
     path: &str,
     tls: Option<&tls::Settings>,
-    within: Duration,
+    time_limit: Duration,
 ) -> Result<(Parts, String), ConnectError> {
-    let page = timeout(within, fetch(endpoint, path, tls)).await;
-    let page = page.unwrap_or_else(|elapsed| Err(elapsed.into()));
-    page.map_err(|error| ConnectError::of(&*error))
+    let response = timeout(time_limit, fetch(endpoint, path, tls)).await;
+    let response = response.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    response.map_err(|error| ConnectError::of(&*error))
 }
 
 async fn fetch(
@@ -44,10 +44,10 @@ async fn fetch(
     path: &str,
     tls: Option<&tls::Settings>,
 ) -> Result<(Parts, String), Box<dyn Error + Send + Sync>> {
-    let Target { uri, socket } = Target::parse(endpoint, tls.is_some())?;
+    let EndpointTarget { uri, socket } = EndpointTarget::parse(endpoint, tls.is_some())?;
     let connector =
         Connector::new(&tls.cloned().unwrap_or_default(), &[]).with_proxy_of_environment();
-    let page = http1::get(connector, (&uri, socket), path, PAGE_BYTES_MAX).await?;
-    let (head, body) = page.into_parts();
+    let response = http1::get(connector, (&uri, socket), path, BODY_BYTES_MAX).await?;
+    let (head, body) = response.into_parts();
     Ok((head, String::from_utf8_lossy(&body).into_owned()))
 }

@@ -18,24 +18,24 @@ use crate::keyspace::Keyspace;
 /// asks for the lock again, it must not use the key that is about to be deleted. So the new call
 /// first waits for the request in this list.
 #[derive(Clone, Debug, Default)]
-pub struct Unfinished(Arc<Mutex<BTreeMap<Bytes, Requests>>>);
+pub struct PendingLockRequests(Arc<Mutex<BTreeMap<Bytes, KeyRequests>>>);
 
 /// The unfinished requests for one key.
 #[derive(Debug, Default)]
-struct Requests {
+struct KeyRequests {
     count: usize,
     /// The calls that wait until there are none.
-    waiting: Vec<Waker>,
+    wakers: Vec<Waker>,
 }
 
-impl Unfinished {
+impl PendingLockRequests {
     /// Waits until there is no unfinished request for this key.
     pub(crate) async fn wait(&self, key: &Bytes) {
         poll_fn(|context| match self.keys().get_mut(key) {
             None => Poll::Ready(()),
             Some(requests) => {
-                if !requests.waiting.iter().any(|waker| waker.will_wake(context.waker())) {
-                    requests.waiting.push(context.waker().clone());
+                if !requests.wakers.iter().any(|waker| waker.will_wake(context.waker())) {
+                    requests.wakers.push(context.waker().clone());
                 }
                 Poll::Pending
             }
@@ -43,80 +43,80 @@ impl Unfinished {
         .await;
     }
 
-    fn begin(&self, key: Bytes) -> Running {
+    fn track(&self, key: Bytes) -> InFlightGuard {
         self.keys().entry(key.clone()).or_default().count += 1;
-        Running { unfinished: self.clone(), key }
+        InFlightGuard { pending: self.clone(), key }
     }
 
-    fn keys(&self) -> MutexGuard<'_, BTreeMap<Bytes, Requests>> {
+    fn keys(&self) -> MutexGuard<'_, BTreeMap<Bytes, KeyRequests>> {
         // A panic cannot leave the map inconsistent, because each change is a single step.
         self.0.lock()
     }
 }
 
 /// An unfinished request. It is finished when this value is dropped.
-struct Running {
-    unfinished: Unfinished,
+struct InFlightGuard {
+    pending: PendingLockRequests,
     key: Bytes,
 }
 
-impl Drop for Running {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        let mut keys = self.unfinished.keys();
+        let mut keys = self.pending.keys();
         let Some(requests) = keys.get_mut(&self.key) else { return };
         requests.count -= 1;
         if requests.count == 0 {
             let finished = keys.remove(&self.key);
             drop(keys);
-            finished.into_iter().flat_map(|requests| requests.waiting).for_each(Waker::wake);
+            finished.into_iter().flat_map(|requests| requests.wakers).for_each(Waker::wake);
         }
     }
 }
 
-type Work<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+type BoxedRequest<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A request that completes in the background if its future is dropped. Its output is dropped then.
 /// The request also runs if the future was never polled.
 #[must_use = "the request runs in the background if this future is not awaited"]
-pub(crate) struct Persistent<'a, K: Keyspace, T: 'static> {
+pub(crate) struct DetachOnDrop<'a, K: Keyspace, T: 'static> {
     keyspace: &'a K,
     /// `None` after the request has completed.
-    work: Option<(Work<T>, Running)>,
+    work: Option<(BoxedRequest<T>, InFlightGuard)>,
 }
 
-impl<'a, K: Keyspace, T: 'static> Persistent<'a, K, T> {
+impl<'a, K: Keyspace, T: 'static> DetachOnDrop<'a, K, T> {
     /// A request that creates or deletes this key.
     pub(crate) fn new(
         keyspace: &'a K,
         key: Bytes,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Self {
-        let running = keyspace.unfinished().begin(key);
-        Self { keyspace, work: Some((Box::pin(work), running)) }
+        let guard = keyspace.pending_requests().track(key);
+        Self { keyspace, work: Some((Box::pin(work), guard)) }
     }
 }
 
-impl<K: Keyspace, T: 'static> Future for Persistent<'_, K, T> {
+impl<K: Keyspace, T: 'static> Future for DetachOnDrop<'_, K, T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        let (mut work, running) = self.work.take().expect("a completed future is not polled again");
+        let (mut work, guard) = self.work.take().expect("a completed future is not polled again");
         let polled = work.as_mut().poll(context);
         if polled.is_pending() {
-            self.work = Some((work, running));
+            self.work = Some((work, guard));
         }
         polled
     }
 }
 
-impl<K: Keyspace, T: 'static> Drop for Persistent<'_, K, T> {
+impl<K: Keyspace, T: 'static> Drop for DetachOnDrop<'_, K, T> {
     fn drop(&mut self) {
-        if let Some((work, running)) = self.work.take() {
+        if let Some((work, guard)) = self.work.take() {
             self.keyspace.spawn(async move {
                 // Dropping the output may begin another request for the same key. This one is
                 // finished only afterwards, so that no waiting call runs between them.
                 drop(work.await);
-                drop(running);
+                drop(guard);
             });
         }
     }

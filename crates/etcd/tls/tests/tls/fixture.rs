@@ -13,19 +13,19 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 const PIPE_BYTES: usize = 64 << 10;
 
 /// An authority, and a directory for its certificates.
-pub(crate) struct World {
-    pub(crate) authority: Authority,
+pub(crate) struct TestPki {
+    pub(crate) ca: Authority,
     directory: TempDir,
 }
 
-impl World {
+impl TestPki {
     pub(crate) fn new() -> Self {
-        let world = Self {
-            authority: Authority::new("an authority"),
+        let pki = Self {
+            ca: Authority::new("an authority"),
             directory: TempDir::new().expect("a folder can be created"),
         };
-        world.write("ca.pem", world.authority.certificate());
-        world
+        pki.write("ca.pem", pki.ca.certificate());
+        pki
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -42,8 +42,8 @@ impl World {
         self.directory.path()
     }
 
-    pub(crate) fn certify(&self, name: &str, subject: Subject<'_>) -> Pair {
-        self.authority.certify(subject).write(self.directory(), name)
+    pub(crate) fn issue(&self, name: &str, subject: Subject<'_>) -> Pair {
+        self.ca.certify(subject).write(self.directory(), name)
     }
 
     /// Settings with this certificate, which trust the authority.
@@ -52,31 +52,35 @@ impl World {
     }
 
     /// Settings with a valid certificate for this machine, which trust the authority.
-    pub(crate) fn ordinary(&self, name: &str) -> Settings {
-        self.settings(Some(self.certify(name, Subject::here(name))))
+    pub(crate) fn valid_settings(&self, name: &str) -> Settings {
+        self.settings(Some(self.issue(name, Subject::here(name))))
     }
 }
 
 /// The results of the server and of the client.
-pub(crate) type Outcomes = (Result<(), Rejected>, Result<(), String>);
+pub(crate) type HandshakeResults = (Result<(), Rejected>, Result<(), String>);
 
 /// Performs a handshake, then sends a byte to the server and back.
-pub(crate) async fn shake(server: &Acceptor, client: &Connector) -> Outcomes {
-    shake_from(server, client, Ipv4Addr::LOCALHOST.into()).await
+pub(crate) async fn run_handshake(server: &Acceptor, client: &Connector) -> HandshakeResults {
+    run_handshake_from(server, client, Ipv4Addr::LOCALHOST.into()).await
 }
 
-/// Does the same as [`shake`], for a client with this address.
-pub(crate) async fn shake_from(server: &Acceptor, client: &Connector, from: IpAddr) -> Outcomes {
-    let (near, far) = duplex(PIPE_BYTES);
+/// Does the same as [`run_handshake`], for a client with this address.
+pub(crate) async fn run_handshake_from(
+    server: &Acceptor,
+    client: &Connector,
+    from: IpAddr,
+) -> HandshakeResults {
+    let (client_io, server_io) = duplex(PIPE_BYTES);
     let serving = async {
-        let mut stream = server.accept(far, Some(from)).await?;
+        let mut stream = server.accept(server_io, Some(from)).await?;
         let byte = stream.read_u8().await.expect("the client sends a byte");
         stream.write_u8(byte).await.expect("the client reads");
         stream.flush().await.expect("the client reads");
         Ok(())
     };
-    let asking = async {
-        let stream = client.over(near, "localhost").await;
+    let connecting = async {
+        let stream = client.over(client_io, "localhost").await;
         let mut stream = stream.map_err(|error| error.to_string())?;
         stream.write_u8(7).await.map_err(|error| error.to_string())?;
         stream.flush().await.map_err(|error| error.to_string())?;
@@ -84,5 +88,5 @@ pub(crate) async fn shake_from(server: &Acceptor, client: &Connector, from: IpAd
         assert_eq!(byte, 7, "the byte comes back");
         Ok(())
     };
-    tokio::join!(serving, asking)
+    tokio::join!(serving, connecting)
 }
